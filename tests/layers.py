@@ -279,9 +279,9 @@ PACKAGES = {
         "click msgspec coordinator_client._shared.printing",
     ),
     "tools.recovery": allow(
-        "errors certificates.revoked_by_cluster features.backups.folder features.backups.settings server.bootstrap "
+        "errors certificates.revoked_by_cluster features.backups.settings server.bootstrap "
         "server.gateways settings consensus state",
-        "click msgspec coordinator_client._shared.printing",
+        "click msgspec coordinator_client._shared.diagnosis.recovery coordinator_client._shared.printing",
     ),
     "server.logs": allow(
         "settings.core errors",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -152,7 +153,7 @@ def test_the_manifests_pass_a_dry_run_at_the_level_restricted(kubernetes):
 
 def test_the_life_of_a_cluster(kubernetes, kubelet, tmp_path):
     blocks = (block.text for block in read_blocks(PAGE))
-    install, connect, zones, restart, renew, replace, fetch, restore = blocks
+    install, connect, zones, restart, renew, replace, fetch, restore, compare, salvage = blocks
     operator = Operator(kubernetes, kubelet, tmp_path)
     operator.run(zones)
     operator.run(install)
@@ -219,4 +220,12 @@ def test_the_life_of_a_cluster(kubernetes, kubelet, tmp_path):
     operator.run(restore)
     found = json.loads(operator.run("coordctl get /written/ --prefix -o json"))["kvs"]
     assert {each["key"] for each in found} == set(written.split())
+
+    operator.run("coordctl put /only-in-the-journals ''")
+    plan = operator.run(compare)
+    # The pods may still have backups from before the restore, which the plan leaves out.
+    paths = re.findall(r"^copy +(\S+):", plan, re.M)
+    operator.run(salvage.replace("copies/*/*", shlex.join(paths)))
+    operator.run(restore)
+    operator.run("coordctl get /only-in-the-journals")
     assert not any("Traceback" in log.read_text() for log in tmp_path.glob("*.pod.log"))

@@ -10,6 +10,7 @@ import click
 
 from coordinator_client import Member, errors
 from coordinator_client._model.calls import parse_endpoints
+from coordinator_client._shared.diagnosis.recovery import compare_copies
 from coordinator_client._shared.sizes import size_text
 from coordinator_client.cli import arguments, completion, output
 from coordinator_client.cli.options import (
@@ -81,10 +82,20 @@ def replace(member: str, peer_address: str | None) -> None:
     """Removes a member that lost its data, and adds a learner with its name.
 
     PEER_ADDRESS is by default that of the old member. Then start its node with an empty data folder and --rejoin; it
-    becomes a voter when it has caught up.
+    becomes a voter when it has caught up. A majority of the voters must run.
     """
     with options().connect() as client:
-        members = client.members()
+        try:
+            members = client.members(linearizable=True)
+        except errors.TlsMismatch:
+            raise
+        except (errors.Unavailable, errors.DeadlineExceeded):
+            print_error(
+                "nothing was changed: replacing a member needs a majority of the voters, which does not answer. Keep "
+                f"the data folder of {member}, and start the nodes that are down. If that is not enough, "
+                f"{compare_copies()}"
+            )
+            raise
         named = [one for one in members if one.name == member]
         old = next(iter(named or (one for one in members if str(one.id) == member)), None)
         if old is None:

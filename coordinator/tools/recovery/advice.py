@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import shlex
-import time
 from pathlib import Path
 
 from coordinator.consensus.recovery import FORKED
@@ -16,10 +15,12 @@ from coordinator.errors import (
     HistoryForked,
     NewerFormat,
 )
-from coordinator.features.backups.folder import BackupFolder
 from coordinator.features.backups.settings import BackupSettings
 from coordinator.settings.core import Settings
+from coordinator.tools.recovery.nearby import newest_backup
+from coordinator.tools.recovery.plan import plan
 from coordinator.tools.recovery.remains import Remains
+from coordinator_client._shared.diagnosis.recovery import FURTHER, compare_copies
 
 
 def advised(
@@ -30,36 +31,37 @@ def advised(
         return FatalError(str(error))
     if isinstance(error, HistoryForked):
         return FatalError(f"{error}. {about_fork(data_dir)}")
-    backup = None if settings is None else _newest_backup(settings)
-    return FatalError(f"{error}. {about_damage(data_dir, backup)}")
+    backup_dir = "" if settings is None else settings.of(BackupSettings).backup_dir
+    return FatalError(f"{error}. {about_damage(data_dir, backup_dir)}")
 
 
-def about_damage(data_dir: Path, backup: Path | None = None) -> str:
-    """Returns the advice for a damaged folder. `backup`: the newest one; None: not known."""
-    named = "your newest backup" if backup is None else f"the newest backup, {backup}"
-    sources = shlex.join(str(path) for path in (data_dir, backup) if path is not None)
-    salvage = (
-        f"save what is readable with `coordinator salvage {sources} --output salvaged.snapshot`, which lists what is "
-        f"lost. Then move the folder aside, and run `coordinator restore` with that file, or with {named}"
-    )
-    if _is_alone(data_dir):
-        return f"Keep {data_dir}: this member is the only voter, so it may be the last copy. To go on, {salvage}"
+def about_damage(data_dir: Path, backup_dir: str = "") -> str:
+    """Returns the plan if a damaged folder is that of the only member, and else the way to get one."""
+    keep = f"Keep {data_dir}: it may be the last copy of some writes, and don't put an older copy in its place."
+    folder = shlex.quote(str(data_dir))
+    compare = compare_copies(f"{folder} {FURTHER}")
+    with contextlib.suppress(OSError, CoordinatorError):
+        own = Remains(data_dir)
+        copies = [own, *newest_backup(own, backup_dir)]
+        compare = compare_copies(f"{shlex.join(str(each.path) for each in copies)} {FURTHER}")
+        if own.condition == "cut short":
+            return f"{keep} Start all nodes: this one catches up from a leader. If they elect none, {compare}"
+        if own.alone:
+            if all(len(each.member_set.members) == 1 for each in copies if each.member_set):
+                found = plan(copies)
+                sentences = [
+                    f"{keep} This is the only member",
+                    *found.notes,
+                    *(f"Lost: {each}" for each in found.losses),
+                    *found.steps,
+                    f"If you have further backups, begin with `coordinator inspect {folder} BACKUP...` instead",
+                ]
+                return ". ".join(sentences)
+            if own.identity and own.member_set and own.identity.member_id in own.member_set.voters:
+                return f"{keep} This is the only voter, but a learner or a later member may have more: {compare}"
     return (
-        f"Keep {data_dir}: it may be the last copy of some writes, and don't put an older copy in its place. If the "
-        f"other members have a leader, replace this one: {REPLACEMENT_STEPS}. If they have none, start those that are "
-        "down; if no majority is intact, run `coordinator force-new-cluster` on the intact member with the newest log. "
-        f"If all are damaged, {salvage}"
-    )
-
-
-def about_loss(data_dir: Path) -> str:
-    """Returns the advice for a folder whose only damage is a shortened journal."""
-    if _is_alone(data_dir):
-        return about_damage(data_dir)
-    return (
-        "Start the node: it catches up once the other members have elected a leader. If too few of them are intact, "
-        "run `coordinator force-new-cluster` on the intact one with the newest log; if none is, `coordinator salvage`. "
-        f"Keep {data_dir}"
+        f"{keep} If the other members have a leader, replace this one: {REPLACEMENT_STEPS}. If they have none, start "
+        f"those that are down. If that is not enough, {compare}"
     )
 
 
@@ -70,21 +72,6 @@ def about_fork(data_dir: Path) -> str:
         "The cluster has two histories, as after a member was started from an old copy of its folder. "
         f"Keep {data_dir}: it may be the last copy of acknowledged writes. Save both histories, with `coordinator "
         f"salvage {folder} --output forked.snapshot` and `coordctl snapshot save`. To go on with that of the others, "
-        f"replace this member: {REPLACEMENT_STEPS}. To go on with this one, stop the others, and run `coordinator "
-        f"force-new-cluster --data-dir {folder}`. Until then, the file {FORKED} keeps this member from starting"
+        f"replace this member: {REPLACEMENT_STEPS}. To go on with this one, {compare_copies()}. "
+        f"Until then, the file {FORKED} keeps this member from starting"
     )
-
-
-def _is_alone(data_dir: Path) -> bool:
-    try:
-        return Remains(data_dir).alone
-    except (OSError, CoordinatorError):
-        return False
-
-
-def _newest_backup(settings: Settings) -> Path | None:
-    if backup_dir := settings.of(BackupSettings).backup_dir:
-        with contextlib.suppress(OSError):
-            if backups := BackupFolder(Path(backup_dir), settings.name, 0).backups(time.time()):
-                return Path(backup_dir) / backups[-1].name
-    return None

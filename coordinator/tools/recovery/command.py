@@ -5,6 +5,7 @@ They raise ConfigError and FatalError, which `coordinator.cli` prints.
 
 from __future__ import annotations
 
+import os
 import shlex
 import sys
 from collections.abc import Iterable
@@ -16,6 +17,7 @@ import msgspec
 from click.core import ParameterSource
 
 from coordinator.errors import DamageError
+from coordinator.features.backups.settings import BackupSettings
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.fields import parse_address
@@ -24,8 +26,14 @@ from coordinator.state.revision_jump import REVISION_BUMP_DEFAULT
 from coordinator.tools.recovery import new_cluster
 from coordinator.tools.recovery.advice import advised
 from coordinator.tools.recovery.cluster_setting import StaleSetting
-from coordinator.tools.recovery.inspection import inspect
-from coordinator.tools.recovery.render import new_cluster_lines, report_lines, salvage_lines
+from coordinator.tools.recovery.inspection import compare, inspect
+from coordinator.tools.recovery.nearby import check_survivor, newer_data
+from coordinator.tools.recovery.render import (
+    new_cluster_lines,
+    plan_lines,
+    report_lines,
+    salvage_lines,
+)
 from coordinator.tools.recovery.salvage import salvage
 from coordinator_client._shared.printing import escape_json, visible
 
@@ -47,15 +55,24 @@ REVISION_BUMP = click.option(
     "--peer-address", help="New host:port where it listens for other nodes.  [default: as before]"
 )
 @REVISION_BUMP
-def force_command(data_dir: str, peer_address: str | None, bump_revision: int) -> None:
+@click.option(
+    "--discard-newer",
+    is_flag=True,
+    help="Go on although a folder beside this one, or a backup in COORDINATOR_BACKUP_DIR, has newer writes.",
+)
+def force_command(
+    data_dir: str, peer_address: str | None, bump_revision: int, discard_newer: bool
+) -> None:
     """Makes a stopped node the only member of a new cluster.
 
     Use it for the last surviving member of a cluster that has lost its majority for good. Writes that other members
     acknowledged and this node never received are lost. Writes that it received are kept, even if they were never
-    committed.
+    committed. First compare all folders and backups with `coordinator inspect`: a damaged one may have more.
     """
     if peer_address is not None:
         parse_address("peer_address", peer_address)
+    if not discard_newer:
+        check_survivor(Path(data_dir), os.environ.get("COORDINATOR_BACKUP_DIR", ""))
     try:
         reborn = new_cluster.force_new_cluster(
             Path(data_dir), peer_address, revision_bump=bump_revision
@@ -101,6 +118,7 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
         file is None and settings.name == Settings.name and not (settings.cluster or settings.join)
     )
     chosen = alone or bool(flags["cluster"])
+    warn_of_newer_data(Path(snapshot), settings)
     try:
         reborn = new_cluster.restore_as(
             settings, Path(snapshot), bump_revision, Path(settings.data_dir), chosen=chosen
@@ -108,6 +126,13 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
     except StaleSetting as stale:
         raise stale.advising(given_command("coordinator restore", snapshot)) from None
     _print(new_cluster_lines(reborn, settings.data_dir))
+
+
+def warn_of_newer_data(snapshot: Path, settings: Settings) -> None:
+    """Prints which writes a restore leaves behind. It goes on, because going back is what a restore is for."""
+    backup_dir = settings.of(BackupSettings).backup_dir
+    if newer := newer_data(snapshot, Path(settings.data_dir), backup_dir):
+        click.echo(visible(f"warning: {newer}"), err=True)
 
 
 def given_command(name: str, argument: str) -> str:
@@ -121,20 +146,26 @@ def given_command(name: str, argument: str) -> str:
 
 
 @click.command("inspect")
-@click.argument("path", metavar="DATA_DIR|FILE")
+@click.argument("paths", metavar="DATA_DIR|FILE...", nargs=-1, required=True)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
-def inspect_command(path: str, as_json: bool) -> None:
+@click.option(
+    "--plan", "planning", is_flag=True, help="Print the steps of a recovery even for one path."
+)
+def inspect_command(paths: tuple[str, ...], as_json: bool, planning: bool) -> None:
     """Checks a node's data folder or a snapshot file. It reads every byte, describes the content and changes nothing.
 
-    Exits with 1 if something is damaged.
+    Given the folders of several stopped members, and backups, it compares them, and prints the steps of the recovery
+    that saves the most. Exits with 1 if something is damaged, or if you must choose among several histories.
     """
-    report = inspect(Path(path))
-    if as_json:
-        found = {"ok": report.ok, **msgspec.to_builtins(report)}
-        _print([escape_json(msgspec.json.encode(found).decode())])
+    if planning or len(paths) > 1:
+        damage, plan = compare([Path(each) for each in paths])
+        ok, lines = not (damage or plan.choices), plan_lines(damage, plan)
+        found = {"damage": damage, **msgspec.to_builtins(plan)}
     else:
-        _print(report_lines(report))
-    if not report.ok:
+        report = inspect(Path(paths[0]))
+        ok, lines, found = report.ok, report_lines(report), msgspec.to_builtins(report)
+    _print([escape_json(msgspec.json.encode({"ok": ok, **found}).decode())] if as_json else lines)
+    if not ok:
         sys.exit(EXIT_FAILED)
 
 

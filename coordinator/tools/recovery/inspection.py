@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +11,7 @@ import msgspec
 
 from coordinator.consensus import staging
 from coordinator.consensus.disk import LocalDisk
-from coordinator.consensus.folder import LOCK, Identity, read_identity
+from coordinator.consensus.folder import Identity, read_identity
 from coordinator.consensus.folder_ids import read_folder_ids
 from coordinator.consensus.journal import Journal
 from coordinator.consensus.journal_end import END
@@ -21,8 +21,10 @@ from coordinator.consensus.segments import PREFIX
 from coordinator.consensus.snapshots import Snapshot, SnapshotStore
 from coordinator.errors import ConfigError, DamageError, FatalError, HistoryForked, NewerFormat
 from coordinator.settings.core import MIB
-from coordinator.tools.recovery.advice import about_damage, about_fork, about_loss
+from coordinator.tools.recovery.advice import about_damage, about_fork
+from coordinator.tools.recovery.plan import Plan, plan
 from coordinator.tools.recovery.read_only_disk import ReadOnlyDisk
+from coordinator.tools.recovery.remains import Remains, in_use
 from coordinator.tools.recovery.stored_state import damaged, load_state, open_snapshot, recover
 
 ATTEMPTS_MAX = 5
@@ -93,7 +95,7 @@ class JournalReport(msgspec.Struct, frozen=True, kw_only=True):
     first_index: int = 0
     last_index: int = 0
     last_term: int = 0
-    """Of the last entry; 0: there is none. Operators choose the survivor of a cluster by it."""
+    """Of the last entry; 0: there is none."""
     commit_index: int = 0
     """The last one that was written to the journal; the real one may be higher."""
     torn_tail: TornTail | None = None
@@ -150,19 +152,31 @@ def inspect(path: Path) -> Report:
     return report
 
 
-def in_use(path: Path) -> bool:
-    """Returns whether a process uses a data folder now."""
+def compare(paths: Sequence[Path]) -> tuple[list[Damage], Plan]:
+    """Returns the damage of data folders and backups, and the plan for all. Raises ConfigError or FatalError."""
+    damage, copies = [], []
     try:
-        lock = os.open(path / LOCK, os.O_RDONLY | os.O_CLOEXEC)
-    except OSError:
-        return False
-    try:
-        fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        return False
-    except OSError:
-        return True
-    finally:
-        os.close(lock)
+        for path in dict.fromkeys(paths):
+            if in_use(path):
+                raise ConfigError(f"the data folder {path} is in use: stop its node first")
+            if path.is_dir() and not _has_data(os.listdir(path)):
+                if any(path.glob("*.snapshot")) or any(path.glob("*/identity.json")):
+                    raise ConfigError(
+                        f"{path} is no data folder: name the backups or folders in it"
+                    )
+                found = [Damage("", None, "it holds no data of a member")]
+            else:
+                found = inspect(path).damage
+                if path.is_dir() or not found:
+                    copies.append(Remains(path))
+            damage += [Damage(each.file, each.offset, f"{path}: {each.what}") for each in found]
+        return damage, plan(copies)
+    except OSError as error:
+        raise ConfigError(f"can't compare the copies: {error}") from error
+
+
+def _has_data(names: list[str]) -> bool:
+    return any(name.startswith((PREFIX, "snapshot-", "identity.")) for name in names)
 
 
 def _inspect_file(path: Path) -> Report:
@@ -192,7 +206,7 @@ class _Inspection:
         self._report = Report(path=str(path))
 
     def run(self) -> Report:
-        if not any(n.startswith((PREFIX, "snapshot-", "identity.")) for n in self._disk.names()):
+        if not _has_data(self._disk.names()):
             raise ConfigError(f"{self._path} is not the data folder of a member")
         if staging.activated(self._disk):
             self._report.warnings.append(
@@ -270,7 +284,6 @@ class _Inspection:
             self._note(bad)
         if recovery.lost is not None:
             self._note(recovery.loss())
-            report.advice = about_loss(self._path)
         elif bad is not None:
             report.advice = (
                 "The journal has all entries, so the node starts all the same. Check its disk"

@@ -1,22 +1,33 @@
-"""Reads what is intact in a data folder that may be damaged anywhere. Changes nothing."""
+"""Reads what is intact in a data folder that may be damaged anywhere, or in a backup. Changes nothing."""
 
 from __future__ import annotations
 
 import contextlib
+import fcntl
+import os
+from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
+from typing import Literal
 
 from coordinator.consensus import journal, staging
 from coordinator.consensus.disk import LocalDisk
-from coordinator.consensus.folder import Identity, is_alone, read_identity
+from coordinator.consensus.folder import LOCK, Identity, is_alone, read_identity
 from coordinator.consensus.folder_ids import read_folder_ids
 from coordinator.consensus.journal import Entry
 from coordinator.consensus.journal_end import END, LOST, EndFile
+from coordinator.consensus.landmarks import Fingerprint, Landmarks
 from coordinator.consensus.member_set import MemberSet, read_members
+from coordinator.consensus.recovery import check_not_forked
 from coordinator.consensus.segments import PREFIX, SegmentReader
 from coordinator.consensus.snapshots import Snapshot, SnapshotStore, index_in_name
-from coordinator.errors import DamageError, NewerFormat
+from coordinator.errors import DamageError, FatalError, NewerFormat
+from coordinator.state import commands
+from coordinator.state.model import Head
+from coordinator.state.new_cluster import split_head
 from coordinator.tools.recovery.read_only_disk import ReadOnlyDisk
+from coordinator.tools.recovery.stored_state import open_snapshot, recover
 
 
 @dataclass(frozen=True)
@@ -28,59 +39,168 @@ class FoundSnapshot:
     index: int
     intact: Snapshot | None
 
+    @cached_property
+    def head(self) -> Head | None:
+        """The beginning of its state, which most damage spares."""
+        try:
+            return split_head(iter(self.store.unchecked_slices(self.path.name)))[0]
+        except (DamageError, ValueError, RecursionError):
+            return None
+
+
+def in_use(path: Path) -> bool:
+    """Returns whether a process uses a data folder now."""
+    try:
+        lock = os.open(path / LOCK, os.O_RDONLY | os.O_CLOEXEC)
+    except OSError:
+        return False
+    try:
+        fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        return False
+    except OSError:
+        return True
+    finally:
+        os.close(lock)
+
+
+def newest_members(snapshots: list[FoundSnapshot], entries: dict[int, Entry]) -> MemberSet | None:
+    """Returns the last member set in a log."""
+    found = {each.index: each.intact.description.member_set for each in snapshots if each.intact}
+    for entry in entries.values():
+        if entry.content[:1] == journal.MEMBERS:
+            found[entry.index] = read_members(entry.content)
+    return found[max(found)] if found else None
+
+
+def decoded(entry: Entry) -> tuple[int, list[commands.DecodedProposal]]:
+    """Returns the time of an entry in milliseconds (0: none), and its proposals."""
+    if entry.content[:1] in journal.APPLICATION_KINDS:
+        with contextlib.suppress(*commands.UNREADABLE):
+            return commands.decode_commands(entry.content[1:])
+    return 0, []
+
 
 class Remains:
-    """The entries and snapshots that can still be read."""
+    """The entries and snapshots that can still be read in one copy of a cluster's data."""
 
     def __init__(self, path: Path) -> None:
-        """Raises OSError, ConfigError, or NewerFormat."""
+        """Raises OSError, ConfigError, NewerFormat, or for a backup DamageError."""
         self.path = path
-        self._disk = disk = ReadOnlyDisk(LocalDisk(path))
+        self.is_backup = path.is_file()
         self.identity: Identity | None = None
         self.entries: dict[int, Entry] = {}
         """By index, in ascending order, with gaps where the journal is damaged."""
+        self.doubtful: set[int] = set()
+        """The entries that a lost part of the journal may have replaced."""
         self.commit_index = 0
-        self.end_index = 0
-        """How far the journal is known to have gone."""
-        self._met: list[int] = []
-        with contextlib.suppress(DamageError):
-            staging.finish(disk)
-        with contextlib.suppress(DamageError):
-            self.identity = read_identity(path, disk)
-        with contextlib.suppress(DamageError):
-            if (ids := read_folder_ids(disk)) is not None:
-                self._met = list(ids.members)
-                ends = (EndFile(disk, name, ids.own).read() for name in (END, LOST))
-                self.end_index = max((end.last_index for end in ends if end), default=0)
-        self._read_journal()
-        self.snapshots = list(map(self._snapshot, SnapshotStore(disk).names()))
+        self.end = (0, 0)
+        """The position that the journal is known to have reached."""
+        self.folder_id = 0
+        self.met: dict[int, int] = {}
+        """The folder ids of the members that this one was ever connected to."""
+        self.landmarks: dict[int, Fingerprint] = {}
+        """Of committed entries, by index."""
+        if self.is_backup:
+            file = open_snapshot(path)
+            self.snapshots = [FoundSnapshot(path, file.store, file.snapshot.index, file.snapshot)]
+        else:
+            self._disk = ReadOnlyDisk(LocalDisk(path))
+            self._read_folder()
+
+    def has_committed(self, index: int) -> bool:
+        return index <= self.commit_index and index not in self.doubtful
+
+    def committed_positions(self) -> Iterator[tuple[int, int]]:
+        """Yields term and index of the entries that are known to be committed."""
+        # A backup that was salvaged from a damaged snapshot has no term.
+        yield from ((s.intact.term, s.index) for s in self.snapshots if s.intact and s.intact.term)
+        yield from ((e.term, i) for i, e in self.entries.items() if self.has_committed(i))
 
     @property
     def position(self) -> tuple[int, int]:
-        """Term and index of the last entry that can be read."""
+        """Term and index of the last entry that can be read, in the journal or a snapshot."""
         last = next(reversed(self.entries.values()), None)
-        return (0, 0) if last is None else (last.term, last.index)
+        saved = [(each.intact.term, each.index) for each in self.snapshots if each.intact]
+        return max([(0, 0) if last is None else (last.term, last.index), *saved])
 
-    @property
+    @cached_property
+    def time_ms(self) -> int:
+        """Of the last write that can be read; 0: not known."""
+        times = (decoded(entry)[0] for entry in reversed(self.entries.values()))
+        saved = [each.head.time_ms for each in self.snapshots if each.intact and each.head]
+        return max([next(filter(None, times), 0), *saved])
+
+    @cached_property
+    def cluster_id(self) -> int:
+        """The number that the cluster's first leader drew; 0: not known."""
+        heads = [(each, each.head.cluster_id) for each in self.snapshots if each.head]
+        if verified := [id for each, id in heads if each.intact and id > 0]:
+            return verified[0]
+        index = max((each.index for each, id in heads if id <= 0), default=1) + 1
+        while index in self.entries and self.has_committed(index):
+            for proposal in decoded(self.entries[index])[1]:
+                if isinstance(proposal.command, commands.LeaderElected):
+                    return proposal.command.cluster_id
+            index += 1
+        return max([0, *(id for _, id in heads)])
+
+    @cached_property
     def member_set(self) -> MemberSet | None:
         """The newest one that can be read."""
-        found = {
-            each.index: each.intact.description.member_set for each in self.snapshots if each.intact
-        }
-        for entry in self.entries.values():
-            if entry.content[:1] == journal.MEMBERS:
-                found[entry.index] = read_members(entry.content)
-        if found:
-            return found[max(found)]
-        return None if self.identity is None else self.identity.member_set
+        first = None if self.identity is None else self.identity.member_set
+        return newest_members(self.snapshots, self.entries) or first
+
+    @property
+    def member_ids(self) -> set[int]:
+        """Of present and removed members."""
+        found = self.member_set
+        return {*(each.id for each in found.members), *found.removed} if found else set()
 
     @property
     def alone(self) -> bool:
         """Whether nothing shows that the cluster has another voter."""
         member_set = self.member_set
         if member_set is None:
-            return not self._met
-        return is_alone(min(member_set.voters, default=0), member_set, self._met)
+            return not self.met
+        return is_alone(min(member_set.voters, default=0), member_set, self.met)
+
+    @cached_property
+    def condition(self) -> Literal["intact", "cut short", "damaged"]:
+        """Of a folder: its node starts as usual, waits to catch up, or refuses to start. Raises OSError."""
+        try:
+            check_not_forked(self._disk)
+            read_folder_ids(self._disk)
+            recovery = recover(ReadOnlyDisk(self._disk), owned=True)
+        except FatalError:
+            return "damaged"
+        if self.identity is None or self.member_set is None:
+            return "damaged"
+        sole_voter = is_alone(self.identity.member_id, self.member_set, self.met)
+        if sole_voter and recovery.lacks_entries:
+            return "damaged"
+        return "intact" if recovery.lost is None or sole_voter else "cut short"
+
+    def _read_folder(self) -> None:
+        disk = self._disk
+        with contextlib.suppress(DamageError):
+            staging.finish(disk)
+        with contextlib.suppress(DamageError):
+            self.identity = read_identity(self.path, disk)
+        with contextlib.suppress(DamageError):
+            if (ids := read_folder_ids(disk)) is not None:
+                self.folder_id, self.met = ids.own, ids.members
+        frame = self._read_journal()
+        end, lost = (EndFile(disk, name, self.folder_id).read() for name in (END, LOST))
+        self.end = max((each.position for each in (end, lost) if each), default=(0, 0))
+        if end is not None and end.frame == frame:
+            self.commit_index = max(self.commit_index, end.commit_index)
+        marks = Landmarks()
+        marks.load(disk, self.folder_id)
+        for index, entry in self.entries.items():
+            if self.has_committed(index):
+                marks.note(index, entry.term, entry.content)
+        self.landmarks = {each.index: each for each in marks}
+        self.snapshots = list(map(self._snapshot, SnapshotStore(disk).names()))
 
     def _snapshot(self, name: str) -> FoundSnapshot:
         store, intact = SnapshotStore(self._disk), None
@@ -93,15 +213,19 @@ class Remains:
         index = index_in_name(name) if intact is None else intact.index
         return FoundSnapshot(self.path / name, store, index, intact)
 
-    def _read_journal(self) -> None:
+    def _read_journal(self) -> int:
+        """Returns the number of the last frame."""
         last = 0
         for name in sorted(name for name in self._disk.names() if name.startswith(PREFIX)):
             for frame, payload in SegmentReader(self._disk, name, None).intact_frames():
+                if frame > last + 1:
+                    self.doubtful.update(i for i in self.entries if i > self.commit_index)
                 # A start writes the last frame again, with further records.
                 if frame >= last:
                     last = frame
                     with contextlib.suppress(DamageError):
                         self._replay(name, payload)
+        return last
 
     def _replay(self, name: str, payload: bytes) -> None:
         """Keeps the entries that were dropped for a snapshot, which may be damaged."""
@@ -123,4 +247,4 @@ class Remains:
 
     def _cut(self, index: int) -> None:
         while self.entries and next(reversed(self.entries)) >= index:
-            self.entries.popitem()
+            self.doubtful.discard(self.entries.popitem()[0])

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from coordinator.state.revision_jump import revision_by_clock
 from coordinator.tools.recovery.cluster_setting import differences
 from coordinator.tools.recovery.inspection import (
+    Damage,
     JournalReport,
     MemberReport,
     Report,
@@ -15,6 +16,7 @@ from coordinator.tools.recovery.inspection import (
     StateReport,
 )
 from coordinator.tools.recovery.new_cluster import NewClusterMember
+from coordinator.tools.recovery.plan import Plan
 from coordinator.tools.recovery.salvage import Salvaged
 from coordinator_client._shared.sizes import size_text
 
@@ -47,8 +49,24 @@ def report_lines(report: Report) -> Iterator[str]:
     yield "ok" if report.ok else "DAMAGED"
 
 
+def plan_lines(damage: list[Damage], plan: Plan) -> Iterator[str]:
+    """Yields the lines of a comparison of copies."""
+    for label, texts in (
+        ("damage", [each.what for each in damage]),
+        ("copy", plan.copies),
+        ("note", plan.notes),
+        ("lost", plan.losses),
+        ("choice", plan.choices),
+    ):
+        yield from (f"{label:<10}{text}" for text in texts)
+    for number, step in enumerate(plan.steps, 1):
+        yield f"step {number:<5}{step}"
+
+
 def salvage_lines(found: Salvaged, output: str) -> Iterator[str]:
     """Yields the lines that describe a salvaged backup, and what it lacks."""
+    if found.unseen:
+        yield f"warning: no data of {', '.join(found.unseen)} was read, which may have further writes"
     base = "the journal" if found.base is None else f"{found.base} and the journal"
     yield (
         f"saved     {output}: {found.machine.key_count} keys at revision {found.machine.revision}, up to entry "

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from itertools import combinations
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -20,9 +21,9 @@ from coordinator.state import commands
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Failure
 from coordinator.state.snapshot import Section, prepare_readable
-from coordinator.tools.recovery.inspection import in_use
-from coordinator.tools.recovery.remains import FoundSnapshot, Remains
-from coordinator.tools.recovery.stored_state import load_state, open_snapshot
+from coordinator.tools.recovery.histories import History, conflict
+from coordinator.tools.recovery.remains import FoundSnapshot, Remains, decoded, in_use
+from coordinator.tools.recovery.stored_state import load_state
 
 
 @dataclass
@@ -36,6 +37,12 @@ class Salvaged:
     term: int = 0
     """Both of its last entry."""
     losses: list[str] = field(default_factory=list)
+    unseen: list[str] = field(default_factory=list)
+    """The members whose data was not read."""
+
+    @property
+    def position(self) -> tuple[int, int]:
+        return self.term, self.index
 
 
 def salvage(sources: Sequence[Path], output: Path, *, stop_at_gap: bool = False) -> Salvaged:
@@ -46,69 +53,47 @@ def salvage(sources: Sequence[Path], output: Path, *, stop_at_gap: bool = False)
     if os.path.lexists(output):
         raise ConfigError(f"{output} exists: name a new file")
     try:
-        folders = [_read_folder(path) for path in sources if not path.is_file()]
-        backups = [_read_backup(path) for path in sources if path.is_file()]
-        member_set = _check_one_cluster(folders, backups)
-        snapshots = [each for folder in folders for each in folder.snapshots] + backups
-        entries = _merged(folders)
-        found = _begin(snapshots, entries, stop_at_gap=stop_at_gap)
-        ends = [*entries, *(f.end_index for f in folders), *(each.index for each in snapshots)]
-        _replay(found, entries, max(ends), stop_at_gap=stop_at_gap)
+        history = _one_history([_read(path) for path in sources])
+        found = best_state(history, stop_at_gap=stop_at_gap)
         if found.index == 1:
             raise DamageError("nothing can be read there: restore a backup")
+        member_set = history.member_set or member_set_of((Peer(1, "unknown", "unknown:0"),))
         _write(found, member_set, output)
     except OSError as error:
         raise ConfigError(f"can't salvage: {error}") from error
     return found
 
 
-def _read_folder(path: Path) -> Remains:
-    if not path.is_dir():
+def best_state(history: History, *, stop_at_gap: bool = False) -> Salvaged:
+    """Returns the state with all that can be read; its index is 1 if that is nothing. Raises OSError."""
+    found = _begin(history.snapshots, history.entries, stop_at_gap=stop_at_gap)
+    _replay(found, history, stop_at_gap=stop_at_gap)
+    # A longer log of an earlier term was replaced, so its end is no loss.
+    term, index = max(max(each.end for each in history.copies), found.position)
+    end = max([index, *history.entries, *(each.index for each in history.snapshots)])
+    if end > found.index:
+        found.losses.append(_gap(found, end, 0))
+    elif term > found.term > 0:
+        found.losses.append(f"the writes after term {found.term}, up to log entry {index}")
+    found.unseen = history.unseen()
+    return found
+
+
+def _read(path: Path) -> Remains:
+    if not path.exists():
         raise ConfigError(f"there is no data folder or snapshot file {path}")
     if in_use(path):
         raise ConfigError(f"the data folder {path} is in use: stop its node first")
     return Remains(path)
 
 
-def _read_backup(path: Path) -> FoundSnapshot:
-    file = open_snapshot(path)
-    return FoundSnapshot(path, file.store, file.snapshot.index, file.snapshot)
-
-
-def _check_one_cluster(folders: list[Remains], backups: list[FoundSnapshot]) -> MemberSet:
-    """Returns some member set of the cluster; a restore does not use it."""
-    if not folders:
+def _one_history(copies: list[Remains]) -> History:
+    if all(each.is_backup for each in copies):
         raise ConfigError("name at least one data folder")
-    if len({folder.identity.cluster_key for folder in folders if folder.identity}) > 1:
-        raise ConfigError("the data folders belong to different clusters")
-    sets = [found for folder in folders if (found := folder.member_set) is not None]
-    ids = {id for each in sets for id in _ids(each)}
-    for backup in backups:
-        if ids and backup.intact and ids.isdisjoint(_ids(backup.intact.description.member_set)):
-            raise ConfigError(f"{backup.path} is a backup of another cluster")
-    return sets[0] if sets else member_set_of((Peer(1, "unknown", "unknown:0"),))
-
-
-def _ids(member_set: MemberSet) -> list[int]:
-    return [*(member.id for member in member_set.members), *member_set.removed]
-
-
-def _merged(folders: list[Remains]) -> dict[int, Entry]:
-    """Returns the most up-to-date log, with the committed entries of the others in its gaps."""
-    newest, *others = sorted(folders, key=lambda folder: folder.position, reverse=True)
-    entries = dict(newest.entries)
-    for other in others:
-        # Logs that share an entry are equal up to there.
-        shared = (index for index, entry in other.entries.items() if entries.get(index) == entry)
-        valid = max(other.commit_index, max(shared, default=0))
-        for index, entry in other.entries.items():
-            if index > valid:
-                break
-            if entries.setdefault(index, entry) != entry and index <= newest.commit_index:
-                raise ConfigError(
-                    f"{newest.path} and {other.path} have different histories, at entry {index}: salvage each by itself"
-                )
-    return entries
+    for one, other in combinations(copies, 2):
+        if reason := conflict(one, other):
+            raise ConfigError(f"{reason}: `coordinator inspect` with the same paths groups them")
+    return History(copies)
 
 
 def _begin(
@@ -126,11 +111,18 @@ def _begin(
     gap = found.index + 1
     while gap in entries:
         gap += 1
+    partial: list[Salvaged] = []
     for each in snapshots:
         if each.index >= gap and not stop_at_gap:
             with contextlib.suppress(DamageError):
-                return _read_damaged(each, needs_all_keys=gap > 2)
-    return found
+                read = _read_damaged(each, needs_all_keys=gap > 2)
+                read.term = entries[each.index].term if each.index in entries else 0
+                partial = [max([*partial, read], key=_extent)]
+    return partial[0] if partial else found
+
+
+def _extent(found: Salvaged) -> tuple[int, int, int]:
+    return found.machine.revision, found.machine.key_count, -len(found.losses)
 
 
 def _read_damaged(snapshot: FoundSnapshot, *, needs_all_keys: bool) -> Salvaged:
@@ -156,9 +148,9 @@ def _read_damaged(snapshot: FoundSnapshot, *, needs_all_keys: bool) -> Salvaged:
     return Salvaged(machine, snapshot.path, snapshot.index, 0, losses)
 
 
-def _replay(found: Salvaged, entries: dict[int, Entry], end: int, *, stop_at_gap: bool) -> None:
-    """Applies the entries after a state, committed or not. `end`: how far the log is known to have gone."""
-    machine, applied, failed = found.machine, 0, 0
+def _replay(found: Salvaged, history: History, *, stop_at_gap: bool) -> None:
+    """Applies the entries after a state, committed or not."""
+    machine, entries, applied, failed = found.machine, history.entries, 0, 0
     # The authors of later writes may be among the lost users. Their rights were checked when they wrote.
     suspended = bool(found.losses) and machine.accounts.enabled
     machine.accounts.enabled &= not suspended
@@ -167,7 +159,13 @@ def _replay(found: Salvaged, entries: dict[int, Entry], end: int, *, stop_at_gap
         if index > found.index + 1:
             if stop_at_gap:
                 break
-            found.losses.append(_gap(found, index - 1, _time_of(entry)))
+            found.losses.append(_gap(found, index - 1, decoded(entry)[0]))
+        if history.may_be_replaced(index):
+            if stop_at_gap:
+                break
+            found.losses.append(
+                f"any writes with which a later leader replaced those of term {entry.term}, up to log entry {index}"
+            )
         found.index, found.term = index, entry.term
         if entry.content[:1] in APPLICATION_KINDS:
             if found.losses:
@@ -182,8 +180,6 @@ def _replay(found: Salvaged, entries: dict[int, Entry], end: int, *, stop_at_gap
             f"{applied:,} later commands were applied without what is lost, so their revisions and the results of "
             f"their conditions may differ; {failed:,} of them failed"
         )
-    if end > found.index:
-        found.losses.append(_gap(found, end, 0))
 
 
 def _use_version(machine: StateMachine, version: int) -> None:
@@ -196,24 +192,19 @@ def _use_version(machine: StateMachine, version: int) -> None:
 def _gap(found: Salvaged, last: int, until_ms: int) -> str:
     first, head = found.index + 1, found.machine.head
     entries = f"log entry {first}" if first == last else f"log entries {first} to {last}"
-    times = "".join(_moment("from", head.time_ms)) + "".join(_moment("until", until_ms))
+    times = moment("from", head.time_ms) + moment("until", until_ms)
     what = f"writes after revision {head.revision}"
     if first == 2:
         what = "the first writes; if users were created in them, authentication is now off"
     return f"{entries}{times}: {what}"
 
 
-def _time_of(entry: Entry) -> int:
-    if entry.content[:1] in APPLICATION_KINDS:
-        with contextlib.suppress(*commands.UNREADABLE):
-            return commands.decode_commands(entry.content[1:])[0]
-    return 0
-
-
-def _moment(word: str, time_ms: int) -> Iterator[str]:
+def moment(word: str, time_ms: int) -> str:
+    """Returns a time as an addition to a sentence; empty if it is not known."""
     with contextlib.suppress(ValueError, OverflowError):
         if time_ms:
-            yield f", {word} {datetime.fromtimestamp(time_ms / 1_000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+            return f", {word} {datetime.fromtimestamp(time_ms / 1_000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+    return ""
 
 
 def _write(found: Salvaged, member_set: MemberSet, output: Path) -> None:

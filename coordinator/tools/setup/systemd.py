@@ -24,6 +24,7 @@ from typing import BinaryIO
 from coordinator.errors import ConfigError, FatalError
 from coordinator.features.backups.settings import BackupSettings
 from coordinator.settings.core import Member, Settings
+from coordinator.tools.recovery.command import warn_of_newer_data
 from coordinator.tools.recovery.new_cluster import check_revisions_grow, cluster_key_in, restore_as
 from coordinator.tools.recovery.render import warnings
 from coordinator.tools.recovery.stored_state import format_in
@@ -256,6 +257,7 @@ class Service:
                 with open(received, "wb") as copy:
                     shutil.copyfileobj(snapshot, copy)
                 snapshot = received
+            warn_of_newer_data(snapshot, settings)
             # The node runs on until the snapshot has proved to be whole.
             member = restore_as(settings, snapshot, revision_bump, restored, chosen=bool(cluster))
             stack.close()

@@ -142,3 +142,11 @@ def test_a_refused_replacement_removes_nothing(coordctl: Coordctl, given: str, c
     coordctl.client.answers["members"] = MEMBERS
     coordctl.run("member", "replace", *given.split(), code=code)
     assert [call[0] for call in coordctl.client.calls] == ["members"]
+
+
+@pytest.mark.parametrize("error", [Unavailable, errors.DeadlineExceeded])
+def test_replace_says_that_it_needs_a_majority(coordctl: Coordctl, error: type[Exception]) -> None:
+    coordctl.client.answers["members"] = error("no leader")
+    said = coordctl.run("member", "replace", "n2", code=4).stderr
+    assert "needs a majority" in said and "coordinator inspect" in said
+    assert coordctl.client.calls == [("members", (), {"linearizable": True})]

@@ -14,6 +14,7 @@ from msgspec import Meta, Struct
 
 from coordinator_client._shared.diagnosis import authorities
 from coordinator_client._shared.diagnosis.facts import Examination, ExaminedMember, Vitals
+from coordinator_client._shared.diagnosis.recovery import compare_copies
 from coordinator_client._shared.diagnosis.troubles import SYNC_S_MAX, TROUBLES
 from coordinator_client._shared.sizes import size_text
 
@@ -143,14 +144,12 @@ def _majority(case: _Case) -> _Found:
     abstaining = [
         each.name for each in voters if each.vitals and each.vitals.trouble == "journal-lost"
     ]
-    recover = "run `coordinator force-new-cluster` on the intact member with the newest log."
     if running < needed:
         yield (
             "critical",
             "",
             f"There is no majority: only {count} can be reached, and writes need {needed}.",
-            f"Start {_listed(down)}, or repair the network. If the data of a majority is lost for good, restore a "
-            "backup, or run `coordinator force-new-cluster` on a survivor.",
+            f"Start {_listed(down)}, or repair the network. If a majority can't be started, {compare_copies()}.",
         )
     elif not case.cluster.leader and running - len(abstaining) < needed:
         yield (
@@ -158,9 +157,9 @@ def _majority(case: _Case) -> _Found:
             "",
             f"There is no leader: {_listed(abstaining)} can't vote after a loss in the journal, and an election needs "
             f"{needed} of {len(voters)} voters.",
-            f"Start {_listed(down)}. If that is not enough, {recover}"
+            f"Start {_listed(down)}. If that is not enough, {compare_copies()}."
             if down
-            else f"Stop all nodes, and {recover}",
+            else f"If this lasts, {compare_copies()}.",
         )
     elif not case.cluster.leader:
         yield (

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal
 
+from coordinator_client._shared.diagnosis.recovery import compare_copies
+
 SYNC_S_MAX = 0.05
 """A sync of the journal that takes longer is slow."""
 
@@ -36,8 +38,7 @@ TROUBLES: Mapping[str, tuple[str, str]] = {
     ),
     "journal-lost": (
         "{name} has lost the end of its journal, and neither leads nor serves until it has caught up.",
-        "Start the members that are down: the others must elect a leader without it. If they are too few, run "
-        "`coordinator force-new-cluster` on the intact member with the newest log. Check its disk.",
+        f"Check its disk, and start the members that are down. If they elect no leader, {compare_copies()}.",
     ),
     "disk-slow": (
         "The disk of {name} is slow.",

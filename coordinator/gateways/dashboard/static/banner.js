@@ -91,8 +91,8 @@ function remedy(missing, lacking, reachable) {
   }
   return [
     `Start ${someOf(missing, lacking)}, or repair the network. `,
-    "Only if they are lost for good, use ",
-    h("code", null, "coordinator force-new-cluster"),
+    "Only if they are lost for good, compare all data folders and backups with ",
+    h("code", null, "coordinator inspect"),
     ".",
   ];
 }

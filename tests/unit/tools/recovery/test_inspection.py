@@ -9,7 +9,8 @@ import pytest
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.folder import MemberFolder
 from coordinator.errors import ConfigError
-from coordinator.tools.recovery.inspection import TornTail, in_use, inspect
+from coordinator.tools.recovery.inspection import TornTail, inspect
+from coordinator.tools.recovery.remains import in_use
 from coordinator.tools.recovery.render import report_lines
 from tests.unit.tools.recovery.stage import TERM, content, entries, state_after, write_member
 

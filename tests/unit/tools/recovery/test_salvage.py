@@ -8,15 +8,25 @@ import pytest
 from click.testing import CliRunner
 
 from coordinator.cli import main
+from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.folder import Storage
 from coordinator.consensus.journal import NO_OP, REGULAR
 from coordinator.consensus.member_set import member_set_of
 from coordinator.consensus.settings import EngineSettings
-from coordinator.consensus.snapshots import Description
+from coordinator.consensus.snapshots import Description, SnapshotStore
 from coordinator.errors import ConfigError, DamageError, HistoryForked
 from coordinator.features.backups.settings import BackupSettings
 from coordinator.settings.core import Settings
-from coordinator.state.commands import Put, Write
+from coordinator.state.commands import (
+    AddUser,
+    ChangeAccounts,
+    EnableAuth,
+    GrantRole,
+    LeaderElected,
+    Put,
+    UseVersion,
+    Write,
+)
 from coordinator.tools.recovery.advice import advised
 from coordinator.tools.recovery.inspection import inspect
 from coordinator.tools.recovery.new_cluster import force_new_cluster
@@ -56,6 +66,13 @@ def write_folder(
         journal.sync()
     storage.release()
     return path
+
+
+def write_backup(file: Path, contents: list[bytes], members: int = 3) -> Path:
+    description = Description(len(contents) + 1, TERM, member_set_of(PEERS[:members]))
+    store = SnapshotStore(LocalDisk(file.parent))
+    snapshot = store.write(description, state_after(contents).capture().encode())
+    return (file.parent / snapshot.name).rename(file)
 
 
 def spoil(folder: Path, key: bytes) -> None:
@@ -121,6 +138,29 @@ def test_a_damaged_snapshot_is_read_as_far_as_possible(tmp_path: Path) -> None:
     assert f"the changes after revision {lost[0] + 1}" in found.losses[1]
 
 
+def test_the_least_damaged_snapshot_is_read(tmp_path: Path) -> None:
+    one = write_folder(tmp_path / "1", snapshot_of=20, contents=large_entries())
+    two = shutil.copytree(one, tmp_path / "2")
+    for folder, size in ((one, 500_000), (two, -1)):
+        (snapshot,) = folder.glob("snapshot-*")
+        content = snapshot.read_bytes()
+        snapshot.write_bytes(content[:size] + bytes([content[-1] ^ 1]))
+    salvage([one, two], tmp_path / "out")
+    assert not missing(tmp_path / "out")
+
+
+def test_authentication_stays_on_after_a_damaged_snapshot(tmp_path: Path) -> None:
+    changes = AddUser("root"), GrantRole("root", "root"), EnableAuth(b"secret")
+    contents = large_entries()
+    contents.insert(18, bundle([UseVersion(2), *map(ChangeAccounts, changes)]))
+    folder = write_folder(tmp_path / "d", snapshot_of=20, contents=contents)
+    (snapshot,) = folder.glob("snapshot-*")
+    snapshot.write_bytes(snapshot.read_bytes()[:-8] + bytes(8))
+    assert "without its checksum" in salvage([folder], tmp_path / "out").losses[0]
+    assert open_snapshot(tmp_path / "out").load().accounts.enabled
+    assert not missing(tmp_path / "out")
+
+
 @pytest.mark.ci
 @pytest.mark.parametrize("seed", range(3))
 def test_any_damage_gives_a_backup_that_loads_or_a_clear_error(tmp_path: Path, seed: int) -> None:
@@ -168,12 +208,17 @@ def test_a_shortened_journal_is_no_torn_tail_and_no_survivor(tmp_path: Path) -> 
 def test_advice_fits_the_cluster_and_names_the_backup(tmp_path: Path, members: int) -> None:
     folder = write_folder(tmp_path / "d", members=members)
     spoil(folder, b"/k12")
-    backups = [tmp_path / f"2020010{day}T000000Z-n1-{1:016x}-r5.snapshot" for day in (1, 2)]
-    for backup in backups:
-        backup.touch()
+    backups = [
+        tmp_path / f"2020010{n}T000000Z-n1-{n // 4:016x}-r{n}.snapshot" for n in (1, 2, 3, 4)
+    ]
+    write_backup(backups[0], entries(1), members)
+    write_backup(backups[1], entries(2), members)
+    backups[2].touch()
+    write_backup(backups[3], [bundle([LeaderElected(TERM, 6)]), *entries(30)], members)
     settings = Settings().having(BackupSettings(backup_dir=str(tmp_path)))
     message = str(advised(DamageError("bad"), folder, settings))
-    assert f"coordinator salvage {folder} {backups[1]} " in message
+    command = "salvage" if members == 1 else "inspect"
+    assert f"coordinator {command} {folder} {backups[1]} " in message
     forked = str(advised(HistoryForked("forked"), folder))
     for advice in (message, inspect(folder).advice, forked):
         assert f"Keep {folder}" in advice and "empty" not in advice and "delete" not in advice

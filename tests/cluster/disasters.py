@@ -1,0 +1,176 @@
+"""Writes the folders and backups of a cluster, and damages, ages and mixes them by a seed.
+
+What they still allow is found without the code under test: an entry can be read if its bytes are in a journal, or if a
+snapshot that covers it was left alone. Each entry has its own frame, and damage to a journal always hits an entry.
+"""
+
+from __future__ import annotations
+
+import random
+import shutil
+from pathlib import Path
+
+from coordinator.consensus.disk import LocalDisk
+from coordinator.consensus.folder import Storage
+from coordinator.consensus.interface import Peer
+from coordinator.consensus.journal import MEMBERS, NO_OP, REGULAR, Entry
+from coordinator.consensus.member_set import encode_member_set, member_set_of
+from coordinator.consensus.settings import EngineSettings
+from coordinator.consensus.snapshots import Description, SnapshotStore
+from coordinator.server.bootstrap import cluster_key, member_id
+from coordinator.settings.core import Settings
+from coordinator.state.commands import LeaderElected, Put, Write
+from tests.unit.state.workload import bundle
+from tests.unit.tools.recovery.stage import state_after
+
+LAST = 26
+TOKEN = Settings.cluster_token
+VALUE = bytes(9_000)
+"""Large enough for journals of several files."""
+DAMAGES = ("cut", "cut", "hole", "hole", "file", "snapshot", "identity", "gone", "empty")
+
+
+def put(prefix: str, index: int, term: int) -> Entry:
+    return Entry(REGULAR + bundle([Write(Put(f"/{prefix}/{index}".encode(), VALUE))]), index, term)
+
+
+class Disaster:
+    """The acknowledged write of entry N is the key /kept/N. Those that were replaced are below /stale/."""
+
+    def __init__(self, root: Path, seed: int, addresses: list[str]) -> None:
+        """`addresses`: five, for the peers."""
+        self.root, self._chance = root, random.Random(seed)
+        chance, size = self._chance, seed % 5 + 1
+        voters = size - (size > 1 and chance.random() < 0.4)
+        self.peers = tuple(
+            Peer(member_id(TOKEN, f"n{n}"), f"n{n}", addresses[n - 1], n <= voters)
+            for n in range(1, size + 1)
+        )
+        self._founders = tuple(each for each in self.peers if each.voter)
+        self.change = chance.randrange(8, LAST - 3)
+        """The first entry of the second term."""
+        self._log = self._new_log("kept")
+        self.writes = {each.index for each in self._log if VALUE in each.content}
+        self._snapshots: dict[Path, int] = {}
+        self.known_end = 0
+        """The last entry of which the files have a trace."""
+        self.gone: list[str] = []
+        self.folders = {peer.name: self._member(peer) for peer in self.peers}
+        self.backups = [self._backup(f"b{n}", self._log) for n in range(chance.randrange(3))]
+        if self.backups and chance.random() < 0.3:
+            self._spoil_snapshot(self.backups[0])
+        self.readable = self._readable()
+        self.strangers = self._strangers()
+
+    def _new_log(self, prefix: str) -> list[Entry]:
+        log = {i: put(prefix, i, 1 + (i >= self.change)) for i in range(2, LAST + 1)}
+        for term, index in ((1, 2), (2, self.change)):
+            elected = LeaderElected(term, self._chance.getrandbits(62))
+            log[index] = Entry(NO_OP, index, term)
+            log[index + 1] = Entry(REGULAR + bundle([elected]), index + 1, term)
+        log[4] = Entry(MEMBERS + encode_member_set(member_set_of(self.peers)), 4, 1)
+        return list(log.values())
+
+    def _member(self, peer: Peer) -> Path:
+        chance, path = self._chance, self.root / peer.name / "data"
+        end = chance.choice((LAST, LAST, chance.randrange(6, LAST)))
+        log = self._log[: end - 1]
+        if len(self._founders) > 2 and chance.random() < 0.3:
+            stale = [put("stale", self.change + n, 1) for n in range(chance.randrange(1, 9))]
+            end = max(end, self.change - 1)
+            log = [*self._log[: self.change - 2], *stale, *log[self.change - 2 :]]
+        self._write(path, peer, log, chance.choice((0, chance.randrange(5, end))))
+        damages = chance.sample(DAMAGES, chance.choice((0, 0, 1, 1, 2)))
+        print(f"{peer.name}: voter {peer.voter}, up to {end}, {len(log)} entries, {damages}")
+        for damage in sorted(damages, key=DAMAGES.index):
+            self._damage(path, damage, log)
+        if {"gone", "empty"} & set(damages):
+            self.gone.append(peer.name)
+        else:
+            self.known_end = max(self.known_end, end)
+        return path
+
+    def _write(self, path: Path, peer: Peer, log: list[Entry], snapshot_of: int) -> None:
+        key = cluster_key(TOKEN, tuple(each.name for each in self._founders))
+        peers = self._founders if peer.voter else self.peers
+        path.mkdir(parents=True)
+        storage = Storage(EngineSettings(peer.name, peers, key, path, "", journal_size_bytes_max=1))
+        journal = storage.journal
+        journal.append(NO_OP, 1, 0)
+        storage.folder_ids.own = peer.id
+        storage.recovery._end_file._folder_id = peer.id
+        storage.folder_ids.members = {each.id: each.id for each in self.peers if each != peer}
+        storage.finish_recovery()
+        for entry in log:
+            if entry.index <= journal.last_index:
+                journal.cut(entry.index)
+            journal.set_state(entry.term, 0)
+            journal.append(entry.content, entry.index, entry.term)
+            if b"/stale/" not in entry.content:
+                journal.commit_index = max(
+                    journal.commit_index, entry.index - self._chance.choice((1, 2))
+                )
+            journal.sync()
+        if snapshot_of:
+            self._snapshots[self._snapshot(path, self._log, snapshot_of)] = snapshot_of
+            journal.drop_before(snapshot_of)
+            journal.sync()
+        storage.release()
+
+    def _snapshot(self, folder: Path, log: list[Entry], index: int) -> Path:
+        state = state_after([e.content[1:] for e in log[: index - 1] if e.content[:1] == REGULAR])
+        description = Description(index, log[index - 2].term, member_set_of(self.peers))
+        store = SnapshotStore(LocalDisk(folder))
+        return folder / store.write(description, state.capture().encode()).name
+
+    def _backup(self, name: str, log: list[Entry]) -> Path:
+        index = self._chance.randrange(5, LAST + 1)
+        file = self._snapshot(self.root, log, index).rename(self.root / f"{name}.snapshot")
+        self._snapshots[file] = index
+        return file
+
+    def _spoil_snapshot(self, file: Path) -> None:
+        file.write_bytes(file.read_bytes()[:20])
+        del self._snapshots[file]
+
+    def _damage(self, path: Path, damage: str, log: list[Entry]) -> None:
+        files = sorted(path.glob("journal-*"))
+        if damage in ("cut", "hole"):
+            writes = [each.content for each in log if VALUE in each.content]
+            target = self._chance.choice(writes[-3:] if damage == "cut" else writes)
+            for number, file in enumerate(files):
+                before, found, after = file.read_bytes().partition(target)
+                if found:
+                    file.write_bytes(before + (b"?" * len(found) + after) * (damage == "hole"))
+                    for later in files[number + 1 :] * (damage == "cut"):
+                        later.unlink()
+                    break
+        elif damage == "file":
+            self._chance.choice(files).unlink()
+        elif damage == "snapshot":
+            for file in path.glob("snapshot-*"):
+                self._spoil_snapshot(file)
+        elif damage == "identity":
+            (path / "identity.json").write_text("?")
+        else:
+            shutil.rmtree(path, ignore_errors=True)
+            if damage == "empty":
+                path.mkdir()
+
+    def _readable(self) -> set[int]:
+        saved = max((i for file, i in self._snapshots.items() if file.exists()), default=0)
+        journals = b"".join(file.read_bytes() for file in self.root.glob("n?/data/journal-*"))
+        return {i for i in self.writes if i <= saved or self._log[i - 2].content in journals}
+
+    def _strangers(self) -> list[Path]:
+        """Copies of a cluster with the same settings. Only its id differs, so our folders must still have theirs."""
+        for folder in self.folders.values():
+            journal = b"".join(file.read_bytes() for file in folder.glob("journal-*"))
+            saved = any(file.parent == folder and file.exists() for file in self._snapshots)
+            if not saved and not all(each.content in journal for each in self._log[:4]):
+                return []
+        log, kind = self._new_log("foreign"), self._chance.randrange(3)
+        if kind == 0:
+            self._write(self.root / "foreign/data", self.peers[0], log, 0)
+            return [self.root / "foreign/data"]
+        return [self._backup("foreign", log)] if kind == 1 else []

@@ -1,0 +1,214 @@
+"""An operator who does exactly what is printed keeps all that the files allow, and is told of every loss."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import re
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from coordinator.cli import main
+from coordinator.tools.localcluster import launch
+from coordinator.tools.recovery.cluster_setting import member_data
+from coordinator_client import connect
+from tests.cluster import nursery
+from tests.cluster.disasters import LAST, Disaster
+from tests.ports import find_free_ports
+from tests.waiting import wait_until
+
+WAIT_S = 60
+FIRST = 1_000 * int(os.environ.get("SEED") or 1)
+KEYS = [f"/{kind}/{n}" for kind in ("kept", "stale", "foreign") for n in range(2 * LAST)]
+
+
+def coordinator(*words: object) -> str:
+    done = CliRunner().invoke(main, list(map(str, words)), catch_exceptions=False)
+    print("$ coordinator", *words, f"\n{done.output}")
+    # These two exit with 1 if something is damaged or lost.
+    assert done.exit_code == 0 or (done.exit_code == 1 and words[0] in ("inspect", "salvage"))
+    return done.output
+
+
+def commands(text: str) -> list[list[str]]:
+    return [shlex.split(each) for each in re.findall("`(.*?)`", text)]
+
+
+def ask(disaster: Disaster) -> str:
+    """Returns the plan. The operator knows which cluster is theirs, and nothing else."""
+    paths = [*disaster.strangers, *disaster.folders.values(), *disaster.backups]
+    for folder in disaster.folders.values():
+        if any(folder.glob("*")) and len(disaster.peers) > 1:
+            advice = coordinator("inspect", folder).partition("\nadvice")[2]
+            named = {words[1] for words in commands(advice) if words[0] == "coordinator"}
+            assert named <= {"inspect"}, "a recovery was chosen without a look at the other copies"
+    said = coordinator("inspect", "--plan", *filter(Path.exists, paths))
+    if choices := commands("\n".join(re.findall("^choice .*", said, re.M))):
+        (ours,) = (words for words in choices if str(disaster.strangers[0]) not in words)
+        return coordinator(*ours[1:])
+    return said
+
+
+class WorstElection:
+    """Stands for the nodes: of those that are started first, the most outdated one that can win does."""
+
+    def __init__(self) -> None:
+        self._keys: set[str] | None = None
+
+    def start(self, folders: dict[str, str]) -> None:
+        if self._keys is not None:
+            return
+        found = [member_data(Path(each)) for each in folders.values()]
+        logs = sorted(filter(None, found), key=lambda each: (each.last_term, each.last_index))
+        members = logs[-1].members
+        assert set(folders) <= {each.name for each in members.members if each.voter}
+        # Of two members, one with a shortened journal votes for the other.
+        winner = logs[-1 if len(members.members) == len(found) == 2 else len(members.voters) // 2]
+        state = winner.load()
+        self._keys = {key for key in KEYS if state.get(key.encode())}
+
+    def wait(self) -> None:
+        assert self._keys is not None
+
+    def join(self, command: list[str], flag: str) -> None:
+        self.wait()
+
+    def keys(self) -> set[str]:
+        return self._keys or set()
+
+
+class Nodes:
+    """Real ones."""
+
+    def __init__(self, disaster: Disaster, addresses: list[str]) -> None:
+        self._disaster = disaster
+        self._peers = {each.name: each for each in disaster.peers}
+        self._addresses = dict(zip(self._peers, addresses, strict=False))
+        self._endpoints: list[str] = []
+        self._processes: list[launch.Process] = []
+
+    def start(self, folders: dict[str, str], *flags: str) -> None:
+        for name, folder in folders.items():
+            arguments = [
+                "serve",
+                f"--name={name}",
+                f"--data-dir={Path(folder).absolute()}",
+                f"--client-address={self._addresses[name]}",
+                f"--peer-address={self._peers[name].address}",
+                *flags,
+            ]
+            log = self._disaster.root / f"{name}.log"
+            self._processes.append((*nursery.start(arguments, log), ""))
+            self._endpoints.append(self._addresses[name])
+
+    def wait(self) -> None:
+        with connect(self._endpoints, timeout_s=WAIT_S) as client:
+            client.members(linearizable=True)
+
+    def join(self, command: list[str], flag: str) -> None:
+        name, endpoints = command[3], ",".join(self._endpoints)
+        self.wait()
+        options = "--endpoints", endpoints, "--timeout", str(WAIT_S)
+        subprocess.run(
+            [sys.executable, "-m", "coordinator_client.cli", *options, *command[1:]], check=True
+        )
+        flags = [f"--join={endpoints}", *[flag] * (flag == "--rejoin")]
+        self.start({name: f"{name}-empty"}, *flags)
+        with connect(self._addresses[name], timeout_s=WAIT_S) as client:
+            wanted = name, self._peers[name].voter
+            wait_until(
+                lambda: wanted in {(m.name, m.voter) for m in client.members(linearizable=True)},
+                WAIT_S,
+                lambda: f"{name} has not joined",
+            )
+
+    def keys(self) -> set[str]:
+        """Returns those that every node serves, after it has taken a write."""
+        found = []
+        for endpoint in self._endpoints:
+            with connect(endpoint, timeout_s=WAIT_S) as client:
+                client.members(linearizable=True)
+                client.put("/served")
+                kvs = client.range("/", prefix=True, keys_only=True).kvs
+                found.append({os.fsdecode(each.key) for each in kvs} & set(KEYS))
+                assert len(client.members(linearizable=True)) == len(self._endpoints)
+        assert all(one == other for one, other in itertools.pairwise(found))
+        return found[0] if found else set()
+
+    def close(self) -> None:
+        launch.kill(self._processes)
+        for log in self._disaster.root.glob("*.log"):
+            print(f"--- {log.name}\n{log.read_text()[-2_000:]}")
+
+
+def obey(plan: str, nodes: Nodes | WorstElection) -> None:
+    for step in re.findall(r"^step \d+ +(.*)", plan, re.M):
+        if step.startswith("Start"):
+            nodes.start(dict(re.findall(r"(\w+) from ([^,]+)", step)))
+        elif step.startswith("Wait"):
+            nodes.wait()
+        else:
+            (words,) = commands(step)
+            if words[0] == "coordctl":
+                nodes.join(words, re.findall(r"--\w+", step)[-1])
+            elif words[0] == "coordinator":
+                assert "newer writes" not in coordinator(*words[1:])
+            else:
+                subprocess.run(words, check=True)
+
+
+def check(disaster: Disaster, plan: str, keys: set[str]) -> None:
+    kept = {index for index in disaster.writes if f"/kept/{index}" in keys}
+    assert kept == disaster.readable
+    assert not any(key.startswith("/foreign/") for key in keys)
+    losses = "\n".join(re.findall("^lost .*", plan, re.M))
+    if "everything" in losses:
+        return
+    named = set()
+    for first, last in re.findall(r"lost +log entr\w+ (\d+)(?: to (\d+))?", losses):
+        named.update(range(int(first), int(last or first) + 1))
+    assert not named & kept
+    for last in re.findall(r"term 1, up to log entry (\d+)", losses):
+        named.update(range(disaster.change, int(last) + 1))
+    assert {index for index in disaster.writes - kept if index <= disaster.known_end} <= named
+    unseen = "".join(re.findall("No data of (.*) was read", plan))
+    assert all(name in unseen for name in disaster.gone)
+    if disaster.known_end >= disaster.change and not losses:
+        assert not any(key.startswith("/stale/") for key in keys)
+
+
+def seeds(quick: int, ci: int, full: int) -> list[object]:
+    marks = [()] * quick + [pytest.mark.ci] * ci + [pytest.mark.full] * full
+    # Only the long form changes with SEED.
+    return [pytest.param(n + FIRST * (n >= quick + ci), marks=m) for n, m in enumerate(marks)]
+
+
+def recover(disaster: Disaster, nodes: Nodes | WorstElection) -> None:
+    # The machine of the first member is always there, if only with an empty folder.
+    disaster.folders["n1"].mkdir(exist_ok=True)
+    plan = ask(disaster)
+    obey(plan, nodes)
+    check(disaster, plan, nodes.keys())
+
+
+@pytest.mark.parametrize("seed", seeds(2, 33, 200))
+def test_the_printed_steps_save_all_that_is_readable(tmp_path, monkeypatch, seed):
+    monkeypatch.chdir(tmp_path)
+    recover(Disaster(tmp_path, seed, [f"127.0.0.1:{n}" for n in range(1, 6)]), WorstElection())
+
+
+@pytest.mark.parametrize("seed", seeds(0, 3, 15))
+def test_the_cluster_serves_after_the_printed_steps(tmp_path, monkeypatch, seed):
+    monkeypatch.chdir(tmp_path)
+    addresses = [f"127.0.0.1:{port}" for port in find_free_ports(10)]
+    disaster = Disaster(tmp_path, seed, addresses[:5])
+    nodes = Nodes(disaster, addresses[5:])
+    try:
+        recover(disaster, nodes)
+    finally:
+        nodes.close()

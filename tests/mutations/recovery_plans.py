@@ -1,0 +1,71 @@
+"""Mistakes with which a recovery would lose more than it must, or hide a loss."""
+
+from __future__ import annotations
+
+from tests.mutations.mutation import Mutation
+
+MUTATIONS = [
+    Mutation(
+        "salvage-keeps-authentication-on",
+        "coordinator/tools/recovery/salvage.py",
+        "    machine.accounts.enabled |= suspended\n",
+        "",
+        "tests/unit/tools/recovery/test_salvage.py",
+    ),
+    Mutation(
+        "an-outdated-member-is-no-survivor",
+        "coordinator/tools/recovery/plan.py",
+        " and folder.position == best.position",
+        "",
+        "tests/unit/tools/recovery/test_plan.py",
+    ),
+    Mutation(
+        "a-bare-majority-starts-first",
+        "coordinator/tools/recovery/plan.py",
+        "voters[:majority]",
+        "voters",
+        "tests/unit/tools/recovery/test_plan.py",
+    ),
+    Mutation(
+        "the-cluster-id-tells-copies-apart",
+        "coordinator/tools/recovery/histories.py",
+        "len({one.cluster_id, other.cluster_id} - {0}) > 1",
+        "False",
+        "tests/unit/tools/recovery/test_plan.py",
+    ),
+    Mutation(
+        "replaced-entries-hide-no-gap",
+        "coordinator/tools/recovery/salvage.py",
+        "history.may_be_replaced(index)",
+        "False",
+        "tests/unit/tools/recovery/test_plan.py",
+    ),
+    Mutation(
+        "replaced-entries-hide-no-lost-end",
+        "coordinator/tools/recovery/salvage.py",
+        "term > found.term > 0",
+        "False",
+        "tests/unit/tools/recovery/test_plan.py",
+    ),
+    Mutation(
+        "a-learner-counts-as-a-copy",
+        "coordinator/tools/recovery/advice.py",
+        "len(each.member_set.members)",
+        "len(each.member_set.voters)",
+        "tests/unit/tools/recovery/test_plan.py",
+    ),
+    Mutation(
+        "forcing-a-cluster-looks-for-newer-data",
+        "coordinator/tools/recovery/command.py",
+        "if not discard_newer:",
+        "if False:",
+        "tests/unit/tools/recovery/test_nearby.py",
+    ),
+    Mutation(
+        "a-restore-warns-of-newer-data",
+        "coordinator/tools/recovery/command.py",
+        "    warn_of_newer_data(Path(snapshot), settings)\n",
+        "",
+        "tests/unit/tools/recovery/test_nearby.py",
+    ),
+]

@@ -1,0 +1,89 @@
+"""Single cases of the plan. tests/cluster/test_advice.py obeys it after random damage."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from coordinator.consensus.folder import Storage
+from coordinator.consensus.interface import Peer
+from coordinator.consensus.journal import NO_OP, REGULAR
+from coordinator.consensus.settings import EngineSettings
+from coordinator.state.commands import LeaderElected, Put, Write
+from coordinator.tools.recovery.inspection import compare, inspect
+from coordinator.tools.recovery.salvage import salvage
+from tests.unit.state.workload import bundle
+from tests.unit.tools.recovery.stage import PEERS, TERM, entries
+from tests.unit.tools.recovery.test_nearby import run
+from tests.unit.tools.recovery.test_salvage import spoil, write_backup, write_folder
+
+
+def member(path, terms, *, committed=0, peers=PEERS):
+    """Writes a folder with an entry for each of the `terms`, from index 2 on. Each puts the key /TERM/INDEX."""
+    storage = Storage(EngineSettings(path.name, peers, 9, path, ""))
+    storage.journal.append(NO_OP, 1, 0)
+    storage.finish_recovery()
+    for index, term in enumerate(terms, 2):
+        storage.journal.set_state(term, 0)
+        content = bundle([Write(Put(b"/%d/%d" % (term, index), b""))])
+        storage.journal.append(REGULAR + content, index, term)
+        storage.journal.commit_index = min(index, committed)
+        storage.journal.sync()
+    storage.release()
+    return path
+
+
+def test_outdated_members_start_only_with_one_that_has_everything(tmp_path):
+    n1, n2, n3 = (member(tmp_path / f"n{n}", [1] * n) for n in (1, 2, 3))
+    found = json.loads(run("inspect", "--json", n1, n2, n3).output)
+    assert found["ok"] and found["steps"][0] == f"Start n3 from {n3}, n1 from {n1}"
+
+
+def test_damaged_folders_count_and_revocations_are_carried_over(tmp_path):
+    old, new = member(tmp_path / "n1", [1]), member(tmp_path / "n2", [1, 1, 1])
+    spoil(new, b"/1/4")
+    (new / "revoked.json").write_text("{}")
+    _, plan = compare([old, new])
+    assert f"coordinator salvage {old} {new} " in plan.steps[0]
+    assert f"Run `cp -p {new}.before/revoked.json {new}`" in plan.steps
+
+
+def test_the_only_voter_is_told_of_its_learner(tmp_path):
+    voter = member(tmp_path / "n1", [1, 1], peers=(PEERS[0], Peer(2, "n2", "h:1", False)))
+    spoil(voter, b"/1/3")
+    advice = inspect(voter).advice
+    assert "a learner" in advice and "salvage" not in advice and "replace" not in advice
+
+
+def test_the_operator_chooses_a_branch_of_a_fork(tmp_path):
+    logs = {"n1": [1, 1, 1], "n2": [1, 2], "n3": [1]}
+    n1, n2, n3 = (member(tmp_path / name, terms, committed=9) for name, terms in logs.items())
+    _, plan = compare([n1, n2, n3])
+    assert not plan.steps and "different histories" in plan.notes[0]
+    assert {each.partition("--plan ")[2] for each in plan.choices} == {f"{n1} {n3}`", f"{n2} {n3}`"}
+
+
+def test_a_backup_of_an_earlier_cluster_with_the_same_names_is_not_mixed_in(tmp_path):
+    folder = write_folder(tmp_path / "d", contents=entries(2))
+    backup = write_backup(tmp_path / "b", [bundle([LeaderElected(TERM, 6)]), *entries(9)])
+    assert f"The steps leave out {backup}" in compare([backup, folder])[1].notes
+    assert "different clusters" in run("salvage", folder, backup, "--output", tmp_path / "o").output
+
+
+@pytest.mark.parametrize("terms", [[1, 2], [1, 2, 2]])
+def test_replaced_entries_hide_no_loss(tmp_path, terms):
+    stale, new = member(tmp_path / "n1", [1, 1, 1, 1]), member(tmp_path / "n2", terms)
+    spoil(new, b"/2/3")
+    assert "term 1, up to log entry 3" in salvage([stale, new], tmp_path / "out").losses[0]
+
+
+def test_wrong_paths_are_refused(tmp_path):
+    folder = member(tmp_path / "n1", [1])
+    assert "name the backups or folders in it" in run("inspect", folder, tmp_path).output
+    assert "there is no data folder" in run("inspect", folder, tmp_path / "typo").output
+    storage = Storage(EngineSettings("n1", PEERS, 9, folder, ""))
+    try:
+        assert "stop its node first" in run("inspect", "--plan", folder).output
+    finally:
+        storage.release()
