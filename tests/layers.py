@@ -24,7 +24,8 @@ def allow(own: str, third_party: str, banned_stdlib: str = "") -> Allowed:
 
 
 NODE = (
-    "node.interface node.serving node.channels node.health.clock node.health.freshness node.health.load "
+    "node.interface node.serving node.channels node.health.ages node.health.clock node.health.freshness "
+    "node.health.load "
     "node.health.polls node.reads.snapshot_downloads node.reads.watches consensus.interface shares.fairness "
     "state.commands state.model state.results state.stamp_time state.znodes"
 )
@@ -56,7 +57,8 @@ PACKAGES = {
         "msgspec zstandard structlog xxhash",
     ),
     "node": allow(
-        "errors thresholds settings.core metrics.measures net.naming shares state consensus.interface work",
+        "errors thresholds settings.core metrics.measures net.naming shares state consensus.disk "
+        "consensus.interface work",
         "intervaltree msgspec structlog coordinator_client._shared.diagnosis.facts "
         "coordinator_client._shared.diagnosis.troubles",
     ),

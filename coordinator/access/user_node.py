@@ -39,6 +39,7 @@ from coordinator.consensus.interface import ConsensusStatus, MemberChange, Peer
 from coordinator.errors import RequestError, Status, permission_denied, unknown_command
 from coordinator.net.rpc import CLIENT
 from coordinator.node.channels.subscriber import Refuses, Subscriber
+from coordinator.node.health.ages import Ages
 from coordinator.node.health.clock import ClusterClock
 from coordinator.node.health.freshness import Freshness
 from coordinator.node.health.load import Load
@@ -596,6 +597,10 @@ class UserNode:
     @property
     def load(self) -> Load:
         return self._node.load
+
+    @property
+    def ages(self) -> Ages:
+        return self._node.ages
 
     @property
     def clock(self) -> ClusterClock:

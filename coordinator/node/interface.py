@@ -12,6 +12,7 @@ from typing import Any, Protocol, TypeVar
 from coordinator.consensus.interface import ConsensusStatus, MemberChange, Peer
 from coordinator.errors import RequestError
 from coordinator.node.channels.subscriber import Refuses, Subscriber
+from coordinator.node.health.ages import Ages
 from coordinator.node.health.clock import ClusterClock
 from coordinator.node.health.freshness import Freshness
 from coordinator.node.health.load import Load
@@ -197,6 +198,11 @@ class Node(Protocol):
 
     @property
     def load(self) -> Load: ...
+
+    @property
+    def ages(self) -> Ages:
+        """The measured ages of revisions. What can't be undone waits for these, not for `clock`."""
+        ...
 
     @property
     def clock(self) -> ClusterClock:

@@ -11,7 +11,9 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import structlog
+from msgspec.structs import replace
 
+from coordinator.consensus.disk import Disk
 from coordinator.consensus.interface import (
     Capture,
     Consensus,
@@ -25,6 +27,7 @@ from coordinator.metrics.measures import Measures
 from coordinator.node.administration import Administration
 from coordinator.node.channels.hub import ChannelHub
 from coordinator.node.channels.subscriber import Refuses, Subscriber
+from coordinator.node.health.ages import Ages
 from coordinator.node.health.clock import ClusterClock
 from coordinator.node.health.disk_watch import DiskWatch
 from coordinator.node.health.examination import examine, vitals_of
@@ -62,6 +65,7 @@ from coordinator.node.messages import (
     Transfer,
     Vitals,
     decode_message,
+    encode_message,
 )
 from coordinator.node.reads.barriers import Barriers
 from coordinator.node.reads.revision_waiters import RevisionWaiters
@@ -147,6 +151,7 @@ class MemberNode:
         founder: bool = False,
         processor_s: Callable[[], float] | None = None,
         probe_disk: Callable[[], None] | None = None,
+        disk: Disk | None = None,
     ) -> None:
         """`disk_free` returns the free bytes on the disk of the data folder, on another thread; None: no checks.
 
@@ -154,7 +159,7 @@ class MemberNode:
         `prove`: see `proposals.Prove`; it also gets a function that returns a key, and the author's rights.
         `hold_format`: the setting. `founder`: this process starts a new cluster.
         `processor_s` returns the processor time of this process; None: it is never found to be starved.
-        `probe_disk`: see `DiskWatch`.
+        `probe_disk`: see `DiskWatch`. `disk`: see `Ages`.
         """
         self._hold_format = hold_format
         self._founder = founder
@@ -190,6 +195,7 @@ class MemberNode:
         self._accounts_callbacks: list[Callable[[Concerned], None]] = []
         self._disk_free = disk_free
         self._data_dir = data_dir
+        self._disk = disk
         self._policy = expiry_policy
         self._raised_alarms = RaisedAlarms(self.state)
         self._gate = WriteGate(
@@ -205,6 +211,7 @@ class MemberNode:
         """Whether this member has no sessions and has had no writes for a while, so that it rarely checks anything."""
         self._consensus: Consensus
         self.clock: ClusterClock
+        self.ages: Ages
         self._time_correction: TimeCorrection
         self._barriers: Barriers
         self._proposals: Proposals
@@ -230,7 +237,8 @@ class MemberNode:
         """Connects the consensus engine. Must be called before `start`."""
         self._consensus = consensus
         me, state, limits, timing = self.member.id, self.state, self.limits, self.timing
-        self.clock = clock = ClusterClock(consensus, state, me)
+        self.ages = ages = Ages(consensus, state, self._disk)
+        self.clock = clock = ClusterClock(consensus, state, me, ages.take_question)
         self._time_correction = TimeCorrection(consensus, state, clock)
         self._barriers = Barriers(consensus, state, self.measures, self._refusal)
         self._space = Space(consensus, state, me, limits, self._disk_free, self.freshness.update)
@@ -264,9 +272,9 @@ class MemberNode:
         )
         self.measures.postponements = self._expirer.postponements
         self._compaction = Compaction(consensus, state, limits, timing, self._offer_own)
-        self._retention = Retention(consensus, state, limits, timing, self._offer_own, clock)
+        self._retention = Retention(consensus, state, limits, timing, self._offer_own, ages)
         self._unused_counters = UnusedCounters(consensus, state, limits, self._offer_own)
-        self._znode_sweeps = ZnodeSweeps(consensus, state, timing, self._offer_own, clock)
+        self._znode_sweeps = ZnodeSweeps(consensus, state, timing, self._offer_own, ages)
         self._integrity = Integrity(consensus, state, me, timing, self._offer_own, self._fail)
         self._keep_alives = KeepAlives(consensus, state, self._expirer)
         self._attachments = Attachments(consensus, state, me, self._expirer, self._session_jobs)
@@ -316,6 +324,9 @@ class MemberNode:
         if message.overloads:
             # A roll call. The leader must first have this member's report of its sessions.
             self._session_jobs.then(partial(self._progress.asked, member, message))
+        elif message.ages:
+            progress = replace(self._progress.own(message), ages=self.ages.report())
+            self._consensus.send(member, encode_message(progress))
         else:
             self._progress.asked(member, message)
 
@@ -323,6 +334,8 @@ class MemberNode:
         self._progress.answered(member, message)
         self._roll_call.answered(member, message)
         self.clock.answered(member, message)
+        if message.ages is not None:
+            self.ages.learn(message.ages)
         if message.vitals is not None:
             self._troubles.note(member, message.vitals.trouble)
         self._state_version.answered(member, message)
@@ -369,6 +382,7 @@ class MemberNode:
         if self._consensus.term:
             self._roll_call.restarted()
         self._recovered_index = self._consensus.status.last_index
+        self.ages.start()
         self.freshness.start(self._consensus)
         await self._space.start()
         self._scrubbing.start()
@@ -413,6 +427,7 @@ class MemberNode:
         await self._space.stop()
         await self._keep_alives.stop()
         await self._administration.stop()
+        await self.ages.stop()
         await self._consensus.stop()
 
     def _check_regularly(self) -> None:
@@ -433,6 +448,7 @@ class MemberNode:
         if self._draining or self.freshness.stale.is_set():
             self.load.refusing(now)
         self.clock.check(now)
+        self.ages.check(now)
         self._time_correction.check(now)
         self._proposals.expire(now)
         if not self.state.cluster_id:

@@ -163,6 +163,8 @@ class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     """Whether to reply with `Progress.overloads` and the two fields after it, too."""
     subscribers: SubscriberQuestion | None = None
     """Members of earlier releases ignore it, and reply without a report."""
+    ages: bool = False
+    """Whether to reply with an `AgeReport`, too. Members of earlier releases don't."""
 
 
 Seconds = Annotated[float, msgspec.Meta(ge=-1e12, le=1e12)]
@@ -245,6 +247,13 @@ class Figures(msgspec.Struct, frozen=True, array_like=True):
     """How many proposals took how long since the member started; see `Measures.proposal`."""
 
 
+class AgeReport(msgspec.Struct, frozen=True, array_like=True):
+    """Revisions of a cluster, each with the time that has certainly passed since it was written."""
+
+    cluster_id: int
+    ages_ms: list[tuple[int, Annotated[int, msgspec.Meta(ge=0, le=2**48)]]]
+
+
 class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     """Replies to a `ProgressQuestion`."""
 
@@ -267,6 +276,7 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     subscribers: SubscriberReport | None = None
     time_s: Seconds | None = None
     """The sender's wall clock; None from earlier releases."""
+    ages: AgeReport | None = None
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):

@@ -26,6 +26,7 @@ from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
 from coordinator.catalog.guard import Guard
 from coordinator.certificates.revoked_by_cluster import RevokedByCluster
+from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.folder import IDENTITY
@@ -198,6 +199,7 @@ class Server:
             founder=initial.founded,
             processor_s=time.process_time,
             probe_disk=partial(flush_disk, settings.data_dir),
+            disk=LocalDisk(Path(settings.data_dir)),
         )
         self._stalls = StallMonitor(self._measures, self.node.lateness)
         revoked = RevokedByCluster()

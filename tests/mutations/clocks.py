@@ -5,6 +5,8 @@ from __future__ import annotations
 from tests.mutations.mutation import Mutation
 
 CLOCK = "coordinator/node/health/clock.py"
+AGES = "coordinator/node/health/ages.py"
+MEASURED = "tests/unit/node/test_ages.py"
 STAMPS = "coordinator/state/stamp_time.py"
 JUMPS = "tests/simulation/test_wall_clocks.py"
 STATE = "tests/unit/state/test_stamp_time.py"
@@ -31,7 +33,28 @@ MUTATIONS = [
         "return False",
         JUMPS,
     ),
-    Mutation("a-jump-adds-nothing-to-ages", CLOCK, " - int(skipped_s * 1000)", "", JUMPS),
+    Mutation(
+        "ages-belong-to-one-log",
+        AGES,
+        "index <= self._consensus.status.last_index",
+        "True",
+        MEASURED,
+    ),
+    Mutation(
+        "ages-belong-to-one-cluster",
+        AGES,
+        "cluster_id, 0, []",
+        "cluster_id, 0, self._marks",
+        MEASURED,
+    ),
+    Mutation(
+        "damaged-ages-are-ignored",
+        AGES,
+        "zlib.crc32(body) == int.from_bytes(content[:4])",
+        "True",
+        MEASURED,
+    ),
+    Mutation("a-future-revision-has-no-age", AGES, "min(revision, newest)", "revision", MEASURED),
     Mutation(
         "the-time-is-set-back-without-a-write",
         "coordinator/node/member.py",

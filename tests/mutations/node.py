@@ -637,7 +637,7 @@ ARCHIVE = [
     of_node(
         "recent-versions-are-kept",
         "upkeep/retention",
-        "age_ms(version.end_stamp.time_ms) < age_ms_min",
+        "age_ms(version.end_revision) < age_ms_min",
         "False",
         "retention",
     ),

@@ -111,6 +111,8 @@ class Hosts:
         self.trace = trace
         self.chance = chance_of(profile.seed, "hosts")
         self.violations: list[str] = []
+        self.on_start: Callable[[ObservedNode], None] = lambda _: None
+        """Runs in each process that has started."""
         self._heirs = itertools.count(1 << 40)
         """Unique ids for sessions that inherit keys."""
         self.disk_slowness = profile.disk_slowness
@@ -176,6 +178,7 @@ class Hosts:
                 host.disk.free_bytes if "disk_low" in self.profile.faults else None,
                 lambda: life.processor_s,
                 measures,
+                host.disk,
             )
             host.engine = Engine(
                 self._config(host),
@@ -203,6 +206,7 @@ class Hosts:
             self.trace.note(repr(error))
         else:
             host.up = True
+            self.on_start(host.node)
 
     def _connect(self, host: Host, end: SimTransport) -> SimTransport:
         host.end = end

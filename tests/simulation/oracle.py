@@ -10,6 +10,7 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable
 
+from coordinator.consensus.disk import Disk
 from coordinator.consensus.interface import ConsensusStatus, Peer, Role
 from coordinator.metrics.measures import Measures
 from coordinator.node.member import MemberNode
@@ -47,6 +48,8 @@ class Oracle:
         self.leaders: dict[int, int] = {}
         """The leader of each term."""
         self.violations: list[str] = []
+        self.on_entry: Callable[[list[Batch]], None] = lambda _: None
+        """Gets the revisions of each entry, when the first member has applied it."""
         self._loop = loop
         self._indexes: list[int] = []
         self._entries: dict[int, tuple[int, bytes]] = {}
@@ -130,6 +133,7 @@ class Oracle:
         self._settled_at[index] = self._loop.now
         self._revisions.append(self.machine.revision)
         self.batches += applied.batches
+        self.on_entry(applied.batches)
         self._tell(applied, _expired_by(entry, term) if applied.ended else set())
         if index % DIGEST_EVERY == 0:
             self._digests[index] = self.machine.digest()
@@ -189,6 +193,7 @@ class ObservedNode(MemberNode):
         disk_free: Callable[[], int] | None = None,
         processor_s: Callable[[], float] | None = None,
         measures: Measures | None = None,
+        disk: Disk | None = None,
     ) -> None:
         super().__init__(
             member,
@@ -199,6 +204,7 @@ class ObservedNode(MemberNode):
             expiry_policy=expiry_policy,
             processor_s=processor_s,
             measures=measures,
+            disk=disk,
         )
         self.previous = 0
         """Index of the last applied entry."""

@@ -88,6 +88,7 @@ class Profile:
     """Share of the journal's syncs that run on the event loop."""
     wrong_clocks: int
     """Number of machines whose wall clocks may jump."""
+    archive_age_ms: int = 1_000
 
     @property
     def timing(self) -> Timing:
@@ -95,7 +96,8 @@ class Profile:
             heartbeat_ms=self.heartbeat_ms,
             election_timeout_ms_min=self.election_timeout_ms_min,
             election_timeout_ms_max=self.election_timeout_ms_max,
-            archive_age_ms_min=1_000,
+            archive_age_ms_min=self.archive_age_ms,
+            znode_sweep_ms=200,
             guard_window_ms=self.ttl_ms if self.guarded else 0,
         )
 
@@ -153,5 +155,6 @@ def profile_of(seed: int) -> Profile:
         election_timeout_ms_max=12 * heartbeat_ms,
         guarded=chance_of(seed, "guard").random() < 0.5,
         loop_syncs=chance_of(seed, "loop syncs").choice((0.0, 0.5, 1.0)),
-        wrong_clocks=chance_of(seed, "wrong clocks").choice((0, 1, 1, 5)),
+        wrong_clocks=chance_of(seed, "wrong clocks").choice((0, 1, 1, 5, 5)),
+        archive_age_ms=chance_of(seed, "archive").choice((1_000, 3_000, 6_000)),
     )

@@ -33,6 +33,7 @@ from tests.simulation.loop import SimLoop, Stuck, simulated
 from tests.simulation.network import Network
 from tests.simulation.oracle import Oracle
 from tests.simulation.profile import Profile, profile_of
+from tests.simulation.timers import Timers
 from tests.simulation.trace import Trace
 from tests.simulation.wall_clocks import WallClocks
 from tests.simulation.watchers import Watch
@@ -92,6 +93,7 @@ class Scenario:
         self.hosts = Hosts(profile, loop, self.network, self.oracle, self.trace)
         self.faults = Faults(profile, self.hosts)
         self.wall_clocks = WallClocks(self.hosts)
+        self.timers = Timers(self.hosts)
         self.history = History()
         self.violations: list[str] = []
         self.writers = [
@@ -124,6 +126,9 @@ class Scenario:
             *(self.loop.create_task(writer.run()) for writer in self.writers),
             *(self.loop.create_task(holder.run()) for holder in self.holders),
         ]
+        if self.profile.wrong_clocks:
+            self.timers.enable()
+            clients.append(self.loop.create_task(self.timers.run(self._caller("timers"))))
         watching = [self.loop.create_task(watch.run()) for watch in self.watches]
         watching.append(self.loop.create_task(self.check_staleness()))
         jumping = self.loop.create_task(self.wall_clocks.run())
@@ -290,6 +295,7 @@ class Scenario:
             lambda: check_writes(history.writes, truth),
             lambda: check_counters(truth),
             self.wall_clocks.check,
+            self.timers.check,
             lambda: check_order(history.writes, history.reads),
             lambda: check_reads(history.reads, truth),
             lambda: check_watches(history.watches, truth, complete=False),

@@ -18,6 +18,7 @@ from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.engine.replication import Replication
 from coordinator.consensus.interface import ConsensusStatus, Role
 from coordinator.consensus.journal import Journal
+from coordinator.node.health.ages import Ages
 from coordinator.node.health.clock import ClusterClock
 from coordinator.node.reads.watches import WatchHub
 from coordinator.node.sessions.expirer import SessionExpirer
@@ -172,6 +173,17 @@ def never_set_the_time_back(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(StampTime, "is_ahead_of", lambda *_: False)
 
 
+def count_downtime_by_the_wall_clock(patch: pytest.MonkeyPatch) -> None:
+    """The time of day since the last entry is added to all ages."""
+    measured = Ages.age_ms
+
+    def age_ms(ages: Ages, revision: int) -> float:
+        gap_ms = time.time() * 1000 - ages._state.time.time_ms
+        return measured(ages, revision) + (gap_ms if gap_ms > 60_000 else 0)
+
+    patch.setattr(Ages, "age_ms", age_ms)
+
+
 PLANTS: Sequence[Plant] = (
     send_before_the_fsync,
     count_itself_before_the_fsync,
@@ -188,6 +200,7 @@ PLANTS: Sequence[Plant] = (
     pass_every_check_of_a_transaction,
     trust_the_own_clock,
     never_set_the_time_back,
+    count_downtime_by_the_wall_clock,
 )
 
 

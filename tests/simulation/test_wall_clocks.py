@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 
 import pytest
 
@@ -13,7 +12,6 @@ from coordinator.state.model import Acl
 from coordinator.state.revision_jump import first_revision
 from tests.simulation.hosts import Host
 from tests.simulation.loop import EPOCH_S
-from tests.simulation.profile import Profile
 from tests.simulation.test_restores import restore
 from tests.simulation.wall_clocks import HOUR_S, YEAR_S
 from tests.simulation.world import World, run
@@ -21,14 +19,6 @@ from tests.simulation.writers import propose
 
 WRONG = pytest.mark.parametrize("error_s", [YEAR_S, -YEAR_S, 3 * HOUR_S, -3 * HOUR_S])
 TTL_S = 4
-
-
-@pytest.fixture(autouse=True)
-def quick_sweeps(monkeypatch):
-    timing = Profile.timing.fget
-    monkeypatch.setattr(
-        Profile, "timing", property(lambda self: replace(timing(self), znode_sweep_ms=200))
-    )
 
 
 def set_clocks(world: World, error_s: float, *hosts: Host) -> None:

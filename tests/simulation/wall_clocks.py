@@ -27,7 +27,7 @@ class WallClocks:
         self._victims: list[Host] = []
 
     async def run(self) -> None:
-        """Lets clocks jump until it is cancelled."""
+        """Lets clocks jump, and restarts machines with wrong clocks, until it is cancelled."""
         hosts, chance = self._hosts, self._chance
         while hosts.profile.wrong_clocks:
             await asyncio.sleep(chance.expovariate(1.0))
@@ -35,9 +35,16 @@ class WallClocks:
                 continue  # Before the first time in the log, nothing decides between two clocks.
             if len(self._victims) < hosts.profile.wrong_clocks:
                 self._victims.append(hosts.leader() or chance.choice([*hosts.all.values()]))
-            member, error_s = chance.choice(self._victims).peer.id, chance.choice(ERRORS_S)
-            hosts.trace.note(f"the wall clock of n{member} is wrong by {error_s} s")
-            self._loop.wall_errors_s[member] = error_s
+            chosen, error_s = [chance.choice(self._victims)], chance.choice(ERRORS_S)
+            if hosts.profile.wrong_clocks >= hosts.profile.members and chance.random() < 0.6:
+                chosen = [*hosts.all.values()]
+            restarts = chance.random() < 0.3
+            for host in chosen:
+                hosts.trace.note(f"the wall clock of n{host.peer.id} is wrong by {error_s} s")
+                self._loop.wall_errors_s[host.peer.id] = error_s
+                if restarts and host.up:
+                    hosts.kill(host, power=chance.random() < 0.5)
+                    hosts.boot(host)
 
     def heal(self) -> None:
         self._loop.wall_errors_s.clear()

@@ -351,8 +351,10 @@ class FlagApi:
 
     def _is_stale(self, stored: StoredFlag, before_s: float) -> bool:
         """Returns whether a flag has not changed since a time, and was not evaluated since, or is the same for all."""
-        stamp = stored.kv.stamp
-        if stamp is None or self._node.state.time.counts_from_ms(stamp.time_ms) / 1000 > before_s:
+        stamp, node = stored.kv.stamp, self._node
+        # The stamp may be from a clock that was ahead.
+        latest_ms = node.clock.now_ms() - node.ages.age_ms(stored.kv.mod_revision)
+        if stamp is None or min(stamp.time_ms, latest_ms) / 1000 > before_s:
             return False
         constant = stored.flag is None or stored.flag.constant
         return constant or (self._evaluated_s(stored) or 0.0) < before_s

@@ -150,7 +150,9 @@ class RolloutRunner:
 
     def _check_later(self, name: str, delay_s: float) -> None:
         self._cancel_timer(name)
-        self._timers[name] = self._loop.call_later(min(delay_s, CHECK_S), self._check, name)
+        # A node that has just started may soon learn from others that the flag is older.
+        longest_s = min(1 + self._node.uptime_s / 4, CHECK_S)
+        self._timers[name] = self._loop.call_later(min(delay_s, longest_s), self._check, name)
 
     def _cancel_timer(self, name: str) -> None:
         if (timer := self._timers.pop(name, None)) is not None:
@@ -194,10 +196,8 @@ class RolloutRunner:
         self._crossed.pop(stored.name, None)
         if not rollout.steps or stored.fault:
             return CHECK_S
-        if not self._node.clock.known:
-            return RETRY_S
-        age_s = self._node.clock.age_ms(0 if kv.stamp is None else kv.stamp.time_ms) / 1000
-        # Whatever its stamp says, it is at least as old as this node knows it.
+        age_s = self._node.ages.age_ms(kv.mod_revision) / 1000
+        # That age is rounded down, which would delay a step of a day by minutes.
         return (
             rollout.steps[0].after_s
             + later_s

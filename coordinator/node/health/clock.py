@@ -9,14 +9,13 @@ from __future__ import annotations
 import asyncio
 import secrets
 import time
-from collections import deque
+from collections.abc import Callable
 
 import structlog
 
 from coordinator.consensus.interface import Consensus
 from coordinator.node.messages import Progress, ProgressQuestion, encode_message
 from coordinator.state.machine import StateMachine
-from coordinator.state.stamp_time import SET_BACK_MS_MIN
 
 PERIOD_S = 5.0
 """How often the voters are asked."""
@@ -26,8 +25,7 @@ TOLERANCE_S = 1.0
 """Clocks that differ by less agree. An answer that takes longer is too vague to replace an earlier one."""
 WARN_S = 2 * TOLERANCE_S
 JUMP_S_MIN = 60.0
-"""A step forward of the cluster's time that is at least this long adds nothing to ages."""
-JUMPS_MAX = 16
+"""A step of the cluster's time that is at least this long is logged."""
 
 log = structlog.get_logger()
 
@@ -35,7 +33,15 @@ log = structlog.get_logger()
 class ClusterClock:
     """Tells the time as this member knows it. A clock is kept as its *base*: its time minus that of the event loop."""
 
-    def __init__(self, consensus: Consensus, state: StateMachine, member_id: int) -> None:
+    def __init__(
+        self,
+        consensus: Consensus,
+        state: StateMachine,
+        member_id: int,
+        wants_ages: Callable[[], bool],
+    ) -> None:
+        """`wants_ages`: whether a round of questions asks for ages, too, which then need no messages of their own."""
+        self._wants_ages = wants_ages
         self._consensus = consensus
         self._state = state
         self._member_id = member_id
@@ -54,8 +60,6 @@ class ClusterClock:
         """Whether two clocks differ and only the time of the state, which changes, decides between them."""
         self._known = False
         self._warned = False
-        self._jumps: deque[tuple[float, float]] = deque(maxlen=JUMPS_MAX)
-        """The periods that the cluster's time has skipped."""
 
     # --- reading ----------------------------------------------------------------------------------
 
@@ -75,7 +79,7 @@ class ClusterClock:
 
     @property
     def known(self) -> bool:
-        """Whether a majority of the voters has been heard since the start. What can't be undone waits for that."""
+        """Whether a majority of the voters has been heard since the start."""
         if not self._known:
             self._decide()
         return self._known
@@ -101,16 +105,6 @@ class ClusterClock:
             (stamps.time_ms - now_ms) / 1000 if self.known and stamps.is_ahead_of(now_ms) else 0.0
         )
 
-    def age_ms(self, stamped_ms: int, revision: int = 0) -> int:
-        """Returns how long ago a change with this stamp happened. In doubt it is less, and may be negative.
-
-        `revision`: see `StampTime.counts_from_ms`.
-        """
-        now_ms, from_ms = self.now_ms(), self._state.time.counts_from_ms(stamped_ms, revision)
-        before_s = (from_ms - SET_BACK_MS_MIN) / 1000
-        skipped_s = sum(end_s - start_s for start_s, end_s in self._jumps if before_s <= start_s)
-        return now_ms - from_ms - int(skipped_s * 1000)
-
     # --- measuring --------------------------------------------------------------------------------
 
     def check(self, now: float) -> None:
@@ -119,14 +113,15 @@ class ClusterClock:
         if now >= self._ask_at:
             self._decide()
             self._ask_at = now + PERIOD_S
+            ages = self._wants_ages()
             for peer in self._consensus.members:
                 if peer.voter:
-                    self.ask(peer.id)
+                    self.ask(peer.id, ages=ages)
 
-    def ask(self, member: int) -> None:
+    def ask(self, member: int, *, ages: bool = False) -> None:
         """Asks a member for its clock. On a new connection, the answer arrives before that member's vote."""
         self._number += 1
-        question = encode_message(ProgressQuestion(self._number))
+        question = encode_message(ProgressQuestion(self._number, ages=ages))
         if member != self._member_id and self._consensus.send(member, question):
             self._asked[member] = self._number, self._loop.time()
 
@@ -160,22 +155,11 @@ class ClusterClock:
         middle = bases[(len(bases) - 1) // 2], bases[len(bases) // 2]
         self._by_state = self._agreed_s is None and middle[1] - middle[0] > TOLERANCE_S
         before_s, self._base_s = self._base_s, min(middle, key=lambda base: abs(base - last_s))
-        if self._known:
-            self._note_step(now + before_s, now + self._base_s)
+        if self._known and abs(self._base_s - before_s) >= JUMP_S_MIN:
+            log.warning("the cluster's time has jumped", seconds=round(self._base_s - before_s))
         self._known = self._known or 2 * len(heard) > len(voters)
         if 2 * sum(abs(base - self._base_s) <= TOLERANCE_S for base in bases) > len(voters):
             self._agreed_s = self._base_s
-
-    def _note_step(self, from_s: float, to_s: float) -> None:
-        if abs(to_s - from_s) < JUMP_S_MIN:
-            return
-        log.warning("the cluster's time has jumped", seconds=round(to_s - from_s))
-        if to_s > from_s:
-            self._jumps.append((from_s, to_s))
-        else:
-            # What lies ahead again has not been skipped.
-            kept = [(start_s, min(end_s, to_s)) for start_s, end_s in self._jumps if start_s < to_s]
-            self._jumps = deque(kept, maxlen=JUMPS_MAX)
 
     def _log_offset(self, offset_s: float) -> None:
         if not self._warned and abs(offset_s) > WARN_S:

@@ -13,7 +13,7 @@ from itertools import count, islice
 from typing import TypeVar
 
 from coordinator.consensus.interface import Consensus, Role
-from coordinator.node.health.clock import ClusterClock
+from coordinator.node.health.ages import Ages
 from coordinator.node.upkeep.compaction import room_for
 from coordinator.node.upkeep.internal_proposer import InternalProposer, Offer
 from coordinator.settings.core import Limits, Timing
@@ -47,9 +47,9 @@ class Retention:
         limits: Limits,
         timing: Timing,
         offer: Offer,
-        clock: ClusterClock,
+        ages: Ages,
     ) -> None:
-        self._clock = clock
+        self._ages = ages
         self._consensus = consensus
         self._state = state
         self._limits = limits
@@ -66,7 +66,7 @@ class Retention:
         if self._consensus.status.role is not Role.LEADER:
             return
         command = None
-        if now >= self._next_at and self._clock.known:
+        if now >= self._next_at:
             self._next_at = now + PERIOD_S
             command = trim(self._expired())
         # History gives way first when the state gets close to its quota.
@@ -80,7 +80,7 @@ class Retention:
     def _expired(self) -> Iterator[OldVersion]:
         """Yields the expired versions of the next page of keys."""
         keys = self._state.archive.versions
-        age_ms, age_ms_min = self._clock.age_ms, self._timing.archive_age_ms_min
+        age_ms, age_ms_min = self._ages.age_ms, self._timing.archive_age_ms_min
         page = keys.keys_after(self._checked_key, PAGE_KEYS)
         for key in page:
             versions = keys.get(key)
@@ -88,7 +88,7 @@ class Retention:
             for version in islice(
                 versions, max(versions.count - self._limits.archive_versions_min, 0)
             ):
-                if version.end_stamp is not None and age_ms(version.end_stamp.time_ms) < age_ms_min:
+                if age_ms(version.end_revision) < age_ms_min:
                     break
                 yield version
             self._checked_key = key

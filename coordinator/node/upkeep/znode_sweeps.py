@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from coordinator.consensus.interface import Consensus, Role
-from coordinator.node.health.clock import ClusterClock
+from coordinator.node.health.ages import Ages
 from coordinator.node.upkeep.internal_proposer import InternalProposer, Offer
 from coordinator.settings.core import Timing
 from coordinator.state.commands import RemoveZnodes
@@ -22,9 +22,9 @@ class ZnodeSweeps:
         state: StateMachine,
         timing: Timing,
         offer: Offer,
-        clock: ClusterClock,
+        ages: Ages,
     ) -> None:
-        self._clock = clock
+        self._ages = ages
         self._consensus = consensus
         self._state = state
         self._period_s = timing.znode_sweep_ms / 1000
@@ -44,8 +44,10 @@ class ZnodeSweeps:
         if now < self._next_at or self._proposer.busy:
             return
         page = []
-        if self._consensus.status.role is Role.LEADER and self._clock.known:
-            page = self._state.znodes.expiring(self._checked, PAGE_ZNODES, self._clock.age_ms)
+        if self._consensus.status.role is Role.LEADER:
+            page = self._state.znodes.expiring(
+                self._checked, PAGE_ZNODES, lambda _, revision: self._ages.age_ms(revision)
+            )
         if due := tuple(path for path, is_due in page if is_due):
             self._proposer.propose(RemoveZnodes(due))
         if len(page) == PAGE_ZNODES:

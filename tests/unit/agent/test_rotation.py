@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import math
 import random
 
 import pytest
@@ -53,7 +54,9 @@ class Credential:
         else:
             fleet.expired.add(self.token["AccessorID"])
             if fleet.chance.random() < 0.5:
-                await sweeping.sweep(fleet.consul.hosted.access.node_of(SYSTEM), set())
+                tokens = fleet.consul.node.state.accounts.tokens()
+                seen_at = {token: -math.inf for _, token in tokens}
+                await sweeping.remove_expired(fleet.consul.hosted.access.node_of(SYSTEM), seen_at)
 
 
 class Fleet:
@@ -172,7 +175,6 @@ async def test_the_catalog_has_the_true_health_whatever_becomes_of_tokens(
         monkeypatch.setattr(
             f"coordinator.{module}.has_expired", lambda token, now_ms: token.id in fleet.expired
         )
-    monkeypatch.setattr(type(consul.node.clock), "age_ms", lambda clock, time_ms: 2 * LIFE_MS)
     try:
         for host in HOSTS:
             fleet.agents[host] = Agent(tmp_path / host, consul.port, name=host)

@@ -28,9 +28,10 @@ class Leader:
         self.bus.leader = self.bus.term = 1
         self.state = StateMachine()
         self.time_ms, self.now, self.proposed = 1, 0.0, []
-        clock = SimpleNamespace(known=True, age_ms=lambda ms: self.state.time.age_ms(ms, 0))
+        self.written_ms = {}
+        ages = SimpleNamespace(age_ms=lambda revision: self.time_ms - self.written_ms[revision])
         self.retention = Retention(
-            self.bus.members[0], self.state, Limits(**limits), Timing(), self._offer, clock
+            self.bus.members[0], self.state, Limits(**limits), Timing(), self._offer, ages
         )
         self.run(UseVersion(3))
 
@@ -42,7 +43,8 @@ class Leader:
         return future
 
     def run(self, *commands):
-        self.state.apply(bundle(commands, self.time_ms))
+        for batch in self.state.apply(bundle(commands, self.time_ms)).batches:
+            self.written_ms[batch.revision] = self.time_ms
 
     def put(self, key, count, size=0):
         self.run(*(Write(Put(key, (b"%d" % number).ljust(size))) for number in range(count)))

@@ -114,8 +114,8 @@ async def test_the_leader_sweeps_in_pages(monkeypatch):
     ops = [CreateZnode(b"/", b"%d" % n, OPEN, 6, 1 if n != 3 else 2**39 * 2 - 1) for n in range(5)]
     node.state.apply(bundle([WriteZnodes(tuple(ops))], 1_000))
     node.state.apply(bundle([], 1_009))
-    clock = SimpleNamespace(known=True, age_ms=node.state.time.age_ms)
-    sweeps = ZnodeSweeps(bus.members[0], node.state, Timing(znode_sweep_ms=1000), node.offer, clock)
+    ages = SimpleNamespace(age_ms=lambda revision: 9)
+    sweeps = ZnodeSweeps(bus.members[0], node.state, Timing(znode_sweep_ms=1000), node.offer, ages)
     for now in (0, 1):
         sweeps.check(now)
     bus.leader = bus.term = 1

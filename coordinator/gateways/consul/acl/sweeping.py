@@ -20,24 +20,37 @@ PERIOD_S = 60.0
 
 async def sweep_for_ever(system: UserNode) -> None:
     """The leader's task."""
-    unused = set[str]()
+    unused, seen_at = set[str](), dict[ApiToken, float]()
     while True:
         await asyncio.sleep(PERIOD_S)
         with contextlib.suppress(RequestError):
+            await remove_expired(system, seen_at)
             unused = await sweep(system, unused)
+
+
+async def remove_expired(system: UserNode, seen_at: dict[ApiToken, float]) -> None:
+    """Removes expired tokens whose lifetime was measured, too: the others work again if a wrong time is corrected.
+
+    `seen_at`: when earlier calls first saw each token. It is kept current.
+    """
+    loop, gone = asyncio.get_running_loop(), set(seen_at)
+
+    def is_over(token: ApiToken) -> bool:
+        gone.discard(token)
+        age_ms = (loop.time() - seen_at.setdefault(token, loop.time())) * 1000
+        # A token has no revision. If it has a user of its own, that tells its age to a new leader.
+        if (user := system.state.accounts.user(mapped.TOKEN + token.id)) is not None:
+            age_ms = max(age_ms, system.ages.age_ms(user.created_revision + 1))
+        lived = age_ms >= token.expires_ms - token.created_ms
+        return lived and has_expired(token, system.clock.now_ms())
+
+    await tokens.remove_all(system, is_over)
+    for token in gone:
+        del seen_at[token]
 
 
 async def sweep(system: UserNode, unused_before: set[str]) -> set[str]:
     """Returns the accounts that are unused now. They stay until the next time, as a new one is not used at once."""
-    clock = system.clock
-
-    def is_over(token: ApiToken) -> bool:
-        # By its age, too: if the time has jumped ahead, the token works again once that is corrected.
-        lived = clock.age_ms(token.created_ms) >= token.expires_ms - token.created_ms
-        return lived and has_expired(token, clock.now_ms())
-
-    if clock.known:
-        await tokens.remove_all(system, is_over)
     accounts, pace = system.state.accounts, Pace(SYSTEM_NAME)
     unused, revision = set(mapped.roles_beginning(accounts, IDENTITY)), accounts.revision
     for user in [*accounts.users()]:

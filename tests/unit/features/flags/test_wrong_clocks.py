@@ -8,7 +8,8 @@ import pytest
 
 from coordinator.node.health.clock import ClusterClock
 from coordinator.settings.core import Limits
-from coordinator.state.commands import encode_bundle
+from coordinator.state.commands import UseVersion, encode_bundle
+from coordinator.state.model import SET_BACK_VERSION
 from tests.unit.features.flags.conftest import Stage, open_stage
 from tests.unit.features.flags.test_rollouts import history, rollout
 from tests.waiting import idle
@@ -28,14 +29,21 @@ async def test_a_step_is_taken_although_its_flag_is_stamped_in_the_future(tmp_pa
 
 
 @pytest.mark.ci
-async def test_no_step_is_taken_by_a_node_that_does_not_know_the_time(tmp_path, monkeypatch):
+async def test_no_step_is_taken_by_the_time_of_day(tmp_path, monkeypatch):
     async with open_stage(tmp_path, Limits(), "abc", rollouts=True) as stage:
-        with monkeypatch.context() as patch:
-            patch.setattr(ClusterClock, "known", False)
-            await stage.write("a", rollout=rollout(1, 10))
-            await idle(0.15)
-            assert history(stage, "a") == [(1, False)]
-        await stage.wait_rollout("a", 10)
+        monkeypatch.setattr("coordinator.features.flags.rollouts.CHECK_S", 0.01)
+        await stage.write("a", rollout=rollout(1, steps=[{"percent": 10, "after_s": 3600}]))
+        monkeypatch.setattr(ClusterClock, "now_s", lambda _: time.time() + YEAR_S)
+        await idle(0.15)
+        assert history(stage, "a") == [(1, False)]
+
+
+async def test_a_clock_that_was_behind_makes_no_flag_stale(stage: Stage):
+    await stage.propose(UseVersion(SET_BACK_VERSION))
+    await stage.write("a")
+    stage.bus.append(encode_bundle([], int((time.time() - YEAR_S) * 1000)))
+    await stage.bus.settle()
+    assert not (await stage.ask("GET", "/api/v1/flags?stale_days=30")).json["flags"]
 
 
 @pytest.mark.parametrize(("now_s", "value"), [(999, False), (1_001, True)])

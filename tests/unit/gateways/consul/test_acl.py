@@ -11,7 +11,7 @@ from coordinator.access import tokens
 from coordinator.access.user_node import UserNode
 from coordinator.gateways.consul import events
 from coordinator.gateways.consul.acl.permissions import permissions_of
-from coordinator.gateways.consul.acl.sweeping import sweep
+from coordinator.gateways.consul.acl.sweeping import remove_expired, sweep
 from coordinator.state.commands import AddUser, ChangeAccounts, ChangePassword, DeleteUser
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM
@@ -118,8 +118,20 @@ async def test_a_token_expires(consul, monkeypatch):
     for refused in (await waiting, await consul.get("kv/a", **own), await consul.get(path, **root)):
         assert (refused.status, refused.text) == (403, "ACL not found")
     assert (await consul.get("acl/tokens", **root)).json == []
-    await sweep(UserNode(consul.node, SYSTEM), set())
+    seen_at = {token: -math.inf for _, token in accounts.tokens()}
+    await remove_expired(UserNode(consul.node, SYSTEM), seen_at)
     assert not accounts.tokens()
+    await remove_expired(UserNode(consul.node, SYSTEM), seen_at)
+    assert not seen_at
+
+
+async def test_a_new_leader_knows_the_age_of_a_token_by_its_user(consul, monkeypatch):
+    await consul.put("acl/token", {"ExpirationTTL": "1h"})
+    monkeypatch.setattr(consul.node.clock, "now_s", lambda: time.time() + 86_400)
+    for age_ms, left in (3_000_000, 1), (3_600_000, 0):
+        monkeypatch.setattr(consul.node.ages, "age_ms", lambda _, age_ms=age_ms: age_ms)
+        await remove_expired(UserNode(consul.node, SYSTEM), {})
+        assert len(consul.node.state.accounts.tokens()) == left
 
 
 async def test_a_user_that_never_got_its_token_is_removed(consul):
@@ -240,7 +252,7 @@ async def test_a_jump_of_the_time_removes_no_token(consul, monkeypatch):
             node.clock.check(math.inf)
             await consul.bus.settle()
         assert (await consul.get("acl/token/self", **own)).status == 403
-        await sweep(UserNode(consul.node, SYSTEM), set())
+        await remove_expired(UserNode(consul.node, SYSTEM), {})
     assert len(consul.node.state.accounts.tokens()) == 1
 
 
