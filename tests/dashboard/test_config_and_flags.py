@@ -125,6 +125,17 @@ def test_rollout_that_the_nodes_ended(page, client):
     page.get_by_role("button", name="0 %", exact=True, pressed=True).wait_for()
 
 
+def test_lowering_a_rollout_stops_its_schedule(page, client):
+    rollout = {"variant": "on", "percent": 10, "steps": [{"percent": 100, "after_s": 3600}]}
+    client.put_flag("withdrawn", FLAG | {"rollout": rollout})
+    page.goto("/#/flags/withdrawn")
+    page.get_by_role("button", name="0 %", exact=True).click()
+    page.get_by_role("dialog").get_by_text("This stops the schedule").wait_for()
+    confirm(page, "Change")
+    page.get_by_role("alert").get_by_text("The schedule is stopped").wait_for()
+    assert "steps" not in client.get("/flags/withdrawn").text
+
+
 def review(page, key, text):
     page.goto(f"/#/keys?key={key}")
     page.get_by_role("heading", name=key).wait_for()

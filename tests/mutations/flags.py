@@ -37,6 +37,13 @@ MUTATIONS = [
         "tests/unit/client/model/test_snapshots.py",
     ),
     of_flags(
+        "a-lowered-rollout-takes-no-step",
+        "rollouts",
+        "await self._why_lowered(stored, pace)",
+        '""',
+        "lowering",
+    ),
+    of_flags(
         "a-step-of-a-rollout-is-taken-once",
         "changes",
         "Txn((unchanged,), ",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import secrets
 import sys
@@ -424,18 +425,26 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         return api.Flags(keys, watch, on_change, on_stale, saver, wait_s, on_error)
 
     async def put_flag(self, name: str, definition: Mapping[str, Any]) -> model.PutResult:
-        """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument if it is wrong."""
+        """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument if it is wrong.
+
+        If it lowers a rollout and keeps earlier steps, the nodes remove the steps, and this call logs a warning.
+        """
         with lazy.importing():
+            from coordinator_client._async.flag_schedules import why_stopped
             from coordinator_client._shared.flags.definitions import ROOT as FLAGS
             from coordinator_client._shared.flags.evaluation import new_definition
             from coordinator_client._shared.flags.faults import Fault
+            from coordinator_client._shared.flags.rollouts import stop_notice
         try:
             value = new_definition(name, definition)
         except Fault as fault:
             raise errors.InvalidArgument(
                 f"the definition of flag {name} is wrong: {fault}"
             ) from None
-        return await self.put(FLAGS + name, value)
+        result = await self.put(FLAGS + name, value)
+        if reason := await why_stopped(self, name, value, result.revision):
+            logging.getLogger("coordinator_client").warning(stop_notice(name, reason))
+        return result
 
     # --- channels (docs/guides/pubsub.md) ----------------------------------------------------------------
 

@@ -31,8 +31,10 @@ from coordinator_client._shared.flags.definitions import (
 from coordinator_client._shared.flags.evaluation import Flag, new_definition
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.flags.flagd import not_exported, read_flagd, write_flagd
+from coordinator_client._shared.flags.rollouts import stop_notice, with_percent
 from coordinator_client._shared.flags.table import FlagTable
 from coordinator_client._shared.printing import json_text
+from coordinator_client._sync.flag_schedules import why_stopped
 from coordinator_client.cli import arguments
 from coordinator_client.cli.edits import put_keeping_session
 from coordinator_client.cli.keys import fail_not_found
@@ -110,7 +112,11 @@ def change(name: str, edit: Callable[[Definition], Definition]) -> None:
                 show_written(name, kv.mod_revision)  # It is as it should be.
                 return
             if result.succeeded:
-                show_written(name, result.revision)
+                before, after = found.definition.rollout, changed.rollout
+                stopped = (
+                    after.stopped if before and before.steps and after and not after.steps else ""
+                )
+                show_written(name, result.revision, stopped)
                 return
     raise InvalidArgument(f"others keep changing flag {name}: try again")
 
@@ -123,8 +129,15 @@ def checked(name: str, document: Mapping[str, Any]) -> bytes:
         raise InvalidArgument(f"the definition of flag {name} is wrong: {fault}") from None
 
 
-def show_written(name: str, revision: int) -> None:
-    options().printer.result({"flag": name, "revision": revision}, f"{name}  revision {revision}")
+def show_written(name: str, revision: int, stopped: str = "") -> None:
+    """`stopped`: why the write has stopped the flag's schedule."""
+    document: dict[str, Any] = {"flag": name, "revision": revision}
+    text = f"{name}  revision {revision}"
+    if stopped:
+        document["stopped"] = stopped
+    options().printer.result(document, text)
+    if stopped and not options().printer.as_json:
+        options().printer.line(stop_notice(name, stopped))
 
 
 @flag.command("list")
@@ -214,7 +227,7 @@ def put(name: str, definition: str | None) -> None:
             )
             if not created.succeeded:
                 raise InvalidArgument(f"there is a flag {name} already: give its new definition")
-            revision = created.revision
+            show_written(name, created.revision)
         else:
             content = sys.stdin.buffer.read() if definition == "-" else definition.encode()
             try:
@@ -223,7 +236,7 @@ def put(name: str, definition: str | None) -> None:
                 raise InvalidArgument(f"the definition is not JSON: {error}") from None
             value = checked(name, document)
             revision = put_keeping_session(client, ROOT + name, value).revision
-    show_written(name, revision)
+            show_written(name, revision, why_stopped(client, name, value, revision))
 
 
 @flag.command("rollout")
@@ -234,13 +247,15 @@ def put(name: str, definition: str | None) -> None:
 )
 @shared_options
 def rollout(name: str, percent: float, variant: str | None) -> None:
-    """Gives a variant of flag NAME to PERCENT of the users. Raising it only adds users."""
+    """Gives a variant of flag NAME to PERCENT of the users. Raising it only adds users.
+
+    Lowering it, or setting it to 0, removes all scheduled steps.
+    """
 
     def edit(definition: Definition) -> Definition:
         before = definition.rollout or Rollout(variant="on")
-        steps = tuple(step for step in before.steps if step.percent > percent)
         changed = msgspec.structs.replace(
-            before, variant=variant or before.variant, percent=percent, steps=steps
+            with_percent(before, percent), variant=variant or before.variant
         )
         return msgspec.structs.replace(definition, rollout=changed)
 

@@ -5,7 +5,6 @@ They check definitions before they are written. The keys can also be written dir
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterable, Mapping
 from typing import Annotated, Any
 
@@ -63,7 +62,7 @@ from coordinator_client._shared.flags.evaluation import (
 )
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.flags.flagd import write_flagd
-from coordinator_client._shared.flags.rollouts import active, metric_fault, stop
+from coordinator_client._shared.flags.rollouts import active, metric_fault, stop, with_percent
 from coordinator_client._shared.flags.targeting import by_clock
 from coordinator_client._shared.flags.use import read_time
 from coordinator_client._shared.flags.values import user_id
@@ -162,6 +161,15 @@ class MetricsReply(Struct, kw_only=True):
 
     revision: Annotated[int, Meta(description="That of the flag.")]
     stopped: Annotated[str, Meta(description="Why this ended the rollout.")] | UnsetType = UNSET
+
+
+class WrittenFlag(Written, kw_only=True):
+    """The result of a write of a flag."""
+
+    stopped: (
+        Annotated[str, Meta(description="Why this has stopped the schedule of the rollout.")]
+        | UnsetType
+    ) = UNSET
 
 
 class ImportedFlags(Imported, kw_only=True):
@@ -280,18 +288,22 @@ class FlagApi:
 
     async def write_flag(
         self, call: HttpCall, query: FlagPath, body: dict[str, Any]
-    ) -> Reply[Written]:
+    ) -> Reply[WrittenFlag]:
         """Creates a feature flag, or replaces its definition."""
         value, key = await _checked(call, query.key, body), key_of(query.key)
         self._check_count(call, (key,))
-        return await write_key(call, Replace(name=key), value)
+        reply = await write_key(call, Replace(name=key), value)
+        written = WrittenFlag(**msgspec.structs.asdict(reply.document))
+        written.stopped = await self._why_stopped(call, query, written.revision) or UNSET
+        return Reply(written, reply.status, reply.headers)
 
     async def change_flag(
         self, call: HttpCall, query: FlagPath, body: dict[str, Any]
-    ) -> Reply[Written]:
+    ) -> Reply[WrittenFlag]:
         """Changes some fields of a definition, as a JSON Merge Patch (RFC 7396): null removes a field.
 
-        `{"state": "DISABLED"}` makes every program use the default in its own code.
+        `{"state": "DISABLED"}` makes every program use the default in its own code. A lower `rollout.percent`, or 0,
+        removes the scheduled steps.
         """
         conditions = Conditions.of(call.request)
         try:
@@ -306,12 +318,27 @@ class FlagApi:
                 raise revision_mismatch(revision)
             await Pace(call.node.user).pause()
             before = {} if stored.flag is None else msgspec.to_builtins(stored.flag.definition)
-            patched = _without_passed_steps(_merge(before, body), body)
+            stopped, percent = "", _percent_set_by(body)
+            if percent is not None and stored.flag and (old := stored.flag.definition.rollout):
+                new = with_percent(old, percent)
+                before["rollout"] = msgspec.to_builtins(new)
+                stopped = new.stopped if old.steps and not new.steps else ""
+            patched = _merge(before, body)
             definition = definitions.read(await _checked(call, query.key, patched))
             written = await change_flag(call.node, stored, definition, call.deadline_s())
             if written is not None:
-                return Reply(Written(revision=written), headers={"ETag": f'"{written}"'})
+                stopped = stopped or await self._why_stopped(call, query, written)
+                document = WrittenFlag(revision=written, stopped=stopped or UNSET)
+                return Reply(document, headers={"ETag": f'"{written}"'})
         raise _busy()
+
+    async def _why_stopped(self, call: HttpCall, query: FlagPath, revision: int) -> str:
+        """Returns why the nodes remove the steps that were just written, if the user may read earlier versions."""
+        try:
+            _may_read(call.node, query)
+        except RequestError:
+            return ""
+        return await self._reader.why_stopped(key_of(query.key), revision, Pace(call.node.user))
 
     async def delete_flag(self, call: HttpCall, query: FlagPath) -> Written:
         """Deletes a feature flag. Programs then use their own defaults."""
@@ -480,12 +507,10 @@ def _merge(before: Any, patch: Any) -> Any:
     return merged
 
 
-def _without_passed_steps(document: Any, patch: Mapping[str, Any]) -> Any:
-    """Returns a definition without the steps that a change of the percentage has skipped."""
+def _percent_set_by(patch: Mapping[str, Any]) -> float | None:
+    """Returns the share that a patch gives to the rollout; None: no valid one, or it sets the steps, too."""
     change = patch.get("rollout")
-    if isinstance(change, dict) and "percent" in change and "steps" not in change:
-        rollout = document["rollout"]
-        steps = rollout.get("steps", ())
-        with contextlib.suppress(TypeError):
-            rollout["steps"] = [step for step in steps if step["percent"] > rollout["percent"]]
-    return document
+    if not isinstance(change, dict) or "percent" not in change or "steps" in change:
+        return None
+    percent = change["percent"] or 0
+    return percent if isinstance(percent, int | float) and 0 <= percent <= 100 else None

@@ -20,6 +20,7 @@ from coordinator.work.steps import Pace
 from coordinator_client._shared.flags.definitions import key_fault
 from coordinator_client._shared.flags.evaluation import Flag, read_flag
 from coordinator_client._shared.flags.faults import Fault
+from coordinator_client._shared.flags.rollouts import VERSIONS_MAX, lowering, rollouts_in
 from coordinator_client._shared.flags.table import PREFIX, encode_name, name_of
 
 EVERY = with_prefix(PREFIX)
@@ -161,6 +162,20 @@ class FlagReader:
                 with contextlib.suppress(Fault):
                     if before.version:
                         return read_flag(name_of(kv.key), before.value)
+
+    async def why_stopped(self, key: bytes, revision: int, pace: Pace) -> str:
+        """Returns why the steps that a flag had at a revision must not be taken; empty: they may."""
+        changes = self._node.state.changes(Selector(key), revision + 1)
+        if isinstance(changes, Failure):
+            return ""
+        versions = []
+        for kv, _ in list(islice(changes, VERSIONS_MAX)):
+            if pace.due or len(kv.value) > QUICK_BYTES:
+                await pace.pause()
+            versions += rollouts_in([kv.value])
+            if kv.version <= 1 or not (versions and versions[0].steps):
+                break
+        return lowering(versions)
 
     def forget(self, key: bytes) -> None:
         """Frees the memory of a deleted flag."""

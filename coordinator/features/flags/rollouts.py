@@ -1,5 +1,5 @@
 """Advances rollouts: takes the next step when it is due, and ends a rollout when the health of a service crosses a
-gate.
+gate. It also removes the steps of a rollout that was lowered, as any client can write a flag's key.
 
 Every node has all the necessary data, and a change only takes effect if the flag has not changed meanwhile. So no node
 has to own a flag, and nothing is delayed when a node fails: the leader acts at once, and the others soon afterwards if
@@ -27,7 +27,13 @@ from coordinator.node.serving.feed import follow_prefix
 from coordinator.state.model import SYSTEM
 from coordinator.work.steps import Pace
 from coordinator_client._shared.flags.definitions import Rollout
-from coordinator_client._shared.flags.rollouts import active, advance, service_fault, stop
+from coordinator_client._shared.flags.rollouts import (
+    active,
+    advance,
+    service_fault,
+    stop,
+    without_steps,
+)
 from coordinator_client._shared.flags.table import name_of
 
 OTHERS_S = 0.4
@@ -58,6 +64,8 @@ class RolloutRunner:
         """Rollouts that may change by themselves."""
         self._read_at: dict[str, float] = {}
         """When this node read each of them."""
+        self._lowered: dict[str, str] = {}
+        """Those whose steps are to be removed, with the reason."""
         self._gated: dict[str, set[str]] = {}
         """For each service, those of them that have a gate for it."""
         self._crossed: dict[str, float] = {}
@@ -100,13 +108,35 @@ class RolloutRunner:
                 self._remove(name_of(key))
                 continue
             stored = await self._reader.read(kv, pace)
+            lowered = await self._why_lowered(stored, pace)
             self._remove(stored.name)
-            if stored.flag is not None and (rollout := active(stored.flag.definition)):
+            if stored.flag is None:
+                continue
+            definition = stored.flag.definition
+            if rollout := definition.rollout if lowered else active(definition):
+                if lowered:
+                    self._lowered[stored.name] = lowered
                 self._active[stored.name] = stored, rollout
                 self._read_at[stored.name] = self._loop.time()
                 for service in _services_of(rollout):
                     self._gated.setdefault(service, set()).add(stored.name)
                 self._check(stored.name)
+
+    async def _why_lowered(self, stored: StoredFlag, pace: Pace) -> str:
+        """Returns why steps are to be removed; empty: they stay. Reads no history after an ordinary change."""
+        rollout = None if stored.flag is None else stored.flag.definition.rollout
+        if rollout is None or not rollout.steps or stored.fault:
+            return ""
+        kv = stored.kv
+        if stored.name in self._active and stored.name not in self._lowered:
+            known, before = self._active[stored.name]
+            follows = (known.kv.create_revision, known.kv.version + 1) == (
+                kv.create_revision,
+                kv.version,
+            )
+            if follows and not known.fault and before.percent <= rollout.percent:
+                return ""
+        return await self._reader.why_stopped(kv.key, kv.mod_revision, pace)
 
     def _remove(self, name: str) -> None:
         if (found := self._active.pop(name, None)) is None:
@@ -117,6 +147,7 @@ class RolloutRunner:
                 del self._gated[service]
                 self._health.pop(service, None)
         del self._read_at[name]
+        self._lowered.pop(name, None)
         self._crossed.pop(name, None)
         self._unchecked.pop(name, None)
         self._cancel_timer(name)
@@ -188,9 +219,11 @@ class RolloutRunner:
         if kv is None or kv.mod_revision != stored.kv.mod_revision:
             # `_follow_flags` is about to learn of a change.
             return CHECK_S
+        later_s = 0.0 if self._node.consensus_status.leader == self._node.member.id else OTHERS_S
+        if stored.name in self._lowered:
+            return self._read_at[stored.name] + later_s - now
         if rollout.gates and not self._services.ready:
             return RETRY_S
-        later_s = 0.0 if self._node.consensus_status.leader == self._node.member.id else OTHERS_S
         if self._fault(rollout) is not None:
             return self._crossed.setdefault(stored.name, now) + later_s - now
         self._crossed.pop(stored.name, None)
@@ -224,12 +257,14 @@ class RolloutRunner:
         return found
 
     async def _change(self, stored: StoredFlag, rollout: Rollout) -> None:
-        """Rolls a flag back, or takes its next step, unless another node has done so."""
+        """Rolls a flag back, removes its steps or takes the next one, unless another node has done so."""
         if len(stored.kv.value) > QUICK_BYTES:
             await Pace(SYSTEM).pause()
         assert stored.flag is not None
         name, definition = stored.name, stored.flag.definition
-        if (fault := self._fault(rollout)) is not None:
+        if (fault := self._lowered.get(name)) is not None:
+            changed = without_steps(definition, fault)
+        elif (fault := self._fault(rollout)) is not None:
             changed = stop(definition, fault)
         elif self._due_s(stored, rollout) > 0:
             # The service has just recovered, or the flag has changed.

@@ -218,3 +218,22 @@ def test_a_name_that_is_not_text_hides_no_other_flag(coordctl: Coordctl) -> None
     coordctl.client.put("/flags/good", b'{"variants": {"v": 1}, "defaultVariant": "v"}')
     done = coordctl.run("list")
     assert "good" in done.stdout and "can't be used" in done.stderr
+
+
+def test_who_lowers_a_rollout_is_told_that_its_schedule_stops(coordctl: Coordctl, caplog) -> None:
+    def at(percent: int) -> dict[str, Any]:
+        steps = [{"percent": 100, "after_s": 3600}]
+        return {
+            "variants": {"on": 1},
+            "rollout": {"variant": "on", "percent": percent, "steps": steps},
+        }
+
+    coordctl.client.put_flag("lower", at(10))
+    assert "stopped" not in coordctl.json("rollout", "lower", "20")
+    assert "stops its schedule" in coordctl.run("rollout", "lower", "5").stdout
+    assert "steps" not in coordctl.json("show", "lower")["rollout"]
+    assert "stopped" not in coordctl.json("put", "lower", json.dumps(at(5)))
+    assert coordctl.json("put", "lower", json.dumps(at(2)))["stopped"] == "lowered to 2 %"
+    assert "stops its schedule" not in caplog.text
+    coordctl.client.put_flag("lower", at(0))
+    assert "stops its schedule" in caplog.text

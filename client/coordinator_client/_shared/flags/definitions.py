@@ -34,6 +34,8 @@ STEP_S_MAX = 366 * 86_400
 GATES_MAX = 20
 
 ENABLED, DISABLED = "ENABLED", "DISABLED"
+LOWERED = "lowered"
+"""How `Rollout.stopped` begins if a person has stopped the steps."""
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,7 +70,7 @@ class Rollout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The next steps. Nodes remove a step when it starts."""
     gates: tuple[Gate, ...] = ()
     stopped: str = ""
-    """Why the nodes ended the rollout."""
+    """Why the steps were removed: a gate was crossed, or the rollout was lowered."""
 
 
 class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -136,7 +138,9 @@ def check_bytes(value: bytes) -> None:
 def write(definition: Definition) -> bytes:
     """Returns the value of the key."""
     rollout = definition.rollout
-    if rollout is not None and rollout.percent and rollout.stopped:
+    if rollout is not None and (
+        rollout.steps or (rollout.percent and not rollout.stopped.startswith(LOWERED))
+    ):
         # The rollout continues.
         rollout = msgspec.structs.replace(rollout, stopped="")
         definition = msgspec.structs.replace(definition, rollout=rollout)

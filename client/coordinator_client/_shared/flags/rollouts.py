@@ -1,12 +1,25 @@
-"""How a rollout continues automatically: its next step, and its end when a gate is crossed."""
+"""How a rollout continues automatically: its next step, and its end when a gate is crossed or it is lowered."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import pairwise
 
 import msgspec
 
-from coordinator_client._shared.flags.definitions import DISABLED, Definition, Gate, Rollout
+from coordinator_client._shared.flags.definitions import (
+    DISABLED,
+    LOWERED,
+    STEPS_MAX,
+    Definition,
+    Gate,
+    Rollout,
+    read,
+)
+from coordinator_client._shared.flags.faults import Fault
+
+VERSIONS_MAX = STEPS_MAX + 2
+"""How many versions of a flag `lowering` needs: back to the beginning of the longest schedule."""
 
 
 def active(definition: Definition) -> Rollout | None:
@@ -28,6 +41,60 @@ def advance(definition: Definition) -> Definition:
 def stop(definition: Definition, reason: str) -> Definition:
     """Returns the definition with the rollout rolled back: no user is in it any more."""
     return _change(definition, percent=0.0, steps=(), stopped=reason)
+
+
+def without_steps(definition: Definition, reason: str) -> Definition:
+    """Returns the definition with a rollout that stays at its share."""
+    return _change(definition, steps=(), stopped=reason)
+
+
+def with_percent(rollout: Rollout, percent: float) -> Rollout:
+    """Returns a rollout whose share a person has set. A higher one skips steps; a lower one, or 0, removes all."""
+    if rollout.steps and (percent < rollout.percent or not percent):
+        return msgspec.structs.replace(
+            rollout, percent=percent, steps=(), stopped=_lowered(percent)
+        )
+    steps = tuple(step for step in rollout.steps if step.percent > percent)
+    stopped = rollout.stopped if percent == rollout.percent else ""
+    return msgspec.structs.replace(rollout, percent=percent, steps=steps, stopped=stopped)
+
+
+def rollouts_in(values: Iterable[bytes]) -> list[Rollout]:
+    """Returns the rollout of each valid version of a flag; for one that has none, an empty one."""
+    found = []
+    for value in values:
+        try:
+            found.append(read(value).rollout or Rollout(variant=""))
+        except Fault:
+            continue
+    return found
+
+
+def lowering(versions: Sequence[Rollout]) -> str:
+    """Returns why the steps of a flag must not be taken; empty: they may. `versions`: the newest first.
+
+    A write of a whole definition may lower the share and bring along steps from before, and so may the writes after
+    it. Only steps that are all new, or for another variant, are a new schedule.
+    """
+    for position, (after, before) in enumerate(pairwise(versions)):
+        steps = set(after.steps)
+        if steps.isdisjoint(versions[0].steps):
+            break
+        if after.percent < before.percent:
+            earlier = (each for each in versions[position + 1 :] if each.variant == after.variant)
+            if any(steps.intersection(each.steps) for each in (before, *earlier)):
+                return _lowered(after.percent)
+    return ""
+
+
+def stop_notice(name: str, reason: str) -> str:
+    """Returns what the person who has lowered a rollout is told."""
+    return f"flag {name} was {reason}, which stops its schedule; to go on, write its steps again"
+
+
+def _lowered(percent: float) -> str:
+    """Is shorter than a step, so that a cluster without space accepts the change."""
+    return f"{LOWERED} to {percent:g} %"
 
 
 def _change(definition: Definition, **fields: object) -> Definition:

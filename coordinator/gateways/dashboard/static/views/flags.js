@@ -286,7 +286,9 @@ export class FlagsView extends SplitView {
         h(
           "p",
           { class: "fault", role: "alert" },
-          "The nodes ended this rollout: ",
+          stopped.startsWith("lowered")
+            ? "The schedule is stopped, as the rollout was "
+            : "The nodes ended this rollout: ",
           inLine(stopped),
         ),
       steps.length > 0 &&
@@ -316,13 +318,17 @@ export class FlagsView extends SplitView {
       rollout?.variant ?? Object.keys(variants).find((each) => each !== defaultVariant);
     if (!variant) return null;
     const percent = rollout?.percent ?? 0;
+    const stops = (share) => rollout?.steps?.length > 0 && (share < percent || share === 0);
     const choose = (share) =>
       attempt(async () => {
         const wanted = { variant, percent: share };
         const title = `Set the rollout of ${variant} to ${share}\u00a0%?`;
-        const remark = targeted
-          ? "The rollout only reaches users to whom the rule gives no variant."
-          : "";
+        const remark = [
+          stops(share) && "This stops the schedule: all its steps are removed.",
+          targeted && "The rollout only reaches users to whom the rule gives no variant.",
+        ]
+          .filter(Boolean)
+          .join(" ");
         const groups = await confirmDefinition(
           name,
           { ...definition, rollout: wanted },
@@ -357,7 +363,7 @@ export class FlagsView extends SplitView {
               true,
               {
                 "aria-pressed": share === percent,
-                onclick: () => share !== percent && choose(share),
+                onclick: () => (share !== percent || stops(share)) && choose(share),
               },
               `${share} %`,
             ),

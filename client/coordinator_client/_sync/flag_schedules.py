@@ -1,0 +1,26 @@
+# Generated from coordinator_client/_async/flag_schedules.py by scripts/unasync.py; edit that file instead.
+"""Finds out whether a write of a flag has stopped its schedule, so that its author can be told."""
+
+from __future__ import annotations
+
+from itertools import takewhile
+
+from coordinator_client import errors
+from coordinator_client._process import signals
+from coordinator_client._shared.flags.definitions import ROOT
+from coordinator_client._shared.flags.rollouts import VERSIONS_MAX, lowering, rollouts_in
+from coordinator_client._sync.keys import KeySpace
+
+
+def why_stopped(keys: KeySpace, name: str, value: bytes, revision: int) -> str:
+    """Returns why the nodes remove the steps that were written at a revision; empty: they don't, or it is unknown."""
+    written = rollouts_in([value])
+    if not any(each.steps for each in written):
+        return ""
+    try:
+        earlier = keys.history(ROOT + name, limit=VERSIONS_MAX - 1, before_revision=revision)
+    except errors.CoordinatorError:
+        signals.pass_on()
+        return ""  # The write has succeeded all the same.
+    versions = takewhile(lambda each: not each.deleted, earlier)
+    return lowering(written + rollouts_in(each.kv.value for each in versions))

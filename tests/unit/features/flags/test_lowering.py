@@ -1,0 +1,86 @@
+"""Lowering a rollout stops its schedule, however the flag is written."""
+
+import json
+
+import pytest
+
+from coordinator.settings.core import Limits
+from coordinator_client._shared.flags.definitions import Rollout, Step
+from coordinator_client._shared.flags.rollouts import lowering
+from tests.unit.features.flags.conftest import open_stage
+from tests.unit.features.flags.test_rollouts import rollout
+from tests.waiting import until
+
+PATH = "/api/v1/flags/a"
+LATER = [{"percent": 100, "after_s": 3600}]
+
+
+def flag(rollout, **fields):
+    return {"variants": {"on": True}, "rollout": rollout} | fields
+
+
+async def without_steps(stage):
+    state = stage.bus.nodes[0].state
+    await until(lambda: b"steps" not in state.get(b"/flags/a").value)
+    return json.loads(state.get(b"/flags/a").value)["rollout"]
+
+
+@pytest.mark.parametrize(
+    ("writes", "stops"),
+    [
+        ("on 10 100, on 0 100", True),
+        ("on 10 50 100, on 5 50 100, on 60 100", True),
+        ("on 10 50 100, on 50 100, on 100, on 10 50 100", True),
+        ("on 10 100, on 0 20 100", True),
+        ("on 10 100, blue 0 100", True),
+        ("on 10 100, on 10 100, on 20 100", False),
+        ("on 10 100, on 1 20 50, on 20 50", False),
+        ("on 10 100, on 0 100, on 0, on 0 100", False),
+        ("on 10 100, on 100, blue 10 100", False),
+    ],
+)
+def test_only_steps_from_before_a_lowering_are_stopped(writes, stops):
+    """Each write is a variant, its share, and those of its steps."""
+    versions = []
+    for variant, percent, *later in map(str.split, writes.split(",")):
+        steps = tuple(Step(percent=int(each), after_s=1) for each in later)
+        versions.insert(0, Rollout(variant=variant, percent=int(percent), steps=steps))
+    assert bool(lowering(versions)) is stops
+
+
+async def test_a_patch_removes_the_steps_and_needs_no_space(stage):
+    state = stage.bus.nodes[0].state
+    for before, after in (10, 0), (10, None), (0, 0), (10, 5):
+        await stage.write("a", rollout=rollout(before, steps=LATER))
+        size = len(state.get(b"/flags/a").value)
+        reply = await stage.ask("PATCH", PATH, {"rollout": {"percent": after}})
+        found = await without_steps(stage)
+        assert reply.json["stopped"] == found["stopped"] == f"lowered to {after or 0} %"
+        assert len(state.get(b"/flags/a").value) <= size
+    await stage.ask("PATCH", PATH, {"rollout": {"percent": 20}})
+    assert "stopped" not in await without_steps(stage)
+
+
+@pytest.mark.parametrize("state", ["ENABLED", pytest.param("DISABLED", marks=pytest.mark.ci)])
+async def test_the_nodes_remove_steps_that_a_lower_definition_keeps(tmp_path, state):
+    async with open_stage(tmp_path, Limits(), rollouts=True) as stage:
+        await stage.write("a", rollout=rollout(10, steps=LATER))
+        reply = await stage.ask("PUT", PATH, flag(rollout(5, steps=LATER), state=state))
+        assert reply.json["stopped"] == (await without_steps(stage))["stopped"] == "lowered to 5 %"
+        assert "stopped" not in (await stage.ask("PUT", PATH, flag(rollout(5, 100)))).json
+        await stage.wait_rollout("a", 100)
+
+
+async def test_nodes_that_start_later_find_a_plain_write_that_lowered_it(stage):
+    high, low = (json.dumps(flag(rollout(percent, 100))) for percent in (10, 0))
+    for value in high, "{", low, low:
+        await stage.put("/flags/a", value)
+    stage.runners[0].start()
+    try:
+        assert await without_steps(stage) == {
+            "variant": "on",
+            "percent": 0,
+            "stopped": "lowered to 0 %",
+        }
+    finally:
+        await stage.runners[0].stop()
