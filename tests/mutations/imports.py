@@ -14,6 +14,13 @@ def of(name: str, module: str, old: str, new: str, test: str) -> Mutation:
 
 MUTATIONS = [
     of(
+        "keeps-later-edits",
+        "transfer",
+        "if found in (copied, wanted):",
+        "if True:",
+        "transfer later_edits_of_copies_stay_unless_they_are_to_be_overwritten",
+    ),
+    of(
         "deletes-only-after-reading-all",
         "transfer",
         "        if doubts:\n",

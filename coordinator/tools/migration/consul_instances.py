@@ -192,6 +192,8 @@ class Instances:
         old = None if copy is None else _registration(copy, original=False)
         action = action_for(exists=old is not None, equal=old == body)
         step = Step("instance", _label(place, entry), action)
+        # Only its removal is noticed: its content also changes with the other instances of its node.
+        step.hashes = 0, None if copy is None else 0
         if (entry["Service"].get("Connect") or {}).get("Native"):
             step.loss = "not as a member of the service mesh"
         if action is Action.KEEP:

@@ -76,6 +76,8 @@ class Keys:
             flags, value, size = wanted["Flags"], wanted["Value"] or "", _value_size(wanted)
             equal = found is not None and (found["Flags"], found["Value"] or "") == (flags, value)
             step = Step("key", repr(key), action_for(exists=found is not None, equal=equal))
+            held = None if found is None else hash((found["Flags"], found["Value"] or ""))
+            step.hashes = hash((flags, value)), held
             survey.steps.append(step)
             if equal:
                 continue

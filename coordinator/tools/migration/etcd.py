@@ -56,6 +56,8 @@ def _label(key: bytes) -> str:
 def _put(kv: Key, old: Key | None) -> Step:
     equal = old is not None and (old.value, old.lease) == (kv.value, kv.lease)
     step = Step("key", _label(kv.key), action_for(exists=old is not None, equal=equal))
+    if not kv.lease:
+        step.hashes = hash(kv.value), None if old is None else hash(old.value)
     # The lease of an earlier run must be taken over, and may end before that.
     if not equal or kv.lease:
         put = kv_pb2.PutRequest(key=kv.key, value=kv.value, lease=kv.lease)

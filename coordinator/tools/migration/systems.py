@@ -57,6 +57,8 @@ class Step:
     """Whether this deletion is known to repeat one in the source. Others may be held back."""
     if_absent: bool = False
     """Whether the write of a key must be refused if the target has got another one of that name meanwhile."""
+    hashes: tuple[int, int | None] | None = None
+    """Of the item's content in the source, and in the target if it is there. None: its copy can end by itself."""
 
     @property
     def name(self) -> str:

@@ -108,6 +108,8 @@ class Transfer:
         """Without `overwrite`, the names of the items that this run may change and delete in the target."""
         self._unconfirmed: set[str] = set()
         """Those of them whose first write may not have been applied, so that they may be of others after all."""
+        self._copied: dict[str, int] = {}
+        """The hashes of what this run has certainly left in the target, by the names of items."""
         self._followed = self._deleted = 0
 
     def run(self, stopper: Callable[[], threading.Event] = stop_on_signals) -> bool:
@@ -184,6 +186,22 @@ class Transfer:
     def _too_small(self, setting: str, needed: int) -> str:
         return f"the setting {setting} of {self._systems.target} is too small: it must be at least {needed}"
 
+    def _notice_edits(self, steps: Sequence[Step]) -> None:
+        """Leaves out the copies that others have changed or deleted since; with `overwrite`, names them."""
+        edited = f"someone has changed or deleted its copy in {self._systems.target}"
+        for step in steps:
+            copied = self._copied.get(step.name)
+            if copied is None or step.hashes is None or step.refusal is not None:
+                continue
+            wanted, found = step.hashes
+            if found in (copied, wanted):
+                self._own.add(step.name)
+            elif self._options.overwrite:
+                self._report.warn(f"writing {step.name} again, although {edited}")
+            else:
+                step.refusal = Refused(f"{edited}; --overwrite replaces it")
+                self._own.discard(step.name)
+
     def _permitted(self, steps: Sequence[Step]) -> Iterator[Step]:
         """Keeps a run without `overwrite` from deleting and replacing what others have written since it began."""
         for step in steps:
@@ -192,7 +210,7 @@ class Transfer:
                 self._unconfirmed.remove(name)
                 if step.action is not Action.KEEP:
                     self._own.discard(name)
-            if step.action is Action.COPY:
+            if step.action is Action.COPY and step.refusal is None:
                 # Before the write, which may be applied although it is interrupted.
                 self._own.add(name)
                 if step.kind == "key":
@@ -223,6 +241,9 @@ class Transfer:
         """Carries out steps, or tries them in a dry run. Returns those that were not refused."""
         done, trial = [], self._options.dry_run
         due = [step for step in steps if step.refusal is None and step.content is not None]
+        for step in due:
+            # Until its write is confirmed, the target may have either content.
+            self._copied.pop(step.name, None)
         for step, refusal in self._systems.write(due, trial=trial) if due else ():
             step.refusal = refusal
             self._unconfirmed.discard(step.name)
@@ -236,6 +257,8 @@ class Transfer:
             self._lacking.pop(step.kind, None)
             if step.refusal is None:
                 self._left_out.pop(step.name, None)
+                if step.hashes and (self._options.overwrite or step.name in self._own):
+                    self._copied[step.name] = step.hashes[0]
                 done.append(step)
             else:
                 if step.action is Action.COPY:
@@ -255,6 +278,7 @@ class Transfer:
         """Returns the steps that were carried out."""
         for doubt in () if self._options.dry_run else survey.doubts:
             self._report.warn(doubt)
+        self._notice_edits(survey.steps)
         unlimited = self._options.overwrite or self._options.dry_run
         steps = survey.steps if unlimited else list(self._permitted(survey.steps))
         writes = [step for step in steps if step.action is not Action.DELETE]

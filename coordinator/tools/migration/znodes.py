@@ -51,6 +51,11 @@ def created_below(stat: Any) -> int:
     return count
 
 
+def _hash(znode: Znode) -> int:
+    acl = frozenset((each.perms, each.id.scheme, each.id.id or "") for each in znode.acl)
+    return hash((znode.data or b"", acl))
+
+
 def _counting_on(wanted: Znode, found: Znode) -> Znode:
     """Returns `wanted` with the higher of both sequence numbers, so that none is given out twice."""
     stat = max(wanted.stat, found.stat, key=created_below)
@@ -241,6 +246,8 @@ class Trees:
             elif isinstance(wanted, Znode) and not isinstance(found, Hidden):
                 self._known.add(path)
                 self._acl_versions[path] = wanted.stat.aversion
+                if not wanted.stat.ephemeralOwner:
+                    step.hashes = _hash(wanted), None if found is None else _hash(found)
                 if found is not None and self._is_shared(wanted, found):
                     wanted = _counting_on(wanted, found)
                 try:

@@ -248,3 +248,19 @@ async def test_a_key_that_ends_with_its_session_gets_no_lasting_copy(registries)
     complete, lines = await to_thread(copy, command.consul, new.address, old.address)
     assert not complete and lines[0].startswith("left out key 'delete': it ends with its session")
     assert (await new.get("kv/?keys")).json == ["release"]
+
+
+@pytest.mark.ci
+async def test_later_edits_of_copied_znodes_stay(trees) -> None:
+    old, new = trees
+    for name in "abc":
+        await old.do("create", f"/app/{name}", makepath=True)
+    async with following(command.zookeeper, f"{new.address}/app", f"{old.address}/app") as outcome:
+        for name in "abc":
+            await new.shows(f"/app/{name}")
+        await new.do("set", "/app/a", b"own")
+        await new.do("set_acls", "/app/b", READ_ONLY)
+        await new.do("delete", "/app/c")
+    complete, lines = outcome
+    assert not complete and "3 left out" in lines[-1], lines
+    assert (await new.do("get", "/app/a"))[0] == b"own" and not await new.do("exists", "/app/c")

@@ -271,3 +271,20 @@ async def test_after_compaction_everything_is_copied_again(stores, method) -> No
 )
 def test_bounds(prefix: bytes, expected: tuple[bytes, bytes]) -> None:
     assert bounds(prefix) == expected
+
+
+@pytest.mark.ci
+async def test_later_edits_of_copies_stay(stores) -> None:
+    one, other = stores
+    for key in (b"changed", b"deleted"):
+        await one.put(key, b"1")
+    stop = threading.Event()
+    moving = asyncio.create_task(copy(stores, stop=stop))
+    try:
+        await until(lambda: other.node.state.key_count == 2)
+        await other.put(b"changed", b"own")
+        await other.kv("DeleteRange", kv_pb2.DeleteRangeRequest(key=b"deleted"))
+    finally:
+        stop.set()
+        await moving
+    assert await keys(other) == {b"changed": (b"own", 0)}

@@ -40,6 +40,7 @@ class Dictionaries:
         for key, value in self.old.items():
             action = action_for(exists=key in self.new, equal=self.new.get(key) == abs(value))
             steps.append(Step("key", key, action, None if action is Action.KEEP else key))
+            steps[-1].hashes = abs(value), self.new.get(key)
         return Survey(steps, len(self.new), self.doubts)
 
     def space(self):
@@ -249,3 +250,18 @@ def test_keys_that_others_write_during_an_interruption_stay() -> None:
     complete, lines = run(systems)
     assert not complete and lines[0].startswith("left out key b: someone else has written it")
     assert systems.new == {"a": 1, "b": 7, "c": 1}
+
+
+@pytest.mark.parametrize("overwrite", [False, True])
+def test_later_edits_of_copies_stay_unless_they_are_to_be_overwritten(overwrite) -> None:
+    both = Dictionaries({"a": 1, "b": 1, "c": 1}, {})
+    edits = lambda: both.new.update(a=0), lambda: both.new.pop("b")
+    complete, lines = follow(both, *edits, lambda: both.old.update(a=2, c=2), overwrite=overwrite)
+    assert (complete, both.new) == (overwrite, both.old if overwrite else {"a": 0, "c": 2})
+    assert overwrite or lines[0].startswith("left out key a: someone has changed or deleted")
+
+
+def test_an_edited_copy_is_followed_again_once_both_sides_agree() -> None:
+    both = Dictionaries({"a": 1}, {})
+    edits = lambda: both.new.update(a=2), lambda: both.old.update(a=2)
+    assert follow(both, *edits, lambda: both.old.update(a=3))[0] and both.new == {"a": 3}
