@@ -271,7 +271,13 @@ class Sync:
         if self._nodes.down or (id != HOST and entry is not None and HOST not in self._marks):
             raise Unavailable("the host has not joined")
         # Until the reply, either version may be there.
-        self._written.pop(id, None)
+        written = self._written.pop(id, None)
+        if written is not None and entry is not None and mark is None:
+            log.warning(
+                "the catalog has lost an entry of this host, which the agent registers again",
+                id=id or "host",
+                remedy="to remove it for good, deregister it at the agent",
+            )
         hold_s = self._identity.ttl_s / 5
         try:
             if entry is None:

@@ -113,6 +113,8 @@ class _Copy:
     elsewhere: bool = False
     """Whether it was adopted just now from a node, which may not be the one that this bridge writes to."""
     refusal: str = ""
+    repaired: bool = False
+    """Whether it was said that the copy differed from what had been written."""
 
 
 class Direction:
@@ -317,11 +319,18 @@ class Direction:
                     copy.missed_at = min(copy.missed_at, asyncio.get_running_loop().time())
                     return
             else:
-                copy.missed_at, copy.elsewhere = math.inf, False
+                copy.missed_at, copy.elsewhere, copy.repaired = math.inf, False, False
                 copy.expires_at = began + self._ttl_s
                 return
-        copy.missed_at = math.inf
+        missed, copy.missed_at = copy.missed_at < math.inf, math.inf
         await registry.write(wanted)
+        again = copy.written == wanted and not copy.elsewhere
+        if again and (missed or not copy.repaired):
+            self._say(
+                f"wrote the copy of {copy.label} again, as it {'was gone' if missed else 'differed'}; "
+                "to take an instance out of use, change its original"
+            )
+        copy.repaired = again and not missed
         copy.written, copy.elsewhere, copy.expires_at = wanted, False, began + self._ttl_s
 
     def _is_to_be_written(self, copy: _Copy, listed: Instance | None) -> bool:

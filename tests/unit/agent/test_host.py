@@ -8,6 +8,7 @@ import dns.edns
 import dns.flags
 import dns.rcode
 import pytest
+from structlog.testing import capture_logs
 
 from coordinator.access.tokens import TokenVerifier
 from coordinator.catalog.instances import NODES
@@ -116,8 +117,10 @@ async def test_the_catalog_is_repaired_but_an_operators_state_stays(consul, agen
     agent.write("web", service=WEB)
     async with agent.running():
         await until(shows(consul, PASSING))
-        await consul.put("catalog/deregister", {"Node": "db1"})
-        await until(shows(consul, PASSING))
+        with capture_logs() as logs:
+            await consul.put("catalog/deregister", {"Node": "db1"})
+            await until(shows(consul, PASSING))
+        assert any("registers again" in line["event"] for line in logs)
         stray = {"Node": "db1", "SkipNodeUpdate": True, "Service": {"Service": "stray"}}
         assert (await consul.put("catalog/register", stray)).status == 200
         await until(lambda: not consul.hosted.catalog.service("stray"))

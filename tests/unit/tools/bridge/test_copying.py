@@ -391,3 +391,14 @@ async def test_the_cleaner_waits_for_a_registry_that_is_down_and_for_its_cache()
     theirs.originals["late"] = Instance("late", "1", "up", {BRIDGED: OURS}, {})
     await task
     assert set(swept) == {"late"}
+
+
+async def test_a_bridge_says_that_it_reverses_a_change_of_a_copy() -> None:
+    theirs, ours = Memory("old", "a"), Memory(OURS)
+    async with running(theirs, ours) as said:
+        id, (copy, _) = ours.copies.popitem()
+        await asyncio.sleep(TTL_S / 2)
+        ours.copies[id] = replace(copy, status="down"), now() + TTL_S
+        await asyncio.sleep(TTL_S / 2)
+    gone, differed = (line for line in said if "change its original" in line)
+    assert "was gone" in gone and "differed" in differed
