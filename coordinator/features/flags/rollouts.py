@@ -96,7 +96,7 @@ class RolloutRunner:
                     await self._read(_keys_in(update), pace)
                 else:
                     stored = [each.kv.key async for each in self._reader.all(self._node, pace)]
-                    await self._read({*stored, *self._reader.known_keys()}, pace)
+                    await self._read(dict.fromkeys(stored + self._reader.known_keys()), pace)
 
     async def _read(self, keys: Iterable[bytes], pace: Pace) -> None:
         """Takes over the current versions of flags."""
