@@ -59,7 +59,7 @@ from coordinator.server.regain_root import answer_requests
 from coordinator.server.revocations import RevocationKeeper
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Settings
-from coordinator.state.model import SYSTEM
+from coordinator.state.model import SYSTEM, VERSION
 from coordinator.version import BUILD
 from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.stalls import StallMonitor
@@ -324,7 +324,11 @@ class Server:
         try:
             await self._regain_entries()
             deadline = self._start_deadline()
+            restored = self.node.state.head.cluster_id < 0
             await self._catch_up(deadline)
+            if not self.settings.hold_format and (restored or len(self._engine.members) == 1):
+                # Its data may have an older format, but it has no member of an older release to wait for.
+                await self._await(lambda: self.node.state.version < VERSION, deadline)
             await self._await(self._lacks_first_steps, deadline)
             if self._engine.failure is not None:
                 return  # It has learned from the others that it must stop, so it must not report that it is ready.
@@ -346,7 +350,7 @@ class Server:
         timeout_s = ELECTIONS_AWAITED * self.settings.timing.election_timeout_ms_max / 1000
         return asyncio.get_running_loop().time() + timeout_s
 
-    async def _await(self, lacks: Callable[[], str], deadline: float) -> None:
+    async def _await(self, lacks: Callable[[], object], deadline: float) -> None:
         loop = asyncio.get_running_loop()
         while lacks() and loop.time() < deadline and self._engine.failure is None:
             await asyncio.sleep(POLL_S)

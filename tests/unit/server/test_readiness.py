@@ -76,12 +76,19 @@ async def check_probes(settings: Settings, reason: str) -> None:
     assert await write_as_consul(settings) == 503
 
 
-async def test_a_new_node_takes_all_writes_when_it_reports_that_it_is_ready(
-    tmp_path, start, monkeypatch
+@pytest.mark.parametrize("older_data", [False, pytest.param(True, marks=pytest.mark.ci)])
+async def test_a_single_node_takes_all_writes_when_it_is_ready(
+    tmp_path, start, monkeypatch, older_data
 ):
-    versions = {}
+    versions, settings = {}, config(tmp_path)
     monkeypatch.setattr(server_module, "ELECTIONS_AWAITED", 30)
-    server = await start(config(tmp_path))
+    if older_data:
+        with monkeypatch.context() as older:
+            older.setattr(polls, "VERSION", VERSION - 1)
+            server = await start(replace(settings, hold_format=True))
+            await put(settings.client_address, b"/a")
+            await server.stop()
+    server = await start(settings)
     monkeypatch.setattr(
         readiness, "notify", lambda state: versions.update({state: server.node.state.version})
     )
