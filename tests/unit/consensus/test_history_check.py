@@ -209,6 +209,7 @@ async def test_catching_up_needs_the_lost_entries_and_a_read(tmp_path: Path, las
             stage.engine.replica.scheduler.request_pass()
             await stage.settle()
         assert stage.engine.condition.catching_up and not stage.engine.replica.core.may_lead
+        assert not stage.engine.replica.catching_up._ending  # The end itself waits for a thread.
         final()
         await stage.until(lambda: not stage.engine.condition.catching_up)
         assert stage.engine.replica.core.may_lead
