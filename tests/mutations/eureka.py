@@ -50,7 +50,7 @@ MUTATIONS = [
     of_eureka(
         "an-overtaken-registration-is-ignored",
         "leases",
-        "if details.dirty_ms > report.details.dirty_ms:",
+        "if report.dated and details.dirty_ms > report.details.dirty_ms:",
         "if False:",
         "leases",
     ),

@@ -180,7 +180,7 @@ def _merged(node: Node, before: Instance | None, report: Report) -> Report:
         return report._replace(standing=after_registration(None, report.standing))
     standing, details = standing_of(before.state), own_details(before)
     if details is not None and not before.state.guarded:
-        if details.dirty_ms > report.details.dirty_ms:
+        if report.dated and details.dirty_ms > report.details.dirty_ms:
             # The request was overtaken by a newer one.
             details = permitted(node.state, before, details)
             return report._replace(

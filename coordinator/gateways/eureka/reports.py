@@ -35,6 +35,8 @@ class Report(NamedTuple):
     standing: Standing
     metadata: dict[str, str]
     details: Details
+    dated: bool = False
+    """Whether the client has sent `details.dirty_ms`. The time of a node orders nothing, as it can go back."""
 
 
 def read_report(content: bytes, app: str, now_ms: int) -> Report:
@@ -74,7 +76,8 @@ def read_report(content: bytes, app: str, now_ms: int) -> Report:
         checked = msgspec.convert(details, Details)
     except msgspec.ValidationError as error:
         raise invalid("instance", str(error)[:300]) from None
-    return Report(app, id, standing, _pairs(fields, "metadata"), checked)
+    dated = bool(_text(fields, "lastDirtyTimestamp"))
+    return Report(app, id, standing, _pairs(fields, "metadata"), checked, dated)
 
 
 def _document(content: bytes) -> Fields:

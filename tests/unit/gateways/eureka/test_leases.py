@@ -8,6 +8,8 @@ import base64
 import pytest
 
 from coordinator.catalog.guard import Guard
+from coordinator.gateways.eureka import gateway
+from coordinator.gateways.eureka.reports import read_report
 from coordinator.state.commands import (
     AddUser,
     ChangeAccounts,
@@ -69,6 +71,20 @@ async def test_the_lease_is_a_session(eureka: Eureka, lease, ttl_ms: int) -> Non
 async def test_an_overtaken_registration_changes_nothing(eureka: Eureka) -> None:
     await eureka.register("WEB", "a", lastDirtyTimestamp=2)
     await eureka.register("WEB", "a", lastDirtyTimestamp=1, status="STARTING")
+    assert await eureka.listed("status") == {"a": "UP"}
+
+
+async def test_a_registration_without_a_timestamp_applies_after_the_time_went_back(
+    eureka: Eureka, monkeypatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            gateway,
+            "read_report",
+            lambda body, app, now_ms: read_report(body, app, now_ms + 3_600_000),
+        )
+        await eureka.register("WEB", "a", status="STARTING")
+    await eureka.register("WEB", "a")
     assert await eureka.listed("status") == {"a": "UP"}
 
 
