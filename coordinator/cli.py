@@ -180,7 +180,7 @@ def _force_once(settings: Settings) -> None:
 
     from coordinator.features.backups.settings import BackupSettings
     from coordinator.tools.recovery import new_cluster
-    from coordinator.tools.recovery.nearby import check_survivor
+    from coordinator.tools.recovery.nearby import newer_data
     from coordinator.tools.recovery.render import new_cluster_lines
 
     log, folder = structlog.get_logger(), Path(settings.data_dir)
@@ -191,7 +191,8 @@ def _force_once(settings: Settings) -> None:
             data_dir=settings.data_dir,
         )
         return
-    check_survivor(folder, settings.of(BackupSettings).backup_dir)
+    if newer := newer_data(folder, folder, settings.of(BackupSettings).backup_dir):
+        log.warning(newer)
     reborn = new_cluster.force_as(settings)
     for line in new_cluster_lines(reborn, settings.data_dir):
         log.warning(line)

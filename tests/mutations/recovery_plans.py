@@ -57,8 +57,8 @@ MUTATIONS = [
     Mutation(
         "forcing-a-cluster-looks-for-newer-data",
         "coordinator/tools/recovery/command.py",
-        "if not discard_newer:",
-        "if False:",
+        "_warn(newer_data(Path(data_dir),",
+        "str(newer_data(Path(data_dir),",
         "tests/unit/tools/recovery/test_nearby.py",
     ),
     Mutation(

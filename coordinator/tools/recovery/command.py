@@ -27,7 +27,7 @@ from coordinator.tools.recovery import new_cluster
 from coordinator.tools.recovery.advice import advised
 from coordinator.tools.recovery.cluster_setting import StaleSetting
 from coordinator.tools.recovery.inspection import compare, inspect
-from coordinator.tools.recovery.nearby import check_survivor, newer_data
+from coordinator.tools.recovery.nearby import newer_data
 from coordinator.tools.recovery.render import (
     new_cluster_lines,
     plan_lines,
@@ -55,14 +55,7 @@ REVISION_BUMP = click.option(
     "--peer-address", help="New host:port where it listens for other nodes.  [default: as before]"
 )
 @REVISION_BUMP
-@click.option(
-    "--discard-newer",
-    is_flag=True,
-    help="Go on although a folder beside this one, or a backup in COORDINATOR_BACKUP_DIR, has newer writes.",
-)
-def force_command(
-    data_dir: str, peer_address: str | None, bump_revision: int, discard_newer: bool
-) -> None:
+def force_command(data_dir: str, peer_address: str | None, bump_revision: int) -> None:
     """Makes a stopped node the only member of a new cluster.
 
     Use it for the last surviving member of a cluster that has lost its majority for good. Writes that other members
@@ -71,8 +64,7 @@ def force_command(
     """
     if peer_address is not None:
         parse_address("peer_address", peer_address)
-    if not discard_newer:
-        check_survivor(Path(data_dir), os.environ.get("COORDINATOR_BACKUP_DIR", ""))
+    _warn(newer_data(Path(data_dir), Path(data_dir), os.environ.get("COORDINATOR_BACKUP_DIR", "")))
     try:
         reborn = new_cluster.force_new_cluster(
             Path(data_dir), peer_address, revision_bump=bump_revision
@@ -131,8 +123,12 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
 def warn_of_newer_data(snapshot: Path, settings: Settings) -> None:
     """Prints which writes a restore leaves behind. It goes on, because going back is what a restore is for."""
     backup_dir = settings.of(BackupSettings).backup_dir
-    if newer := newer_data(snapshot, Path(settings.data_dir), backup_dir):
-        click.echo(visible(f"warning: {newer}"), err=True)
+    _warn(newer_data(snapshot, Path(settings.data_dir), backup_dir))
+
+
+def _warn(text: str) -> None:
+    if text:
+        click.echo(visible(f"warning: {text}"), err=True)
 
 
 def given_command(name: str, argument: str) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from coordinator.consensus.recovery import IDENTITY
-from coordinator.errors import ConfigError, CoordinatorError
+from coordinator.errors import CoordinatorError
 from coordinator.tools.recovery.histories import History, conflict, histories
 from coordinator.tools.recovery.remains import Remains
 from coordinator.tools.recovery.salvage import best_state
@@ -49,18 +49,12 @@ def newer_data(source: Path, data_dir: Path, backup_dir: str) -> str:
             best = best_state(history)
             # After a gap, revisions say nothing.
             if best.machine.revision > kept or best.losses:
-                paths = shlex.join(str(each.path) for each in history.copies)
+                # A folder that is converted belongs to the new cluster afterwards.
+                left = (each for each in history.copies if each.is_backup or each is not own)
+                paths = shlex.join(str(each.path) for each in left)
                 return (
                     f"{source} ends at entry {own.position[1]}, revision {kept}, but {history.copies[0].path} has "
                     f"newer writes, up to entry {best.index}, which the new cluster will lack. To keep them, "
                     f"{compare_copies(paths)}"
                 )
     return ""
-
-
-def check_survivor(data_dir: Path, backup_dir: str) -> None:
-    """Raises ConfigError if a copy nearby has writes that a data folder lacks."""
-    if newer := newer_data(data_dir, data_dir, backup_dir):
-        raise ConfigError(
-            f"{newer}. To go on without them, give --discard-newer to the command force-new-cluster"
-        )

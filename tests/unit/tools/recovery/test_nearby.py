@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 from click.testing import CliRunner
+from structlog.testing import capture_logs
 
 from coordinator import cli
 from coordinator.state.commands import LeaderElected
+from coordinator.tools.recovery.remains import Remains
 from tests.unit.state.workload import bundle
 from tests.unit.tools.recovery.stage import TERM, entries
 from tests.unit.tools.recovery.test_salvage import files, spoil, write_backup, write_folder
@@ -16,29 +18,35 @@ def run(*words, **environment):
     return CliRunner().invoke(cli.main, list(map(str, words)), env=environment)
 
 
-def test_an_outdated_survivor_is_refused_until_the_operator_insists(tmp_path):
+@pytest.mark.parametrize("at_start", [False, True])
+def test_an_outdated_survivor_gets_a_warning_first(tmp_path, at_start):
     old = write_folder(tmp_path / "old", contents=entries(2))
-    spoil(write_folder(tmp_path / "new", contents=entries(5)), b"/k4")
-    before, refused = files(old), run("force-new-cluster", "--data-dir", old)
-    assert refused.exit_code == 2 and f"{tmp_path / 'new'} has newer writes" in refused.output
-    with pytest.raises(cli.ConfigError, match="newer writes"):
-        cli._force_once(cli.Settings(data_dir=str(old)))
-    assert files(old) == before
-    assert run("force-new-cluster", "--data-dir", old, "--discard-newer").exit_code == 0
+    spoil(new := write_folder(tmp_path / "new", contents=entries(5)), b"/k4")
+    before = files(new)
+    if at_start:
+        with capture_logs() as logged:
+            cli._force_once(cli.Settings(name=Remains(old).identity.name, data_dir=str(old)))
+        first = logged[0]["event"]
+    else:
+        done = run("force-new-cluster", "--data-dir", old)
+        assert done.exit_code == 0
+        first = done.output.splitlines()[0]
+    assert f"{new} has newer writes" in first and files(new) == before
 
 
 def test_a_survivor_is_compared_with_the_backups_of_all_members(tmp_path):
     old = write_folder(tmp_path / "old", contents=entries(2))
     backup = write_backup(tmp_path / f"20200101T000000Z-n2-{5:016x}-r6.snapshot", entries(5))
-    refused = run("force-new-cluster", "--data-dir", old, COORDINATOR_BACKUP_DIR=str(tmp_path))
-    assert refused.exit_code == 2 and f"{backup} has newer writes" in refused.output
+    done = run("force-new-cluster", "--data-dir", old, COORDINATOR_BACKUP_DIR=str(tmp_path))
+    assert done.exit_code == 0 and f"{backup} has newer writes" in done.output
 
 
 def test_other_clusters_and_entries_without_writes_do_not_count(tmp_path):
     own = write_folder(tmp_path / "own", contents=entries(2))
     write_folder(tmp_path / "other", contents=entries(5), key=8)
     write_folder(tmp_path / "longer", contents=[*entries(2), bundle([LeaderElected(TERM, 1)])])
-    assert run("force-new-cluster", "--data-dir", own).exit_code == 0
+    done = run("force-new-cluster", "--data-dir", own)
+    assert done.exit_code == 0 and "newer writes" not in done.output
 
 
 @pytest.mark.parametrize("keys", [2, 5])
