@@ -147,7 +147,10 @@ PACKAGES = {
         "aiohttp coordinator_client._shared.diagnosis.troubles prometheus_client",
     ),
     "gateways.redis": allow(f"access.changes audit.entries {GATEWAY}", "msgspec structlog"),
-    "gateways.xds": allow(f"net.protobuf {GATEWAY}", "google.protobuf prometheus_client structlog"),
+    "gateways.xds": allow(
+        f"net.protobuf {GATEWAY}",
+        "google.protobuf prometheus_client structlog coordinator_client._shared.xds",
+    ),
     "gateways.zookeeper": allow(
         f"access.logins metrics.families metrics.measures state.znodes {GATEWAY}",
         "msgspec prometheus_client structlog",

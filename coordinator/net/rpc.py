@@ -88,6 +88,17 @@ class WatchedStream(Stream[RequestT, ResponseT], Protocol[RequestT, ResponseT]):
         ...
 
 
+class DivertibleStream(Stream[RequestT, ResponseT], Protocol[RequestT, ResponseT]):
+    """A stream whose client always uses the first of its addresses that answers, whatever its calls return."""
+
+    def divert(self, lasts: Callable[[], bool]) -> None:
+        """Has the client connect anew for its next call, to another server if it can.
+
+        While `lasts` returns True, new connections from its host are greeted late, so that other addresses win.
+        """
+        ...
+
+
 def _identity(value: Any) -> Any:
     return value
 

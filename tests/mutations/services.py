@@ -406,6 +406,37 @@ MUTATIONS = [
         "streams",
     ),
     of_services(
+        "xds-keeps-newer-lists",
+        "gateways/xds/streams",
+        " or name not in self._client.lists",
+        " or True",
+        "streams",
+    ),
+    of_services(
+        "xds-keeps-newer-routes",
+        "gateways/xds/streams",
+        "self._client.listener_revision <= self._catalog.seen",
+        "True",
+        "streams",
+    ),
+    of_services(
+        "xds-sends-no-partial-state", "gateways/xds/streams", "found = _NO_STATE", "pass", "streams"
+    ),
+    of_services(
+        "xds-refuses-when-behind",
+        "gateways/xds/streams",
+        "freshness.offers_last_state() or",
+        "True or",
+        "streams",
+    ),
+    of_services(
+        "xds-lets-clients-fall-back",
+        "gateways/xds/streams",
+        "client.should_fall_back(self._stream.peer, self._refused)",
+        "False",
+        "streams",
+    ),
+    of_services(
         "xds-leaves-a-placeholder",
         "gateways/xds/streams",
         "new = Assignment(old.vacated)",

@@ -412,7 +412,8 @@ class Dns(Eureka):
 
 
 class Xds(Row):
-    reconnects = True
+    reconnects = serves_last_state = True
+    linearizable = marks = False
 
     async def write(self, node: Node, client: aio.Client, value: int) -> None:
         await self.register(node, value)

@@ -13,6 +13,11 @@ import click
 from coordinator_client._model.calls import parse_endpoints
 from coordinator_client._shared.service_rules import label_fault
 from coordinator_client._shared.tls import Tls, secured
+from coordinator_client._shared.xds import (
+    ID_WITH_ADDRESS_LIST,
+    ID_WITH_FALLBACK,
+    ID_WITH_ONE_SERVER,
+)
 from coordinator_client.cli import arguments
 from coordinator_client.cli.options import options, shared_options, warn
 from coordinator_client.errors import InvalidArgument
@@ -62,7 +67,11 @@ def bootstrap(server: str | None, zone: str | None) -> None:
         {"server_uri": uri, "channel_creds": credentials, "server_features": ["xds_v3"]}
         for uri in (endpoints if server else _uris(endpoints, encrypted=tls is not None))
     ]
-    node: dict[str, Any] = {"id": "coordinator-client", "locality": {"zone": zone} if zone else {}}
+    if len(servers) == 1:
+        own_id = ID_WITH_ONE_SERVER
+    else:
+        own_id = ID_WITH_ADDRESS_LIST if len(servers) > len(endpoints) else ID_WITH_FALLBACK
+    node: dict[str, Any] = {"id": own_id, "locality": {"zone": zone} if zone else {}}
     click.echo(json.dumps({"xds_servers": servers, "node": node}, indent=2))
 
 

@@ -53,7 +53,7 @@ class Assignment:
         """Returns the message for a target: the same one for all callers in a row who spell its name alike."""
         if self._last is None or self._last[0] != name:
             named = resources.resource(resources.ASSIGNMENT, name, self.content)
-            self._last = name, resources.response(resources.ASSIGNMENT, revision, (named,))
+            self._last = name, resources.response(resources.ASSIGNMENT, str(revision), (named,))
         return self._last[1]
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from typing import Any
 
 from coordinator.gateways.interface import Host, User
@@ -12,19 +13,24 @@ from coordinator.gateways.xds.streams import DiscoveryStream, unserved
 from coordinator.net.rpc import Bidi, Service
 
 SERVICE = "envoy.service.discovery.v3.AggregatedDiscoveryService"
+REFUSED_MAX = 4_096
+"""How many refusals are remembered for `Client.should_fall_back`."""
 
 
 def setup(host: Host) -> None:
     """Adds the Aggregated Discovery Service."""
     settings, reports = host.settings.of(XdsSettings), Reports()
+    refused = deque[str](maxlen=REFUSED_MAX)
 
     def services(user: User) -> tuple[Service]:
         async def serve(stream: Any) -> None:
-            await DiscoveryStream(stream, user, settings, reports).run()
+            await DiscoveryStream(stream, user, settings, reports, refused).run()
 
         messages = DiscoveryRequest, DiscoveryResponse
         methods = (
-            Bidi("StreamAggregatedResources", *messages, serve, watches=True),
+            Bidi(
+                "StreamAggregatedResources", *messages, serve, watches=True, checks_staleness=True
+            ),
             Bidi("DeltaAggregatedResources", *messages, _refuse_delta),
         )
         return (Service(SERVICE, methods, described=False),)

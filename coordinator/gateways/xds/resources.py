@@ -41,9 +41,9 @@ def resource(type_url: str, name: str, content: bytes) -> bytes:
     return field(2, _text(1, type_url) + field(2, _text(1, name) + content))
 
 
-def response(type_url: str, revision: int, resources: Iterable[bytes]) -> EncodedMessage:
-    """Returns a response. Its version and its nonce are the revision, so that many streams can get the same one."""
-    head = DiscoveryResponse(version_info=str(revision), type_url=type_url, nonce=str(revision))
+def response(type_url: str, version: str, resources: Iterable[bytes]) -> EncodedMessage:
+    """Returns a response. Its nonce is its version, so that many streams can get the same one."""
+    head = DiscoveryResponse(version_info=version, type_url=type_url, nonce=version)
     return EncodedMessage(b"".join((head.SerializeToString(), *resources)))
 
 

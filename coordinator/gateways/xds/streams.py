@@ -2,11 +2,14 @@
 
 Each request names all resources of one type that the client wants. A response with listeners or clusters must have all
 of these, as a missing one counts as deleted. One with assignments has only those that are new to the client.
+DESIGN.md explains what happens on a stale member.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import deque
+from contextlib import suppress
 from typing import NoReturn
 
 from coordinator.catalog import listing
@@ -17,13 +20,14 @@ from coordinator.errors import RequestError, Status, too_large
 from coordinator.gateways.interface import User
 from coordinator.gateways.xds import resources
 from coordinator.gateways.xds.assignments import Assignment, assignment_of
+from coordinator.gateways.xds.clients import C_CORE, JAVA, JS, Client
 from coordinator.gateways.xds.pb.discovery_pb2 import DiscoveryRequest
 from coordinator.gateways.xds.reports import Reports
 from coordinator.gateways.xds.resources import ASSIGNMENT, CLUSTER, LISTENER
 from coordinator.gateways.xds.settings import XdsSettings
-from coordinator.net.rpc import Message, Stream, deadline_of
+from coordinator.net.rpc import DivertibleStream, Message, deadline_of
 from coordinator.work.steps import Pace
-from coordinator_client._shared.service_rules import FULL_SERVICE_SIZE_MAX, service_fault
+from coordinator_client._shared.service_rules import service_fault
 
 NAME_SIZE_BYTES_MAX = 512
 """Of a target. So the listeners of a stream fit into the 4 MiB that clients accept."""
@@ -31,6 +35,15 @@ NOWHERE = "/no instance that this caller may use"
 """A target that never has an endpoint, as it names no service. Java shows it in the error of a call."""
 RIGHTS_CHECK_S = 1.0
 """How often a target that was refused is tried again."""
+OPENING_S = 0.25
+"""How long a stale member listens before it answers. By then, a client has named all that it has."""
+SETTLING_S = 1.0
+"""How long a client gets to ask for the other resources of a new target, before a stale member ends its stream."""
+_NO_STATE = Assignment(resources.refusal("the xDS server has not been current since its start"))
+
+
+class _Diverted(Exception):
+    """Ends a stream without an error."""
 
 
 def unserved(what: str) -> RequestError:
@@ -47,17 +60,25 @@ class DiscoveryStream:
 
     def __init__(
         self,
-        stream: Stream[DiscoveryRequest, Message],
+        stream: DivertibleStream[DiscoveryRequest, Message],
         user: User,
         settings: XdsSettings,
         reports: Reports,
+        refused: deque[str],
     ) -> None:
+        """`refused`: see `Client.should_fall_back`."""
         self._stream = stream
         self._node, self._catalog = user.node, user.catalog
         self._settings = settings
         self._reports = reports
-        self._zone = ""
-        self._agent = ""
+        self._refused = refused
+        self._client = Client()
+        self._loop = asyncio.get_running_loop()
+        self._began_at = self._asked_at = self._loop.time()
+        self._guard: asyncio.Task[None] | None = None
+        self._was_current = False
+        """Whether a linearizable read has succeeded. From then on, the client has nothing newer than this member."""
+        self._gives_last_state = False
         self._wanted: dict[str, frozenset[str]] = dict.fromkeys(
             (LISTENER, CLUSTER, ASSIGNMENT), frozenset()
         )
@@ -83,11 +104,96 @@ class DiscoveryStream:
                         await self._take(request)
                 for task in self._tasks.values():
                     task.cancel()
+                if self._guard is not None:
+                    self._guard.cancel()
         except ExceptionGroup as errors:
-            raise errors.exceptions[0] from None
+            if not isinstance(errors.exceptions[0], _Diverted):
+                raise errors.exceptions[0] from None
         finally:
             self._reports.streams -= 1
             self._reports.count_targets(self._node.user, -len(self._tasks))
+
+    # --- a stale member -----------------------------------------------------------------------------
+
+    async def _catch_up(self) -> None:
+        """Reads linearizably, unless this member is stale or becomes so. Raises RequestError."""
+        node = self._node
+        deadline = deadline_of(self._stream, node.timing)
+        try:
+            with node.freshness.required():
+                await listing.catch_up(node, self._catalog, deadline, local=False)
+        except RequestError:
+            if not node.freshness.stale.is_set():
+                raise
+            await listing.catch_up(node, self._catalog, deadline, local=True)
+            return
+        # With the lock, no response is half made.
+        async with self._sending:
+            if not self._was_current:
+                self._was_current = True
+                # The tasks may still have lists from before the read.
+                self._start_over()
+
+    def _start_over(self) -> None:
+        """Has all resources made and sent anew."""
+        for name, task in self._tasks.items():
+            task.cancel()
+            self._tasks[name] = self._group.create_task(self._follow(name))
+        self._assignments.clear()
+
+    async def _guard_freshness(self) -> NoReturn:
+        freshness = self._node.freshness
+        while True:
+            if freshness.is_stale():
+                await self._serve_while_stale()
+            elif self._was_current:
+                await freshness.stale.wait()
+            else:
+                await self._catch_up()
+
+    async def _serve_while_stale(self) -> None:
+        """Returns if this member recovers in time. Otherwise it sends the client to look for another one."""
+        client, freshness = self._client, self._node.freshness
+        if not (self._was_current or self._gives_last_state):
+            if await self._recovers_by(self._loop.time() + OPENING_S):
+                return
+            if client.should_fall_back(self._stream.peer, self._refused):
+                raise freshness.error()
+            self._gives_last_state = True
+            self._asked_at = self._loop.time()
+            self._start_over()
+        stay_s = client.stay_s(was_current=self._was_current)
+        if not (
+            await self._recovers_by(self._began_at + stay_s)
+            or await self._recovers_by(self._asked_at + SETTLING_S)
+        ):
+            self._divert()
+
+    async def _recovers_by(self, deadline: float) -> bool:
+        """Waits for this member to be current. Ends the stream if it has nothing to offer meanwhile."""
+        freshness = self._node.freshness
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(deadline):
+                while freshness.is_stale():
+                    if not (freshness.offers_last_state() or self._client.is_a(JS)):
+                        self._divert()
+                    await freshness.changed()
+                return True
+        return False
+
+    def _divert(self) -> NoReturn:
+        self._stream.divert(self._node.freshness.is_stale)
+        # After an error, grpc-js fails the calls that wait for a new target.
+        raise _Diverted if self._client.is_a(JS) else self._node.freshness.error()
+
+    def _may_send(self, type_url: str, name: str = "") -> bool:
+        """Keeps the last state from replacing what may be newer. `name`: that of an assignment."""
+        if self._was_current or not self._gives_last_state:
+            return self._was_current
+        if type_url == LISTENER and self._client.is_a(JAVA):
+            # Its routes tell whether lists are empty.
+            return self._client.listener_revision <= self._catalog.seen
+        return type_url != ASSIGNMENT or name not in self._client.lists
 
     # --- requests -----------------------------------------------------------------------------------
 
@@ -103,9 +209,7 @@ class DiscoveryStream:
         type_url = request.type_url
         if type_url not in self._wanted:
             raise unserved(f"resources of the type {type_url[:200]!r}")
-        if not self._tasks and request.HasField("node"):
-            self._zone = request.node.locality.zone[:FULL_SERVICE_SIZE_MAX]
-            self._agent = request.node.user_agent_name[:FULL_SERVICE_SIZE_MAX]
+        self._client.note(request)
         if request.HasField("error_detail"):
             why = request.error_detail.message
             self._reports.rejected(self._stream.peer, self._node.user, type_url, why)
@@ -113,8 +217,9 @@ class DiscoveryStream:
         if names == before:
             return
         if not names <= self._tasks.keys():
-            deadline = deadline_of(self._stream, self._node.timing)
-            await listing.catch_up(self._node, self._catalog, deadline, local=False)
+            await self._catch_up()
+        self._guard = self._guard or self._group.create_task(self._guard_freshness())
+        self._asked_at = self._loop.time()
         self._wanted[type_url] = names
         self._follow_wanted()
         if type_url != ASSIGNMENT:
@@ -131,7 +236,7 @@ class DiscoveryStream:
         names = frozenset(request.resource_names)
         # gRPC only asks for its targets. Others ask for everything in these ways.
         everything = "*" in names or not (names or request.response_nonce)
-        if everything and not self._agent.startswith("gRPC"):
+        if everything and not self._client.agent.startswith("gRPC"):
             raise unserved("requests for all resources of a type, as Envoy sends them")
         served = frozenset(name for name in names if len(name.encode()) <= NAME_SIZE_BYTES_MAX)
         # Only the end of the stream can say why, but that would cut off the program's other targets.
@@ -189,12 +294,12 @@ class DiscoveryStream:
                 found = await follower.next(user, heartbeats=False)
                 assert isinstance(found, EndpointList)
                 await self._update(
-                    name, await assignment_of(found, self._zone, user, self._reports)
+                    name, await assignment_of(found, self._client.zone, user, self._reports)
                 )
 
     async def _update(self, name: str, new: Assignment) -> None:
         old = self._assignments.get(name)
-        if old and not new.content and self._agent.startswith("gRPC C-core"):
+        if old and not new.content and self._client.is_a(C_CORE):
             # It keeps the connections of a removed locality, and retries them ever more slowly. Dropping all calls
             # as well would fail those with `wait_for_ready`.
             new = Assignment(old.vacated)
@@ -210,20 +315,23 @@ class DiscoveryStream:
 
     def _routed(self, assignment: Assignment) -> bool:
         """Java ignores an empty assignment, and keeps calling the last endpoints. So its route leads NOWHERE."""
-        return assignment.reachable or self._agent != "gRPC Java"
+        return assignment.reachable or not self._client.is_a(JAVA)
 
     # --- responses ----------------------------------------------------------------------------------
 
     async def _send_assignment(self, name: str) -> None:
         """Sends one alone, as several large ones could be more than the client accepts."""
         async with self._sending:
-            if name in self._wanted[ASSIGNMENT] and name in self._assignments:
+            found = self._assignments.get(name)
+            if found and name in self._wanted[ASSIGNMENT] and self._may_send(ASSIGNMENT, name):
+                if not self._was_current and self._node.freshness.age_s is None:
+                    found = _NO_STATE
                 self._unanswered += 1
-                await self._stream.send(self._assignments[name].response(name, self._catalog.seen))
+                await self._stream.send(found.response(name, self._catalog.seen))
 
     def _owe(self, type_url: str) -> None:
         """Has all listeners or all clusters sent soon: once for many targets that change together."""
-        if type_url not in self._owed:
+        if type_url not in self._owed and self._may_send(type_url):
             self._owed.add(type_url)
             self._group.create_task(self._send_all(type_url))
 
@@ -240,7 +348,8 @@ class DiscoveryStream:
                     parts.append(self._resource(type_url, name))
                 await pace.step()
             self._unanswered += 1
-            await self._stream.send(resources.response(type_url, self._catalog.seen, parts))
+            version = self._client.version(self._catalog.seen)
+            await self._stream.send(resources.response(type_url, version, parts))
 
     def _resource(self, type_url: str, name: str) -> bytes:
         assignment = self._assignments[name]

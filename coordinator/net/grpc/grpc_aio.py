@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -77,6 +77,9 @@ class _AioCall:
 
     def expect_acknowledgements(self, timeout_s: float) -> None:
         """Does nothing: grpcio keeps its sockets to itself, and checks clients with its PINGs."""
+
+    def divert(self, lasts: Callable[[], bool]) -> None:
+        """Does nothing: grpcio keeps its connections to itself."""
 
     async def stopping(self) -> RequestError:
         assert self._stopping is not None

@@ -44,11 +44,12 @@ class XdsStream:
         zone: str = "",
         agent: str = "gRPC test",
         method: str = "StreamAggregatedResources",
+        id: str = "",
         **options: Any,
     ) -> None:
         codecs = DiscoveryRequest.SerializeToString, DiscoveryResponse.FromString
         self.call = channel.stream_stream(f"/{SERVICE}/{method}", *codecs)(**options)
-        self._first = {"node": {"locality": {"zone": zone}, "user_agent_name": agent}}
+        self._first = {"node": {"id": id, "locality": {"zone": zone}, "user_agent_name": agent}}
         self._nonces: dict[str, str] = {}
 
     async def ask(self, *names: str, type_url: str = ASSIGNMENT, **more: Any) -> None:

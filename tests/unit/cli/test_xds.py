@@ -35,6 +35,15 @@ def test_servers(options, uris, warning):
     assert "secret" not in done.output
 
 
+@pytest.mark.parametrize(
+    ("endpoints", "kind"),
+    [(A, "/one-server"), (f"{A},{B}", "/address-list"), (f"{A},n.test:1", "")],
+)
+def test_the_id_tells_nodes_whether_the_file_has_other_servers(endpoints, kind):
+    file = json.loads(run("--endpoints", endpoints).stdout)
+    assert file["node"]["id"] == f"coordinator-client{kind}"
+
+
 def test_certificates_have_absolute_paths(tmp_path, monkeypatch):
     certificate, key = Authority(tmp_path).issue("shop")
     monkeypatch.chdir(tmp_path)

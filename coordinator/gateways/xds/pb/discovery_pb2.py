@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n+coordinator/gateways/xds/pb/discovery.proto\x12\x0f\x63oordinator.xds\"\xe8\x02\n\x10\x44iscoveryRequest\x12\x36\n\x04node\x18\x02 \x01(\x0b\x32(.coordinator.xds.DiscoveryRequest.Client\x12\x16\n\x0eresource_names\x18\x03 \x03(\t\x12\x10\n\x08type_url\x18\x04 \x01(\t\x12\x16\n\x0eresponse_nonce\x18\x05 \x01(\t\x12\x41\n\x0c\x65rror_detail\x18\x06 \x01(\x0b\x32+.coordinator.xds.DiscoveryRequest.Rejection\x1a_\n\x06\x43lient\x12<\n\x08locality\x18\x04 \x01(\x0b\x32*.coordinator.xds.DiscoveryRequest.Locality\x12\x17\n\x0fuser_agent_name\x18\x06 \x01(\t\x1a\x18\n\x08Locality\x12\x0c\n\x04zone\x18\x02 \x01(\t\x1a\x1c\n\tRejection\x12\x0f\n\x07message\x18\x02 \x01(\t\"\xb7\x01\n\x11\x44iscoveryResponse\x12\x14\n\x0cversion_info\x18\x01 \x01(\t\x12>\n\tresources\x18\x02 \x03(\x0b\x32+.coordinator.xds.DiscoveryResponse.Resource\x12\x10\n\x08type_url\x18\x04 \x01(\t\x12\r\n\x05nonce\x18\x05 \x01(\t\x1a+\n\x08Resource\x12\x10\n\x08type_url\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c\x42\x43\n\x0f\x63oordinator.xdsB\x0e\x44iscoveryProtoP\x01Z\x1e\x63oordinator/xds;coordinatorxdsb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n+coordinator/gateways/xds/pb/discovery.proto\x12\x0f\x63oordinator.xds\"\x8a\x03\n\x10\x44iscoveryRequest\x12\x14\n\x0cversion_info\x18\x01 \x01(\t\x12\x36\n\x04node\x18\x02 \x01(\x0b\x32(.coordinator.xds.DiscoveryRequest.Client\x12\x16\n\x0eresource_names\x18\x03 \x03(\t\x12\x10\n\x08type_url\x18\x04 \x01(\t\x12\x16\n\x0eresponse_nonce\x18\x05 \x01(\t\x12\x41\n\x0c\x65rror_detail\x18\x06 \x01(\x0b\x32+.coordinator.xds.DiscoveryRequest.Rejection\x1ak\n\x06\x43lient\x12\n\n\x02id\x18\x01 \x01(\t\x12<\n\x08locality\x18\x04 \x01(\x0b\x32*.coordinator.xds.DiscoveryRequest.Locality\x12\x17\n\x0fuser_agent_name\x18\x06 \x01(\t\x1a\x18\n\x08Locality\x12\x0c\n\x04zone\x18\x02 \x01(\t\x1a\x1c\n\tRejection\x12\x0f\n\x07message\x18\x02 \x01(\t\"\xb7\x01\n\x11\x44iscoveryResponse\x12\x14\n\x0cversion_info\x18\x01 \x01(\t\x12>\n\tresources\x18\x02 \x03(\x0b\x32+.coordinator.xds.DiscoveryResponse.Resource\x12\x10\n\x08type_url\x18\x04 \x01(\t\x12\r\n\x05nonce\x18\x05 \x01(\t\x1a+\n\x08Resource\x12\x10\n\x08type_url\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c\x42\x43\n\x0f\x63oordinator.xdsB\x0e\x44iscoveryProtoP\x01Z\x1e\x63oordinator/xds;coordinatorxdsb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,15 +33,15 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\017coordinator.xdsB\016DiscoveryProtoP\001Z\036coordinator/xds;coordinatorxds'
   _globals['_DISCOVERYREQUEST']._serialized_start=65
-  _globals['_DISCOVERYREQUEST']._serialized_end=425
-  _globals['_DISCOVERYREQUEST_CLIENT']._serialized_start=274
-  _globals['_DISCOVERYREQUEST_CLIENT']._serialized_end=369
-  _globals['_DISCOVERYREQUEST_LOCALITY']._serialized_start=371
-  _globals['_DISCOVERYREQUEST_LOCALITY']._serialized_end=395
-  _globals['_DISCOVERYREQUEST_REJECTION']._serialized_start=397
-  _globals['_DISCOVERYREQUEST_REJECTION']._serialized_end=425
-  _globals['_DISCOVERYRESPONSE']._serialized_start=428
-  _globals['_DISCOVERYRESPONSE']._serialized_end=611
-  _globals['_DISCOVERYRESPONSE_RESOURCE']._serialized_start=568
-  _globals['_DISCOVERYRESPONSE_RESOURCE']._serialized_end=611
+  _globals['_DISCOVERYREQUEST']._serialized_end=459
+  _globals['_DISCOVERYREQUEST_CLIENT']._serialized_start=296
+  _globals['_DISCOVERYREQUEST_CLIENT']._serialized_end=403
+  _globals['_DISCOVERYREQUEST_LOCALITY']._serialized_start=405
+  _globals['_DISCOVERYREQUEST_LOCALITY']._serialized_end=429
+  _globals['_DISCOVERYREQUEST_REJECTION']._serialized_start=431
+  _globals['_DISCOVERYREQUEST_REJECTION']._serialized_end=459
+  _globals['_DISCOVERYRESPONSE']._serialized_start=462
+  _globals['_DISCOVERYRESPONSE']._serialized_end=645
+  _globals['_DISCOVERYRESPONSE_RESOURCE']._serialized_start=602
+  _globals['_DISCOVERYRESPONSE_RESOURCE']._serialized_end=645
 # @@protoc_insertion_point(module_scope)

@@ -7,14 +7,16 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class DiscoveryRequest(_message.Message):
-    __slots__ = ("node", "resource_names", "type_url", "response_nonce", "error_detail")
+    __slots__ = ("version_info", "node", "resource_names", "type_url", "response_nonce", "error_detail")
     class Client(_message.Message):
-        __slots__ = ("locality", "user_agent_name")
+        __slots__ = ("id", "locality", "user_agent_name")
+        ID_FIELD_NUMBER: _ClassVar[int]
         LOCALITY_FIELD_NUMBER: _ClassVar[int]
         USER_AGENT_NAME_FIELD_NUMBER: _ClassVar[int]
+        id: str
         locality: DiscoveryRequest.Locality
         user_agent_name: str
-        def __init__(self, locality: _Optional[_Union[DiscoveryRequest.Locality, _Mapping]] = ..., user_agent_name: _Optional[str] = ...) -> None: ...
+        def __init__(self, id: _Optional[str] = ..., locality: _Optional[_Union[DiscoveryRequest.Locality, _Mapping]] = ..., user_agent_name: _Optional[str] = ...) -> None: ...
     class Locality(_message.Message):
         __slots__ = ("zone",)
         ZONE_FIELD_NUMBER: _ClassVar[int]
@@ -25,17 +27,19 @@ class DiscoveryRequest(_message.Message):
         MESSAGE_FIELD_NUMBER: _ClassVar[int]
         message: str
         def __init__(self, message: _Optional[str] = ...) -> None: ...
+    VERSION_INFO_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     RESOURCE_NAMES_FIELD_NUMBER: _ClassVar[int]
     TYPE_URL_FIELD_NUMBER: _ClassVar[int]
     RESPONSE_NONCE_FIELD_NUMBER: _ClassVar[int]
     ERROR_DETAIL_FIELD_NUMBER: _ClassVar[int]
+    version_info: str
     node: DiscoveryRequest.Client
     resource_names: _containers.RepeatedScalarFieldContainer[str]
     type_url: str
     response_nonce: str
     error_detail: DiscoveryRequest.Rejection
-    def __init__(self, node: _Optional[_Union[DiscoveryRequest.Client, _Mapping]] = ..., resource_names: _Optional[_Iterable[str]] = ..., type_url: _Optional[str] = ..., response_nonce: _Optional[str] = ..., error_detail: _Optional[_Union[DiscoveryRequest.Rejection, _Mapping]] = ...) -> None: ...
+    def __init__(self, version_info: _Optional[str] = ..., node: _Optional[_Union[DiscoveryRequest.Client, _Mapping]] = ..., resource_names: _Optional[_Iterable[str]] = ..., type_url: _Optional[str] = ..., response_nonce: _Optional[str] = ..., error_detail: _Optional[_Union[DiscoveryRequest.Rejection, _Mapping]] = ...) -> None: ...
 
 class DiscoveryResponse(_message.Message):
     __slots__ = ("version_info", "resources", "type_url", "nonce")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextvars import Context
 from functools import partial
 from itertools import islice
@@ -347,6 +347,14 @@ class FrontConnection(asyncio.Protocol):
     def expect_acknowledgements(self, timeout_s: float) -> None:
         """See `WatchedStream`."""
         dead_peers.expect_acknowledgements(self._transport.get_extra_info, timeout_s)
+
+    def divert(self, lasts: Callable[[], bool]) -> None:
+        """See `DivertibleStream`."""
+        self.server.diversions.add(address_of(self._transport), lasts)
+        # A server that stops has sent its GOAWAY, and a later one must not name a higher stream.
+        if not self.server.stopping.is_set():
+            self.http2.shut_down()
+            self.schedule_flush()
 
     def _start_call(self, event: Headers, now: float) -> None:
         server = self.server
@@ -1071,6 +1079,10 @@ class StreamCall(FrontCall):
     def expect_acknowledgements(self, timeout_s: float) -> None:
         """See `WatchedStream`."""
         self.connection.expect_acknowledgements(timeout_s)
+
+    def divert(self, lasts: Callable[[], bool]) -> None:
+        """See `DivertibleStream`."""
+        self.connection.divert(lasts)
 
     # --- requests -----------------------------------------------------------------------------------
 

@@ -72,6 +72,7 @@ class NewConnection(asyncio.Protocol):
         self._connected_at = server.loop.time()
         self._received = b""
         self._transport: asyncio.Transport | None = None
+        self._late_greeting: asyncio.TimerHandle | None = None
 
     @property
     def transport(self) -> asyncio.Transport | None:
@@ -109,19 +110,35 @@ class NewConnection(asyncio.Protocol):
         if self._transport.is_closing():
             return
         self._received += data
+        if self._late_greeting is not None:
+            return
         kind = detect_protocol(self._received)
         if kind is ClientProtocol.HTTP2:
-            connection = FrontConnection(self._server, self._transport)
-            self._server.remove_connection(self)
-            self._server.add_connection(connection)
-            self._server.users.connections.opened(connection, address_of(self._transport))
-            self._transport.set_protocol(connection)
-            connection.begin(self._received)
+            if delay_s := self._server.diversions.delay_s(address_of(self._transport)):
+                self._transport.pause_reading()
+                self._late_greeting = self._server.loop.call_later(delay_s, self._greet_late)
+            else:
+                self._switch_to_http2()
         elif kind is ClientProtocol.HTTP1:
             self._switch_to_http1(self._received)
         elif kind is ClientProtocol.UNSUPPORTED:
             self._server.statistics.abuse.count("foreign_preface")
             self._transport.abort()
+
+    def _greet_late(self) -> None:
+        assert self._transport is not None
+        if not self._transport.is_closing():
+            self._transport.resume_reading()
+            self._switch_to_http2()
+
+    def _switch_to_http2(self) -> None:
+        assert self._transport is not None
+        connection = FrontConnection(self._server, self._transport)
+        self._server.remove_connection(self)
+        self._server.add_connection(connection)
+        self._server.users.connections.opened(connection, address_of(self._transport))
+        self._transport.set_protocol(connection)
+        connection.begin(self._received)
 
     def _switch_to_http1(self, data: bytes) -> None:
         """Hands the connection over to the HTTP/1 server, if there is one."""
@@ -140,6 +157,8 @@ class NewConnection(asyncio.Protocol):
             protocol.data_received(data)
 
     def connection_lost(self, error: Exception | None) -> None:
+        if self._late_greeting is not None:
+            self._late_greeting.cancel()
         self._server.remove_connection(self)
 
     def check(self, now: float) -> None:

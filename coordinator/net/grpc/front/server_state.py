@@ -17,6 +17,7 @@ from coordinator.net.grpc.common import (
     send_size_bytes_max,
 )
 from coordinator.net.grpc.front.deadlines import Deadlines
+from coordinator.net.grpc.front.diversions import Diversions
 from coordinator.net.grpc.front.metrics import Statistics
 from coordinator.net.grpc.front.request_headers import routes_of
 from coordinator.net.grpc.front.responses import Refusal, status_of_error
@@ -158,6 +159,7 @@ class ServerState:
         self.deadlines = Deadlines(loop)
         self.starting_refusal: Refusal | None = None
         """The response to all calls while the server only passes on HTTP requests."""
+        self.diversions = Diversions()
         self.stopping = asyncio.Event()
         self.stopping_refusal: Refusal | None = None
         """The response to new streams of messages while the server stops. Unary calls are served to the end."""

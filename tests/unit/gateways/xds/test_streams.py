@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import json
+from collections import deque
 
 import grpc
 import pytest
 from structlog.testing import capture_logs
 
 from coordinator.access import tokens
-from coordinator.gateways.xds import assignments, resources, streams
-from coordinator.gateways.xds.resources import CLUSTER, LISTENER
+from coordinator.gateways.xds import assignments, clients, resources, streams
+from coordinator.gateways.xds.pb.discovery_pb2 import DiscoveryRequest
+from coordinator.gateways.xds.resources import ASSIGNMENT, CLUSTER, LISTENER
 from coordinator.gateways.xds.settings import XdsSettings
+from coordinator.net.grpc.front import diversions
 from coordinator.settings.core import Limits, Settings
 from coordinator.state import commands
 from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator.state.view import prefix_end
+from coordinator_client._shared.xds import ID_WITH_ADDRESS_LIST, ID_WITH_FALLBACK
 from tests.bus import Bus
 from tests.clients.xds.wire import XdsStream, fields, localities
 from tests.hosting import Hosted, listed
@@ -27,8 +31,9 @@ Code = grpc.StatusCode
 
 
 class Stage:
-    def __init__(self, node, hosted, channel):
-        self.node, self.hosted, self.channel = node, hosted, channel
+    def __init__(self, bus, hosted, channel):
+        self.bus = bus
+        self.node, self.hosted, self.channel = bus.nodes[0], hosted, channel
 
     def stream(self, user="", **options):
         if user:
@@ -74,7 +79,7 @@ async def stage():
         async with grpc.aio.insecure_channel(f"127.0.0.1:{server.bind('127.0.0.1:0')}") as channel:
             await server.start()
             await server.set_serving(True)
-            yield Stage(bus.nodes[0], hosted, channel)
+            yield Stage(bus, hosted, channel)
         await server.stop(0)
 
 
@@ -291,3 +296,137 @@ async def test_a_missing_right_concerns_only_its_target(stage, monkeypatch):
     await stage.change(commands.GrantRole("shop", "own"))
     await stream.ask("bank", "shop")
     assert await stream.ports("shop") == []
+
+
+@pytest.fixture
+async def outage(stage, monkeypatch):
+    """The services "a" and "b" on a node whose streams last while it is cut off."""
+    for module, name, value in (
+        (streams, "OPENING_S", 0),
+        (streams, "SETTLING_S", 0),
+        (clients, "FIRST_STAY_S", 600),
+        (clients, "STAY_S", 600),
+        (clients, "REFUSALS", 1),
+        (diversions, "GREETING_DELAY_S", 0.001),
+    ):
+        monkeypatch.setattr(module, name, value)
+    await stage.add("a", 1)
+    await stage.add("b", 2)
+    return stage
+
+
+async def test_a_cut_off_node_sends_only_the_lists_that_a_client_lacks(outage):
+    outage.bus.make_stale(1)
+    stream = outage.stream()
+    await stream.ask("a", version_info="1")
+    await stream.ask("a", "b", version_info="1")
+    assert await stream.ports("b") == [2]
+    outage.bus.make_current(1)
+    assert (await stream.next() | await stream.next()).keys() == {"a", "b"}
+    outage.bus.make_stale(1)
+    assert await stream.call.code() == Code.UNAVAILABLE
+
+
+async def test_java_keeps_newer_routes(outage):
+    outage.bus.make_stale(1)
+    stream = outage.stream(agent=clients.JAVA)
+    for type_url in (LISTENER, CLUSTER):
+        await stream.ask("a", type_url=type_url, version_info="1000")
+    assert "a" in await stream.next(CLUSTER)
+    outage.bus.make_current(1)
+    assert "a" in await stream.next(LISTENER)
+
+
+@pytest.mark.parametrize(("agent", "code"), [(clients.GO, Code.UNAVAILABLE), (clients.JS, Code.OK)])
+async def test_a_cut_off_node_keeps_no_client(outage, monkeypatch, agent, code):
+    monkeypatch.setattr(clients, "STAY_S", 0)
+    monkeypatch.setattr(clients, "FIRST_STAY_S", 0)
+    outage.bus.make_stale(1)
+    assert (await refusal(outage.stream(agent=agent), "a", version_info="1"))[0] == code
+
+
+@pytest.mark.parametrize(("how", "ports"), [({"behind": True}, [1]), ({"age_s": None}, [])])
+async def test_a_node_without_a_good_state_answers_only_grpc_js(outage, how, ports):
+    outage.bus.make_stale(1)
+    outage.bus.make_stale(1, **how)
+    stream = outage.stream(agent=clients.JS)
+    await stream.ask("a")
+    assert await stream.ports("a") == ports
+    other = outage.stream()
+    await other.ask("a")
+    with pytest.raises(grpc.RpcError, match="UNAVAILABLE"):
+        await other.next()
+
+
+async def test_rights_hold_on_a_cut_off_node(outage):
+    await outage.add_users("a")
+    outage.bus.make_stale(1)
+    assert (await refusal(outage.stream()))[0] == Code.UNAUTHENTICATED
+    stream = outage.stream("a")
+    for name, ports in {"a": [1], "b": []}.items():
+        await stream.ask(name)
+        assert await stream.ports(name) == ports
+
+
+async def test_a_client_with_other_servers_tries_those_first(outage):
+    outage.bus.make_stale(1)
+    first, second = (outage.stream(agent=clients.C_CORE, id=ID_WITH_FALLBACK) for _ in range(2))
+    await first.ask("a")
+    with pytest.raises(grpc.RpcError, match="cut off"):
+        await first.next()
+    await second.ask("a")
+    assert await second.ports("a") == [1]
+
+
+def client_of(agent, id="", types=(LISTENER,), version=""):
+    client, node = clients.Client(), {"id": id, "user_agent_name": agent}
+    for type_url in types:
+        client.note(DiscoveryRequest(node=node, type_url=type_url, version_info=version))
+    return client
+
+
+@pytest.mark.parametrize(
+    ("client", "expected"),
+    [
+        (client_of(clients.C_CORE, ID_WITH_ADDRESS_LIST), [False, False]),
+        (client_of(clients.JAVA, ID_WITH_ADDRESS_LIST), [True] * 4),
+        (client_of(clients.C_CORE, ID_WITH_FALLBACK), [True, True, True, False]),
+        (client_of(clients.GO, ID_WITH_FALLBACK), [True] * 4),
+        (client_of(clients.GO, ID_WITH_FALLBACK, version="1"), [False, False]),
+        (client_of(clients.JS, ID_WITH_FALLBACK), [False, False]),
+        (client_of(clients.C_CORE, types=(LISTENER, ASSIGNMENT)), [True] * 4),
+    ],
+)
+def test_who_should_fall_back(client, expected):
+    refused = deque()
+    assert [client.should_fall_back("peer", refused) for _ in expected] == expected
+
+
+def test_the_streams_of_grpc_js_outlast_its_backoff():
+    version = ""
+    for count in range(15):
+        client = client_of(clients.JS, version=version)
+        backoff_s = min(1.6**count, 120)
+        assert backoff_s < client.stay_s(was_current=False) <= 2 * backoff_s
+        version = client.version(7)
+
+
+def test_a_diversion_concerns_one_host_and_ends(monkeypatch):
+    monkeypatch.setattr(diversions, "HOSTS_MAX", 2)
+    hosts, stale = diversions.Diversions(), True
+    for host in "abc":
+        hosts.add(host, lambda: stale)
+    assert [host for host in "abcd" if hosts.delay_s(host)] == ["b", "c"]
+    stale = False
+    assert not hosts.delay_s("b")
+
+
+async def test_a_diverted_client_comes_back_if_it_finds_no_other_node(outage):
+    stream = outage.stream()
+    await stream.ask("a")
+    await stream.next()
+    outage.bus.make_stale(1)
+    assert await stream.call.code() == Code.UNAVAILABLE
+    stream = outage.stream(wait_for_ready=True)
+    await stream.ask("b")
+    assert await stream.ports("b") == [2]

@@ -13,13 +13,13 @@ import pytest
 from aiohttp import web
 
 from coordinator.net.encryption import Encryption
-from coordinator.net.grpc.front import server
+from coordinator.net.grpc.front import diversions, server
 from coordinator.net.grpc.front.new_connection import ClientProtocol, NewConnection, detect_protocol
 from coordinator.net.http.listener import HttpListener
 from coordinator.settings.core import Limits, Timing
 from coordinator_client._shared.http2.frames import PREFACE
 from tests.certificates import Authority, needs_openssl
-from tests.unit.net.grpc.echoing import put, serving
+from tests.unit.net.grpc.echoing import Echoing, put, serving
 from tests.unit.net.grpc.front.raw_client import RawClient, connected, framed
 from tests.waiting import idle, until
 
@@ -192,3 +192,25 @@ async def test_a_preface_in_pieces() -> None:
         client._reading = asyncio.create_task(client._read())
         assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
         await client.close()
+
+
+@needs_openssl
+async def test_a_diverted_host_is_greeted_late(tmp_path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def divert(_: Echoing, stream: Any) -> None:
+        stream.divert(lambda: True)
+
+    def greet_late(connection: NewConnection, greet: Any = NewConnection._greet_late) -> None:
+        late.append(connection)
+        greet(connection)
+
+    late, authority = [], Authority(tmp_path)
+    monkeypatch.setattr(Echoing, "talk", divert)
+    monkeypatch.setattr(NewConnection, "_greet_late", greet_late)
+    monkeypatch.setattr(diversions, "GREETING_DELAY_S", 0.001)
+    async with serving(encryption=Encryption(*authority.issue("localhost"))) as (_, _, port):
+        async with connected(port, context=authority.client_context("h2")) as client:
+            await client.call("/test.Service/Talk", framed(put(b"x")))
+            assert client.goaways and not late
+        async with connected(port, context=authority.client_context("h2")) as client:
+            assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
+            assert late and not client.goaways

@@ -1,0 +1,31 @@
+"""The hosts whose gRPC clients should prefer another server. See `rpc.DivertibleStream`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+GREETING_DELAY_S = 0.6
+"""gRPC tries one more address every 0.25 s, so it gets past two such servers. Our library waits for 0.7 s or more."""
+HOSTS_MAX = 10_000
+"""Beyond it, the host that was diverted longest ago is forgotten."""
+
+
+class Diversions:
+    """New HTTP/2 connections of these hosts are greeted late."""
+
+    def __init__(self) -> None:
+        self._hosts: dict[str, Callable[[], bool]] = {}
+
+    def add(self, host: str, lasts: Callable[[], bool]) -> None:
+        """Diverts a host, until it connects while `lasts` returns False."""
+        self._hosts.pop(host, None)
+        self._hosts[host] = lasts
+        if len(self._hosts) > HOSTS_MAX:
+            del self._hosts[next(iter(self._hosts))]
+
+    def delay_s(self, host: str) -> float:
+        """Returns how long a new connection should wait."""
+        if (lasts := self._hosts.get(host)) is not None and lasts():
+            return GREETING_DELAY_S
+        self._hosts.pop(host, None)
+        return 0.0
