@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -53,12 +53,16 @@ HTTP_FILES = {
 
 
 @contextmanager
-def proxy(kind: str, cluster: Cluster, folder: Path) -> Iterator[str]:
-    """Runs one of FILES, and yields its address. It gives its first connection or stream to the first node."""
+def proxy(kind: str, cluster: Cluster, folder: Path, ports: Sequence[int] = ()) -> Iterator[str]:
+    """Runs one of FILES, and yields its address. It gives its first connection or stream to the first node.
+
+    `ports`: that of the address, and the one on which the shipped nginx serves HTTP.
+    """
     program = kind.partition("-")[0]
     need(program)
-    (port,) = find_free_ports(1)
+    port, http_port = ports or find_free_ports(2)
     text = (FILES | HTTP_FILES)[kind].replace("10.0.0.9:2379", f"127.0.0.1:{port}")
+    text = text.replace("10.0.0.9:8080", f"127.0.0.1:{http_port}")
     for number, node in enumerate(cluster.nodes, 1):
         bound = f"10.0.0.{number}:2379"
         text = text.replace(f"{bound} port 2381", f"{bound} port {node.http.rpartition(':')[2]}")
