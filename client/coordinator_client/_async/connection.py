@@ -44,6 +44,7 @@ from coordinator_client._transport.failures import (
     decide,
     error_of,
     is_busy,
+    most_helpful,
 )
 from coordinator_client._transport.reconnects import Reconnects
 from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
@@ -548,7 +549,7 @@ class Connection:
             ):
                 raise error_of(failure, safe=safe)
             if failure.code is Code.UNAVAILABLE:
-                unreachable = failure
+                unreachable = failure = most_helpful(unreachable, failure)
             if pause_s := backoff.next_s():
                 now_s = io.now_s()
                 pause_s = max(pause_s, min(self.crowd.wait_s(now_s), (deadline_s - now_s) / 4))

@@ -162,6 +162,12 @@ def is_busy(failure: Failure) -> bool:
     return failure.reason in _BUSY_REASONS or failure.reason == _WINDOW_REASON
 
 
+def most_helpful(earlier: Failure | None, last: Failure) -> Failure:
+    """Returns which failure to report. That a node has no leader explains more than that the next one is down."""
+    is_down = not last.reason and last.message.startswith(NEVER_SENT_PREFIXES)
+    return earlier if is_down and earlier and earlier.reason == "NO_LEADER" else last
+
+
 class Decision(enum.Enum):
     """What to do after a failed call."""
 

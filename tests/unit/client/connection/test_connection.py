@@ -28,6 +28,7 @@ from coordinator_client._async import connection as asyncio_connection
 from coordinator_client._async.connection import Connection
 from coordinator_client._model import calls
 from coordinator_client._sync import connection as blocking_connection
+from coordinator_client._transport.failures import CallFailed, Failure
 from coordinator_client.pb import common_pb2, kv_pb2
 from tests.clocks import now
 from tests.ports import NOWHERE, find_free_ports
@@ -95,6 +96,19 @@ async def test_a_read_changes_the_endpoint_and_stays_there(
             assert await client.get("/a") is not None
         assert client.endpoint == second.endpoint
     assert (len(first.calls), len(second.calls)) == (1, 3)
+
+
+async def test_a_lost_majority_is_reported_rather_than_a_dead_node(monkeypatch) -> None:
+    answers = iter([Failure(Status.UNAVAILABLE, "cut off", "NO_LEADER")])
+    down = Failure(Status.UNAVAILABLE, "failed to connect to all addresses: Connection refused")
+
+    async def attempt(*given, **named):
+        raise CallFailed(next(answers, down))
+
+    monkeypatch.setattr(Connection, "attempt", attempt)
+    async with aio.connect(NOWHERE, timeout_s=0.2) as client:
+        with pytest.raises(Unavailable, match="cut off"):
+            await client.get("/a")
 
 
 async def test_a_write_is_only_retried_if_it_was_certainly_not_applied(
