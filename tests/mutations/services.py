@@ -70,6 +70,20 @@ MUTATIONS = [
         "tests/unit/client/services/test_registration.py",
     ),
     Mutation(
+        "a-repeated-update-keeps-the-maintenance",
+        "client/coordinator_client/_async/registration.py",
+        " or repeated",
+        "",
+        "tests/unit/client/services/test_registration.py",
+    ),
+    Mutation(
+        "an-update-ends-the-programs-own-drain",
+        "client/coordinator_client/_async/registration.py",
+        " and state != other._instance.state",
+        "",
+        "tests/unit/client/services/test_registration.py",
+    ),
+    Mutation(
         "an-older-registration-leaves-an-equal-one-alone",
         "client/coordinator_client/_async/registration.py",
         "may_be_own and ",
@@ -79,8 +93,8 @@ MUTATIONS = [
     Mutation(
         "a-successor-inherits-no-results",
         "client/coordinator_client/_shared/service_reader.py",
-        "old == new or is_successor(old, new)",
-        "old == new",
+        "old != new and not is_successor(old, new)",
+        "old != new",
         "tests/unit/catalog/test_registration.py",
     ),
     Mutation(

@@ -206,12 +206,17 @@ def _program(definition: bytes) -> tuple[object, ...]:
     return fields.get("address"), fields.get("port"), fields.get("version") or version
 
 
+def is_update(old: bytes, new: bytes) -> bool:
+    """Returns whether a definition changes that of the same run. An equal one may be that of a restarted program."""
+    return old != new and not is_successor(old, new)
+
+
 def checks_kept(old: bytes, new: bytes) -> dict[str, Mapping[str, Any]]:
     """Returns the checks whose results still count when a program updates its definition under a new session.
 
-    `new` is valid. An equal definition is no update: it may be that of the program after a restart.
+    `new` is valid.
     """
-    if old == new or is_successor(old, new):
+    if not is_update(old, new):
         return {}
     before, after = ((parse_object(each) or {}).get("checks") for each in (old, new))
     if not (isinstance(before, dict) and after):

@@ -30,8 +30,14 @@ from coordinator_client._services.instances import (
     validate_service,
 )
 from coordinator_client._shared import runs, validation
-from coordinator_client._shared.service_reader import TTL, checks_kept, is_current, parse_result
-from coordinator_client._shared.service_rules import definition_fault
+from coordinator_client._shared.service_reader import (
+    TTL,
+    checks_kept,
+    is_current,
+    is_update,
+    parse_result,
+)
+from coordinator_client._shared.service_rules import OPERATORS_STATUSES, definition_fault
 from coordinator_client._sync.blocks import Opening
 from coordinator_client._sync.check_reporter import CheckReporter
 from coordinator_client._sync.cleanup import OnFailure
@@ -61,7 +67,7 @@ REMOVALS = {
 
 
 _by_session: weakref.WeakValueDictionary[int, Registration] = weakref.WeakValueDictionary()
-"""The registrations of this process that have checks. A new one finds here whether it updates one of them."""
+"""The registrations of this process. A new one finds here whether it updates one of them."""
 
 
 class _Status(enum.Enum):
@@ -503,9 +509,10 @@ class Registration(Opening):
     def _write(self, session: Session) -> bool:
         """Writes definition and state, unless another program changes them meanwhile; returns False to try again.
 
-        The first time, this registration replaces another one with the same id, and its state. Later, it leaves a newer
-        registration alone, and keeps the state that it had, which may come from an operator. If the outcome is not
-        known, the attempt is repeated: writing the same keys under the same session twice does no harm.
+        The first time, this registration replaces another one with the same id, and its state, except that an update
+        keeps an operator's. Later, it leaves a newer registration alone, and keeps the state that it had, whoever set
+        it. If the outcome is not known, the attempt is repeated: writing the same keys under the same session twice
+        does no harm.
         """
         instance, first = self._instance, self._instance.create_revision == 0
         definition, state = self._definition_key, self._state_key
@@ -543,18 +550,25 @@ class Registration(Opening):
             if kept is not None and not self._state_unwritten:
                 value = InstanceState(kept.status, kept.note).to_json()
         txn, updated = Txn(self._connection, writes), self._updated_by_this(found_definition)
+        if updated is not None:
+            # The other registration must not warn that another program has its id.
+            self._predecessor, updated._other = updated, session.id
+        repeated = found_definition is not None and found_definition.session == session.id
+        decided = self._operators_state(found_state)
+        if first and decided is not None and (updated is not None or repeated):
+            value = decided.to_json()
+        moves_results = updated is not None and self._may_move_results
         txn.when(_unchanged(definition, found_definition), _unchanged(state, found_state)).then(
             Put(definition, runs.with_rank(self._definition, self._rank), session),
             Put(state, value, session),
         )
         try:
-            if updated is not None and found_definition is not None:
-                self._predecessor = updated
+            if moves_results and found_definition is not None:
                 self._move_results(txn, found_definition, session)
             result = txn.commit()
         except errors.PermissionDenied:
             signals.pass_on()
-            if updated is None:
+            if not moves_results:
                 raise
             self._may_move_results = False
             return False
@@ -566,9 +580,8 @@ class Registration(Opening):
         revision, self._cluster_id = result.revision, session.cluster_id
         self._rank = self._rank or revision
         self._take_reporters()
-        if instance.check_definitions:
-            _by_session.pop(instance.session, None)
-            _by_session[session.id] = self
+        _by_session.pop(instance.session, None)
+        _by_session[session.id] = self
         with self._mutex:
             self._instance = changed(
                 self._instance,
@@ -610,11 +623,20 @@ class Registration(Opening):
         return runs.without_rank(definition) == self._definition
 
     def _updated_by_this(self, definition: KeyValue | None) -> Registration | None:
-        """Returns the other open registration of the same client that has written a definition, if there is one."""
+        """Returns the other open registration of the same client that has written a definition, if this updates it."""
         other = None if definition is None else _by_session.get(definition.session)
-        if other is None or other is self or not self._may_move_results:
+        if other is None or other is self or not is_update(other._definition, self._definition):
             return None
         return other if other._connection is self._connection and other.registered else None
+
+    def _operators_state(self, found: KeyValue | None) -> InstanceState | None:
+        """Returns an operator's drain or maintenance of the updated registration, unless this one has its own."""
+        other = self._predecessor
+        if other is None or found is None or self._instance.state.status in OPERATORS_STATUSES:
+            return None
+        state = InstanceState.from_json(found.value)
+        is_operators = state.status in OPERATORS_STATUSES and state != other._instance.state
+        return state if is_operators else None
 
     def _move_results(self, txn: Txn, old: KeyValue, session: Session) -> None:
         """Lets a transaction move the results that nodes wrote to a new session, as only those count."""

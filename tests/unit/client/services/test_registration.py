@@ -312,6 +312,56 @@ async def test_a_run_that_was_deregistered_while_it_was_away_stays_gone(
         assert "removed" in repr(mine) and await client.instances("pay") == ()
 
 
+@pytest.mark.parametrize(
+    ("by_operator", "status", "changes", "expected"),
+    [
+        (True, "maintenance", {}, "maintenance"),
+        (True, "draining", {"status": "starting"}, "draining"),
+        (True, "draining", {"status": "maintenance"}, "maintenance"),
+        (True, "maintenance", {"version": "2"}, "passing"),
+        (False, "draining", {}, "passing"),
+    ],
+)
+async def test_an_update_keeps_what_an_operator_decided(
+    client: aio.Client, caplog, by_operator, status, changes, expected
+) -> None:
+    mine = await client.register("pay", "127.0.0.1", 80, id="i-1").open()
+    if by_operator:
+        await client.set_instance_state("pay", "i-1", status)
+    else:
+        await mine.set_state(status)
+    for tag in "ab":
+        old, mine = mine, client.register("pay", "127.0.0.1", 80, id="i-1", tags=[tag], **changes)
+        await mine.open()
+        await until(lambda old=old: "replaced" in repr(old))
+        await old.close()
+        (found,) = await client.instances("pay")
+        assert (found.tags, found.state.status) == ((tag,), expected)
+    assert ("another program" in caplog.text) == ("version" in changes)
+    await mine.close()
+
+
+async def test_an_update_whose_answer_is_lost_keeps_the_maintenance(
+    client: aio.Client, monkeypatch
+) -> None:
+    commit, lost = aio.Txn.commit, []
+
+    async def lose_answer(txn):
+        result = await commit(txn)
+        if asyncio.current_task() is own and not lost and (await client.instances("pay"))[0].tags:
+            lost.append(result)
+            raise coordinator_client.OutcomeUnknown("no answer")
+        return result
+
+    own = asyncio.current_task()
+    async with client.register("pay", "127.0.0.1", 80, id="i-1"):
+        await client.set_instance_state("pay", "i-1", "maintenance", "new disk")
+        monkeypatch.setattr(aio.Txn, "commit", lose_answer)
+        async with client.register("pay", "127.0.0.1", 80, id="i-1", tags=["a"]):
+            (found,) = await client.instances("pay")
+            assert lost and (found.state.status, found.state.note) == ("maintenance", "new disk")
+
+
 async def test_a_restarted_program_takes_over_its_id(client: aio.Client) -> None:
     old = await client.register("pay", "127.0.0.1", 80, id="i-1").open()
     await old.set_state("critical")
