@@ -520,6 +520,7 @@ _BALANCER_HINT = """\
 A load balancer must ask for the instances, or it may get itself as a backend:
   DNS                 _{name}._tcp.instances.coordinator or {name}.instances.coordinator
   Consul              the tag no-proxies; in consul-template, service "no-proxies.{name}"
+  Traefik             exposedByDefault=false, and the tag traefik.enable=true on the instances
   Eureka              the URL /eureka/no-proxies/
   xDS                 xds:///{name}/no-proxies
   HTTP, gRPC, Python  proxies=false"""
