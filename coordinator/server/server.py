@@ -395,7 +395,8 @@ class Server:
         while self._tell(self._lacks_entries()):
             readiness.notify(readiness.MORE_TIME)
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._engine.caught_up(), MORE_TIME_PERIOD_S)
+                async with asyncio.timeout(MORE_TIME_PERIOD_S):
+                    await self._engine.caught_up()
 
     def _note_serving(self) -> None:
         self._gc_freezer.freeze(self.node.state.key_count)
