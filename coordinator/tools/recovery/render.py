@@ -67,6 +67,8 @@ def salvage_lines(found: Salvaged, output: str) -> Iterator[str]:
     """Yields the lines that describe a salvaged backup, and what it lacks."""
     if found.unseen:
         yield f"warning: no data of {', '.join(found.unseen)} was read, which may have further writes"
+    if found.losses and not found.machine.accounts.enabled:
+        yield "warning: authentication is off in this backup; if it was on, turn it on before clients can connect"
     base = "the journal" if found.base is None else f"{found.base} and the journal"
     yield (
         f"saved     {output}: {found.machine.key_count} keys at revision {found.machine.revision}, up to entry "

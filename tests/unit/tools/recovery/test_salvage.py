@@ -95,6 +95,23 @@ def large_entries() -> list[bytes]:
     return [entries(0)[0], *(bundle([Write(put)]) for put in puts)]
 
 
+@pytest.mark.parametrize(("lost", "warns"), [(b"/with", True), (b"/after", False)])
+def test_a_loss_that_leaves_authentication_off_is_named(
+    tmp_path: Path, lost: bytes, warns: bool
+) -> None:
+    changes = AddUser("root"), GrantRole("root", "root"), EnableAuth(b"secret")
+    contents = [
+        *entries(2),
+        bundle([Write(Put(b"/with", b"")), UseVersion(2), *map(ChangeAccounts, changes)]),
+        bundle([Write(Put(b"/after", b""))]),
+    ]
+    folder = write_folder(tmp_path / "d", contents=contents)
+    spoil(folder, lost)
+    done = CliRunner().invoke(main, ["salvage", str(folder), "--output", str(tmp_path / "out")])
+    assert open_snapshot(tmp_path / "out").load().accounts.enabled is not warns
+    assert ("authentication is off" in done.output) is warns
+
+
 def test_what_follows_a_gap_is_saved_and_the_gaps_are_listed(tmp_path: Path) -> None:
     folder = write_folder(tmp_path / "d")
     spoil(folder, b"/k12")
