@@ -44,6 +44,13 @@ MUTATIONS = [
         "lowering",
     ),
     of_flags(
+        "a-repeated-lowering-starts-no-schedule",
+        "rollouts",
+        " and before.steps and ",
+        " and ",
+        "lowering",
+    ),
+    of_flags(
         "a-step-of-a-rollout-is-taken-once",
         "changes",
         "Txn((unchanged,), ",

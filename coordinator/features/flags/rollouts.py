@@ -134,7 +134,7 @@ class RolloutRunner:
                 kv.create_revision,
                 kv.version,
             )
-            if follows and not known.fault and before.percent <= rollout.percent:
+            if follows and not known.fault and before.steps and before.percent <= rollout.percent:
                 return ""
         return await self._reader.why_stopped(kv.key, kv.mod_revision, pace)
 

@@ -80,6 +80,8 @@ def lowering(versions: Sequence[Rollout]) -> str:
         steps = set(after.steps)
         if steps.isdisjoint(versions[0].steps):
             break
+        if _repeats_stopped(after, versions[position + 1 :]):
+            return before.stopped
         if after.percent < before.percent:
             earlier = (each for each in versions[position + 1 :] if each.variant == after.variant)
             if any(steps.intersection(each.steps) for each in (before, *earlier)):
@@ -87,9 +89,17 @@ def lowering(versions: Sequence[Rollout]) -> str:
     return ""
 
 
+def _repeats_stopped(rollout: Rollout, earlier: Sequence[Rollout]) -> bool:
+    """Whether it is the very rollout that has lost its steps, as when a write is retried or a deployment runs again."""
+    reason = _lowered(rollout.percent)
+    if earlier[0].stopped != reason or earlier[0].steps:
+        return False
+    return rollout == next((each for each in earlier if each.steps or each.stopped != reason), None)
+
+
 def stop_notice(name: str, reason: str) -> str:
     """Returns what the person who has lowered a rollout is told."""
-    return f"flag {name} was {reason}, which stops its schedule; to go on, write its steps again"
+    return f"flag {name} was {reason}, which stops its schedule; to go on, write new steps"
 
 
 def _lowered(percent: float) -> str:

@@ -71,6 +71,16 @@ async def test_the_nodes_remove_steps_that_a_lower_definition_keeps(tmp_path, st
         await stage.wait_rollout("a", 100)
 
 
+@pytest.mark.parametrize("gates", [[], [{"metric": "errors", "max": 1}]])
+async def test_repeating_the_write_that_lowered_it_starts_no_schedule(tmp_path, gates):
+    async with open_stage(tmp_path, Limits(), rollouts=True) as stage:
+        await stage.write("a", rollout=rollout(10, steps=LATER))
+        for _ in range(3):
+            reply = await stage.ask("PUT", PATH, flag(rollout(5, steps=LATER, gates=gates)))
+            assert reply.json["stopped"] == (await without_steps(stage))["stopped"]
+        assert "stopped" not in (await stage.ask("PUT", PATH, flag(rollout(6, steps=LATER)))).json
+
+
 async def test_nodes_that_start_later_find_a_plain_write_that_lowered_it(stage):
     high, low = (json.dumps(flag(rollout(percent, 100))) for percent in (10, 0))
     for value in high, "{", low, low:
