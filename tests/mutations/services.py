@@ -35,6 +35,13 @@ MUTATIONS = [
         "tests/unit/access/test_successors.py",
     ),
     Mutation(
+        "curator-keeps-its-state-at-a-reconnect",
+        "coordinator/gateways/zookeeper/instances.py",
+        "deletes=True",
+        "deletes=False",
+        "tests/unit/gateways/zookeeper/test_instances.py",
+    ),
+    Mutation(
         "a-presumed-run-has-the-same-user",
         "client/coordinator_client/_shared/runs.py",
         "self.definition.author == user",

@@ -57,11 +57,15 @@ class Memory(NamedTuple):
         """Whether it left in a state in which programs stop. A restarted one that got it would never get calls."""
         return bool(self.later and self.state and self.state.status in ("draining", "critical"))
 
-    def is_presumed_for(self, user: str, now_ms: int) -> bool:
-        """Returns whether a program that looks like this run, but may have restarted, counts as this run."""
+    def is_presumed_for(self, user: str, now_ms: int, *, deletes: bool = False) -> bool:
+        """Returns whether a program that looks like this run, but may have restarted, counts as this run.
+
+        `deletes`: the program deletes its instance in order to register it again.
+        """
+        lost = self.removal in ("SESSION_EXPIRED", "CONNECTION_LOST")
         return not self.later or (
             len(self.later) == 1
-            and self.removal in ("SESSION_EXPIRED", "CONNECTION_LOST")
+            and (lost or (deletes and self.removal == "DELETED"))
             and now_ms - self.later[0].time_ms <= PRESUMED_MS_MAX
             and self.definition.author == user
         )

@@ -184,7 +184,9 @@ class Instances:
     def _run_of(self, znode: KeyValue, keys: tuple[bytes, bytes], user: str) -> runs.Memory | None:
         """Returns the last run of an instance if its znode had the same data, where Curator puts its start time."""
         run = past.run_of(self._node, keys, lambda _: True)
-        if run is None or not run.is_presumed_for(user, self._node.state.time.time_ms):
+        # After each reconnect, Curator deletes its znode and creates it again.
+        now_ms = self._node.state.time.time_ms
+        if run is None or not run.is_presumed_for(user, now_ms, deletes=True):
             return None
         then = past.version_before(self._node, znode.key, run.definition.kv.mod_revision)
         return run if then is not None and then.value == znode.value else None

@@ -12,10 +12,12 @@ from coordinator.gateways.zookeeper.protocol import Op
 from coordinator.state.commands import (
     AddRole,
     AddUser,
+    DeleteRange,
     EnableAuth,
     GrantPermission,
     GrantRole,
     Put,
+    Selector,
     SessionExpire,
     SessionOpen,
     Write,
@@ -56,7 +58,8 @@ async def test_an_instance_follows_its_znode_and_ends_with_its_session(members) 
     assert state.get(b"/services/web/instances/a") is state.get(b"/services/web/state/a") is None
 
 
-async def test_only_the_same_run_returns_with_an_operators_state(members) -> None:
+@pytest.mark.parametrize("reconnects", [False, True])
+async def test_only_the_same_run_returns_with_an_operators_state(members, reconnects) -> None:
     key, term = b"/services/web/state/a", members.bus.nodes[0].term
     for session, started, status in ((1, 5, "passing"), (2, 5, "draining"), (3, 6, "passing")):
         await members.propose(SessionOpen(session, 60_000))
@@ -65,7 +68,10 @@ async def test_only_the_same_run_returns_with_an_operators_state(members) -> Non
         await until(lambda: listed(members))
         assert listed(members, key)["state"] == status
         await members.propose(Write(Put(key, b'{"state":"draining"}', session)))
-        await members.propose(SessionExpire(term, (session,), Cause.SESSION_EXPIRED))
+        if reconnects:
+            await members.propose(Write(DeleteRange(Selector(b"/zk/services/web/a"))))
+        else:
+            await members.propose(SessionExpire(term, (session,), Cause.SESSION_EXPIRED))
         await until(lambda: not listed(members))
 
 
