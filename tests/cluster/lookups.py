@@ -36,7 +36,8 @@ class Caller:
 
     async def get(self, path: str) -> tuple[Any, Any]:
         async with self.http.get(self.url(path), headers={"Accept": "application/json"}) as reply:
-            assert reply.status in (200, 404), await reply.text()
+            if reply.status not in (200, 404):
+                raise ConnectionError(f"status {reply.status}: {await reply.text()}")
             return (await reply.json() if reply.status == 200 else None), reply.headers
 
     def following(self, read: Callable[[set[int]], Awaitable[None]]) -> Look:
@@ -46,7 +47,8 @@ class Caller:
         self.stack.callback(task.cancel)
 
         async def look() -> set[int]:
-            assert not task.done(), task.result()
+            if task.done():
+                raise ConnectionError("the stream has ended") from task.exception()
             return set(ports)
 
         return look

@@ -1,0 +1,422 @@
+"""One run of a program for each interface that registers instances."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import struct
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack, closing, suppress
+from itertools import cycle
+from typing import Any
+
+import aiohttp
+import grpc
+from kazoo.exceptions import NodeExistsError, NoNodeError
+
+from coordinator_client import aio, errors
+from coordinator_client.pb import registry_pb2 as pb
+from coordinator_client.pb.registry_pb2_grpc import RegistryStub
+from coordinator_client.pb.session_pb2 import SessionKeepAliveRequest
+from coordinator_client.pb.session_pb2_grpc import SessionStub
+from tests.faults.links import Direction, Link
+from tests.zookeeper import messages
+
+SERVICE = "pay"
+HOST = "127.0.0.1"
+TTL_S = 3
+PAUSE_S = 0.2
+SETTLE_S = 90
+FAILURES = (aiohttp.ClientError, grpc.RpcError, errors.CoordinatorError, OSError, EOFError)
+OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1)]
+"""Otherwise a new channel inherits the pauses of others that have failed to reach the address."""
+
+
+async def insist(attempt: Callable[[], Awaitable[Any]]) -> Any:
+    """Repeats a request until it succeeds. On a busy machine, a session can end at any time."""
+    ends_at = time.monotonic() + SETTLE_S
+    while True:
+        try:
+            return await attempt()
+        except FAILURES:
+            if time.monotonic() > ends_at:
+                raise
+        await asyncio.sleep(PAUSE_S)
+
+
+async def in_turn(addresses: list[str], use: Callable[[str], Awaitable[None]]) -> None:
+    """Goes on to the next node whenever a call ends or fails."""
+    for address in cycle(addresses):
+        with suppress(*FAILURES):
+            await use(address)
+        await asyncio.sleep(PAUSE_S)
+
+
+async def cancel(task: asyncio.Task) -> None:
+    task.cancel()
+    with suppress(asyncio.CancelledError):
+        await task
+
+
+async def events(reply: aiohttp.ClientResponse):
+    """Yields the name and the data of each Server-Sent Event."""
+    name = ""
+    async for line in reply.content:
+        if line.startswith(b"event:"):
+            name = line[6:].strip().decode()
+        elif line.startswith(b"data:"):
+            yield name, json.loads(line[5:])
+
+
+class Program:
+    """It reaches each node over a link of its own.
+
+    Subclasses have `set_state`, `deregister`, and `stay`, which keeps the instance registered through `node`.
+    """
+
+    def __init__(self, id: str, port: int, state: str) -> None:
+        self.stack = AsyncExitStack()
+        self.id, self.port, self.first_state = id, port, state
+        self.session: Any = None
+        self.answered = False
+        """Whether a node has answered its registration since the last break."""
+        self._flow = Direction()
+        self._busy = asyncio.Lock()
+        """Keeps a renewal from arriving after a change of the state, or after a successor's registration."""
+
+    def address_of(self, node: Any) -> str:
+        return node.client
+
+    async def start(self, nodes: list) -> None:
+        self._links = [Link(self.address_of(node), self._flow, self._flow) for node in nodes]
+        for link in self._links:
+            await link.start()
+            self.stack.push_async_callback(link.stop)
+        self.addresses = [link.address for link in self._links]
+        self.http = await self.stack.enter_async_context(
+            aiohttp.ClientSession(raise_for_status=True)
+        )
+        self._task = asyncio.create_task(self.run())
+        self.stack.push_async_callback(cancel, self._task)
+
+    async def run(self) -> None:
+        async def use(address: str) -> None:
+            self.node = address
+            await self.stay()
+
+        await in_turn(self.addresses, use)
+
+    async def send(self, method: str, path: str, body: Any = None) -> bytes:
+        async with self.http.request(method, f"http://{self.node}{path}", json=body) as reply:
+            return await reply.read()
+
+    async def disconnect(self, *, silently: bool = False) -> None:
+        """Resets its connections and refuses new ones, or lets all data get lost."""
+        self._flow.flowing.clear()
+        for link in () if silently else self._links:
+            link.cut = True
+            await link.drop()
+
+    async def reconnect(self) -> None:
+        await self.disconnect()
+        self.answered = False
+        self._flow.heal()
+        for link in self._links:
+            link.cut = False
+
+    async def say(self, state: str) -> None:
+        async def attempt() -> None:
+            async with self._busy:
+                await self.set_state(state)
+
+        await insist(attempt)
+
+    async def leave(self) -> None:
+        """Deregisters. If the session has just ended, the instance is gone anyway."""
+        async with self._busy:
+            with suppress(*FAILURES):
+                await self.deregister()
+            await cancel(self._task)
+
+    async def exit(self) -> None:
+        """Ends without a word to the cluster."""
+        async with self._busy:
+            await self.disconnect()
+            await cancel(self._task)
+        # Closing a client that reaches no node takes a while.
+        closing = asyncio.create_task(self.stack.pop_all().aclose())
+        self.stack.push_async_callback(lambda: closing)
+
+
+class Python(Program):
+    """The library goes from node to node by itself."""
+
+    async def run(self) -> None:
+        self._client = await self.stack.enter_async_context(aio.connect(self.addresses))
+        self._registration = self._client.register(
+            SERVICE, HOST, self.port, id=self.id, ttl=TTL_S, status=self.first_state, wait_s=0
+        )
+        await self._registration.open()
+        while True:
+            # The library does not tell whether a replaced registration has reached a node.
+            if not self.answered:
+                await insist(self._client.services)
+                self.answered = True
+            await asyncio.sleep(PAUSE_S)
+
+    async def set_state(self, state: str) -> None:
+        await self._registration.set_state(state)
+
+    async def deregister(self) -> None:
+        await self._registration.close()
+
+
+class Renewing(Program):
+    """Calls `renew` three times in each TTL."""
+
+    async def stay(self) -> None:
+        while True:
+            async with self._busy:
+                await self.renew()
+            self.answered = True
+            await asyncio.sleep(TTL_S / 3)
+
+
+class Holding(Program):
+    """Its loop goes on after it has deregistered, as in a program that takes long to exit."""
+
+    removed = False
+
+    async def leave(self) -> None:
+        async def attempt() -> None:
+            if not self.removed:
+                await self.deregister()
+
+        await insist(attempt)
+
+
+class OverHttp(Program):
+    @property
+    def path(self) -> str:
+        return f"/api/v1/services/{SERVICE}/{self.id}"
+
+    @property
+    def fields(self) -> dict[str, Any]:
+        return {"address": HOST, "port": self.port, "ttl_s": TTL_S}
+
+    async def set_state(self, state: str) -> None:
+        await self.send("POST", f"{self.path}/state?session={self.session}", {"state": state})
+
+    async def deregister(self) -> None:
+        await self.send("DELETE", f"{self.path}?session={self.session}")
+
+
+class HttpPut(Renewing, OverHttp):
+    """It repeats the states in which programs stop, as the cluster can't tell its return from a restart."""
+
+    repeated = ""
+
+    async def set_state(self, state: str) -> None:
+        self.repeated = state if state in ("draining", "critical") else ""
+        await super().set_state(state)
+
+    async def renew(self) -> None:
+        if self.repeated:
+            # A PUT with a state is a write, so the cluster would never come to rest.
+            with suppress(aiohttp.ClientResponseError):
+                await self.send("POST", f"{self.path}/keepalive")
+                return
+        state = self.repeated if self.session else self.first_state
+        body = self.fields | ({"state": state} if state else {})
+        self.session = json.loads(await self.send("PUT", self.path, body))["session"]
+
+
+class HttpHold(Holding, OverHttp):
+    async def stay(self) -> None:
+        body = self.fields | {"state": self.first_state, "run": str(self.port)}
+        async with self.http.post(f"http://{self.node}{self.path}/hold", json=body) as reply:
+            async for name, data in events(reply):
+                if name == "registered":
+                    self.session = data["session"]
+                if name != "failed":
+                    self.answered, self.removed = True, name == "removed"
+
+
+class OverGrpc(Program):
+    @property
+    def instance(self) -> pb.Instance:
+        state = f"STATE_{self.first_state.upper()}"
+        return pb.Instance(service=SERVICE, id=self.id, address=HOST, port=self.port, state=state)
+
+    def channel(self) -> grpc.aio.Channel:
+        return grpc.aio.insecure_channel(self.node, OWN_CONNECTION)
+
+    async def set_state(self, state: str) -> None:
+        request = pb.SetStateRequest(
+            service=SERVICE, id=self.id, session=self.session, state=f"STATE_{state.upper()}"
+        )
+        async with self.channel() as channel:
+            await RegistryStub(channel).SetState(request)
+
+    async def deregister(self) -> None:
+        request = pb.DeregisterRequest(service=SERVICE, id=self.id, session=self.session)
+        async with self.channel() as channel:
+            await RegistryStub(channel).Deregister(request)
+
+
+class GrpcRegister(OverGrpc):
+    async def stay(self) -> None:
+        async def keep_alives():
+            while True:
+                yield SessionKeepAliveRequest(ids=[self.session])
+                await asyncio.sleep(TTL_S / 3)
+
+        async with self.channel() as channel:
+            if self.session:
+                async for response in SessionStub(channel).KeepAlive(keep_alives()):
+                    if not response.results[0].alive:
+                        break
+                    self.answered = True
+            request = pb.RegisterRequest(
+                instance=self.instance, ttl_ms=1000 * TTL_S, keep_state=bool(self.session)
+            )
+            async with self._busy:
+                self.session = (await RegistryStub(channel).Register(request)).session
+
+
+class GrpcHold(Holding, OverGrpc):
+    async def stay(self) -> None:
+        request = pb.HoldRequest(instance=self.instance, ttl_ms=1000 * TTL_S, run=str(self.port))
+        async with self.channel() as channel:
+            async for response in RegistryStub(channel).Hold(request):
+                self.session = response.session or self.session
+                self.answered, self.removed = True, response.listing == pb.HoldResponse.REMOVED
+
+
+class Consul(Renewing):
+    """It has no agent, and reports its state to a TTL check."""
+
+    state, registered = "", False
+
+    def address_of(self, node: Any) -> str:
+        return node.gateways["consul"]
+
+    async def renew(self) -> None:
+        if not self.registered:
+            body = {"Name": SERVICE, "ID": self.id, "Address": HOST, "Port": self.port}
+            body["Check"] = {"TTL": f"{TTL_S}s"}
+            await self.send("PUT", "/v1/agent/service/register", body)
+            self.registered = True
+        result = "pass" if (self.state or self.first_state) == "passing" else "fail"
+        await self.send("PUT", f"/v1/agent/check/{result}/service:{self.id}")
+
+    async def set_state(self, state: str) -> None:
+        self.state = state
+        await self.renew()
+
+    async def deregister(self) -> None:
+        async def attempt() -> None:
+            if self.id in json.loads(await self.send("GET", "/v1/agent/services")):
+                await self.send("PUT", f"/v1/agent/service/deregister/{self.id}")
+
+        await insist(attempt)
+
+
+class Eureka(Renewing):
+    """It registers again when its state has changed, or a renewal gets status 404."""
+
+    state, changed_ms = "", 0
+
+    async def renew(self) -> None:
+        if self.state:
+            url = f"http://{self.node}/eureka/apps/{SERVICE}/{self.id}"
+            async with self.http.put(url, raise_for_status=False) as reply:
+                if reply.status != 404:
+                    return reply.raise_for_status()
+        return await self.set_state(self.state or self.first_state)
+
+    async def set_state(self, state: str) -> None:
+        if state != self.state:
+            self.changed_ms = time.time_ns() // 1_000_000
+        instance = {
+            "app": SERVICE.upper(),
+            "instanceId": self.id,
+            "hostName": HOST,
+            "ipAddr": HOST,
+            "port": {"$": self.port, "@enabled": "true"},
+            "status": {"passing": "UP", "starting": "STARTING"}.get(state, "DOWN"),
+            "lastDirtyTimestamp": self.changed_ms,
+            "dataCenterInfo": {"name": "MyOwn"},
+            "leaseInfo": {"durationInSecs": TTL_S, "renewalIntervalInSecs": 1},
+        }
+        await self.send("POST", f"/eureka/apps/{SERVICE}", {"instance": instance})
+        self.state = state
+
+    async def deregister(self) -> None:
+        await self.send("DELETE", f"/eureka/apps/{SERVICE}/{self.id}")
+
+
+class Curator(Renewing):
+    """Like Curator's discovery, it deletes its znode and creates it again on each new connection."""
+
+    state, password, heard_at = "", bytes(16), 0.0
+
+    def address_of(self, node: Any) -> str:
+        return node.gateways["zookeeper"]
+
+    @property
+    def path(self) -> bytes:
+        return f"/services/{SERVICE}/{self.id}".encode()
+
+    @property
+    def data(self) -> bytes:
+        enabled = (self.state or self.first_state) == "passing"
+        return json.dumps({"address": HOST, "port": self.port, "enabled": enabled}).encode()
+
+    async def _exchange(self, frame: bytes) -> bytes:
+        self._writer.write(frame)
+        reply = await self._reader.readexactly(int.from_bytes(await self._reader.readexactly(4)))
+        self.heard_at = time.monotonic()
+        return reply
+
+    async def _ask(self, body: messages.Body, harmless: int = 0) -> int:
+        (code,) = struct.unpack_from("!12xi", await self._exchange(messages.request(1, *body)))
+        if code not in (0, harmless):
+            raise ConnectionError(f"ZooKeeper's error {code}")
+        return code
+
+    async def stay(self) -> None:
+        if time.monotonic() > self.heard_at + TTL_S:
+            self.session = 0  # Curator does not wait to be told that it has expired.
+        reader, writer = await asyncio.open_connection(*self.node.split(":"))
+        with closing(writer):
+            async with self._busy:
+                self._reader, self._writer = reader, writer
+                hello = messages.connect(1000 * TTL_S, self.session, self.password)
+                self.session, self.password = struct.unpack_from(
+                    "!8xq4x16s", await self._exchange(hello)
+                )
+                if not self.session:
+                    return  # it has expired
+                for parent in b"/services", self.path.rpartition(b"/")[0]:
+                    await self._ask(messages.create(parent), NodeExistsError.code)
+                ephemeral = messages.create(self.path, self.data, flags=1)
+                while await self._ask(ephemeral, NodeExistsError.code):
+                    await self.deregister()
+            await super().stay()
+
+    async def renew(self) -> None:
+        await self._exchange(messages.request(-2, messages.Op.PING))
+
+    async def set_state(self, state: str) -> None:
+        self.state = state
+        await self._ask(messages.set_data(self.path, self.data))
+
+    async def deregister(self) -> None:
+        await self._ask(messages.delete(self.path), NoNodeError.code)
+
+
+YIELDING = (Python, HttpHold, GrpcHold)
+"""These wait while a newer run has their id. Two runs of the others would take it from each other."""
+KINDS = (*YIELDING, HttpPut, GrpcRegister, Consul, Eureka, Curator)
