@@ -55,7 +55,7 @@ def plan(copies: Sequence[Remains]) -> Plan:
     if unseen := history.unseen():
         notes.append(
             f"No data of {', '.join(unseen)} was read, so writes that are only there will be lost. If such a folder "
-            "still exists, compare it too"
+            "still exists, and is not of another history, compare it too"
         )
     if history.copies != history.folders and {each.cluster_id for each in history.folders} == {0}:
         notes.append(
@@ -181,7 +181,7 @@ def _start(folders: dict[Member, Path]) -> str:
 def _join(member: Member, *change: str) -> str:
     return (
         f"{_run('coordctl', 'member', *change)}, move the data folder of {member.name} aside, and start it with "
-        + ("--rejoin" if member.voter else "--join")
+        f"the client addresses of the running nodes in --join{', and with --rejoin' if member.voter else ''}"
     )
 
 
