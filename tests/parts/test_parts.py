@@ -38,7 +38,7 @@ def test_the_parts_name_tests_that_exist():
         *ci.WITH_LOWEST,
         *(w for c in commands for w in c.words if w.startswith("tests/")),
     ):
-        path, _, function = name.partition("::")
+        path, _, function = name.partition("[")[0].partition("::")
         assert (ROOT / path).exists(), name
         assert not function or f"def {function}(" in (ROOT / path).read_text(), name
 
