@@ -142,23 +142,24 @@ def given_command(name: str, argument: str) -> str:
 
 
 @click.command("inspect")
-@click.argument("paths", metavar="DATA_DIR|FILE...", nargs=-1, required=True)
+@click.argument("path", metavar="DATA_DIR|FILE")
+@click.argument("others", metavar="[DATA_DIR|FILE]...", nargs=-1)
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @click.option(
     "--plan", "planning", is_flag=True, help="Print the steps of a recovery even for one path."
 )
-def inspect_command(paths: tuple[str, ...], as_json: bool, planning: bool) -> None:
+def inspect_command(path: str, others: tuple[str, ...], as_json: bool, planning: bool) -> None:
     """Checks a node's data folder or a snapshot file. It reads every byte, describes the content and changes nothing.
 
     Given the folders of several stopped members, and backups, it compares them, and prints the steps of the recovery
     that saves the most. Exits with 1 if something is damaged, or if you must choose among several histories.
     """
-    if planning or len(paths) > 1:
-        damage, plan = compare([Path(each) for each in paths])
+    if planning or others:
+        damage, plan = compare([Path(each) for each in (path, *others)])
         ok, lines = not (damage or plan.choices), plan_lines(damage, plan)
         found = {"damage": damage, **msgspec.to_builtins(plan)}
     else:
-        report = inspect(Path(paths[0]))
+        report = inspect(Path(path))
         ok, lines, found = report.ok, report_lines(report), msgspec.to_builtins(report)
     _print([escape_json(msgspec.json.encode({"ok": ok, **found}).decode())] if as_json else lines)
     if not ok:
