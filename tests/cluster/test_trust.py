@@ -205,7 +205,8 @@ def test_the_authority_is_replaced_while_clients_write(
         assert step("trust") == step("trust")
         site.install(1)
         site.wait_for("trust different authorities", "doctor")
-        assert "not trusted by n2, n3" in step("switch", 2)
+        # A node reloads the files for its members and for its clients at different moments.
+        wait_until(lambda: "not trusted by n2, n3" in step("switch", 2))
         assert "must come first" in step("finish", 2)
         site.install(2)
         site.install(3)
