@@ -186,7 +186,7 @@ def test_the_life_of_a_cluster(kubernetes, kubelet, tmp_path):
             operator.wait(f"grep 'changed certificate files are in use' {pod}.pod.log")
 
         before = {each["name"]: each["id"] for each in operator.members()}
-        operator.run(f"kubectl -n {NAMESPACE} delete pvc/data-{PODS[1]} pod/{PODS[1]}")
+        operator.run(f"kubectl -n {NAMESPACE} delete --wait=false pvc/data-{PODS[1]} pod/{PODS[1]}")
         operator.wait(f"grep 'this node must stop' {PODS[1]}.pod.log")
         operator.run(replace)
 
