@@ -172,7 +172,12 @@ class Client:
 
         async def honest() -> bool:
             if row.serves_last_state and trouble.leaderless:
-                return (await row.read(self.sick)).value in (1, 2)
+                try:
+                    return (await row.read(self.sick)).value in (1, 2)
+                except REFUSALS as error:
+                    if trouble.hears and "can't keep up" in str(error):
+                        return True
+                    raise
             try:
                 answer = await row.read(self.sick)
             except REFUSALS:
@@ -332,10 +337,11 @@ async def test_nobody_loses_anything_in_a_short_break(tmp_path: Path, role: str)
             return (await Metrics(scene).read(node)).marked
 
         fleet.links.stall(itertools.permutations(fleet.numbers, 2))
-        healing = asyncio.get_running_loop().call_later(BREAK_S, fleet.links.heal)
-        stack.callback(healing.cancel)
+        loop = asyncio.get_running_loop()
+        ends_at = loop.time() + BREAK_S
         await eventually("the node is stale", is_stale)
         await for_all(each.gets_stale_data(1) for each in clients)
+        stack.callback(loop.call_at(ends_at, fleet.links.heal).cancel)
 
         await for_all(each.write(writer, 2) for each in clients)
         await for_all(each.sees(node, 2) for each in clients)

@@ -22,6 +22,8 @@ class Trouble:
     """Whether the sessions of the node's clients end, so that others get their locks."""
     leaderless: bool = False
     """Whether the node can't know that the others go on."""
+    hears: bool = False
+    """Whether it may still learn from the next leader that it is behind, and then keeps its last state to itself."""
 
 
 @asynccontextmanager
@@ -83,7 +85,7 @@ TROUBLES = {
     "disk-low": Trouble(partial(disk, "low"), "nearly full"),
     "cut-off": Trouble(cut_off, "cut off", leaderless=True),
     "deaf": Trouble(partial(cut_off, mute=False), "cut off", leaderless=True),
-    "mute": Trouble(partial(cut_off, deaf=False), "cut off", leaderless=True),
+    "mute": Trouble(partial(cut_off, deaf=False), "cut off", leaderless=True, hears=True),
     "starved": Trouble(starved, "too little processor time", ends_sessions=False),
     "restored": Trouble(restored, ""),
 }
