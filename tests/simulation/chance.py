@@ -17,6 +17,7 @@ import structlog
 from pysyncobj import syncobj
 
 from coordinator.consensus.engine.durability import JournalThread
+from coordinator.node.writes import proposals
 from coordinator.work import scheduler, steps
 from tests.simulation.loop import SimLoop, current_life
 
@@ -68,6 +69,7 @@ def determined(seed: int, loop: SimLoop, *, busy: bool = False) -> Iterator[None
             mock.patch.object(scheduler, "_schedulers", _OfEachProcess()),
             mock.patch.object(scheduler, "perf_counter", work_clock),
             mock.patch.object(steps, "perf_counter", work_clock),
+            mock.patch.object(proposals, "perf_counter", lambda: loop.now),
             mock.patch.object(secrets, "randbits", product.getrandbits),
             mock.patch.object(os, "urandom", product.randbytes),
         ):
