@@ -28,6 +28,7 @@ from tests.simulation.writers import Writer
 
 CLUSTERS = 4
 FAULTS_S = 3.0
+JUMPS_S_MAX = 600.0
 
 
 def restore(scenario: Scenario, backup: list[bytes]) -> list[int]:
@@ -123,4 +124,7 @@ def test_sessions_end_and_revisions_grow(seed: int) -> None:
             backups += loop.run_until_complete(run_cluster(scenario, old_sessions))
             assert scenario.oracle.batches[0].revision > highest
             highest, refused = scenario.oracle.machine.revision, refused + len(old_sessions)
+            if scenario.profile.jumps:
+                # Revisions only grow if clocks are off by less than the time between two restores.
+                loop.run_until_complete(asyncio.sleep(JUMPS_S_MAX))
         assert refused and not loop.unhandled_errors
