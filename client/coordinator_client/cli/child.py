@@ -88,9 +88,8 @@ class Child:
 
     def run(self) -> int:
         """Runs the command; returns its exit code, or 128 + n if signal n ended it."""
-        own_group = (
-            bool(self._before_end) or job_control.started_alone() or not group_signals.available()
-        )
+        alone = job_control.started_alone()
+        own_group = bool(self._before_end) or alone or not group_signals.available()
         handled = (*REQUESTS_TO_END, *FOR_COMMAND, *([signal.SIGTSTP] if own_group else []))
         with (
             handling(handled, self._signals.put),
@@ -100,6 +99,7 @@ class Child:
                 self._variables,
                 self._signals.put,
                 shared_group=None if own_group else self._group_signals,
+                terminal=alone,
                 deadline=self._deadline(),
             ) as job,
             job_control.controlling(job) if own_group else contextlib.nullcontext() as control,

@@ -147,12 +147,14 @@ def started(
     on_signal: Callable[[int], object],
     *,
     shared_group: GroupSignals | None,
+    terminal: bool,
     deadline: tuple[float, float],
 ) -> Iterator[Job]:
     """Starts a command with further environment variables. An exception in the block kills all its descendants.
 
     Another thread calls `on_signal` with what the command sends to its parent, and with SIGCHLD when `poll` has news.
-    Without `shared_group`, the command gets a process group of its own.
+    Without `shared_group`, the command gets a process group of its own. With `terminal`, that group replaces this
+    process's as the foreground group.
     """
     settings = [
         f"{name}={text}" for name, text in {**environment.given(), **variables}.items() if name
@@ -176,8 +178,8 @@ def started(
         try:
             if shared_group:
                 shared_group.start()
-            words = list(map(_as_bytes, command))
-            job._send(*deadline, words, list(map(_as_bytes, settings)), blocked, not shared_group)
+            texts = list(map(_as_bytes, command)), list(map(_as_bytes, settings))
+            job._send(*deadline, *texts, blocked, not shared_group, terminal)
             _, job.id = job._events.get()
             if not job.id:
                 raise errors.CoordinatorError(f"can't start a process for {command[0]}")

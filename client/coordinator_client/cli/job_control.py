@@ -50,7 +50,7 @@ class JobControl:
         return True
 
     def resume(self) -> None:
-        """Lets the command run, with the terminal if it should have it."""
+        """Lets the stopped command go on, with the terminal if it should have it."""
         if self._wanted:
             self._pass_terminal(os.getpgrp(), self._job.id)
         self._job.signal_own_group(signal.SIGCONT)
@@ -110,5 +110,4 @@ def controlling(job: Job) -> Iterator[JobControl]:
         stack.callback(signal.signal, signal.SIGTTOU, signal.signal(signal.SIGTTOU, signal.SIG_IGN))
         control = JobControl(job, terminal)
         stack.callback(control.finish)
-        control.resume()
         yield control

@@ -39,7 +39,9 @@ def open_descriptors() -> list[int]:
     return found
 
 
-def _start(command: list[str], environment: list[str], blocked: list[int], own_group: bool) -> int:
+def _start(
+    command: list[str], environment: list[str], blocked: list[int], own_group: bool, terminal: bool
+) -> int:
     """Returns the command's process id. Each character of the texts stands for a byte."""
     waiting, ready = os.pipe()
     if (pid := os.fork()) == 0:
@@ -56,6 +58,10 @@ def _start(command: list[str], environment: list[str], blocked: list[int], own_g
     # keeper must be that parent for a new group, and must not become it for the caller's.
     if own_group:
         os.setpgid(pid, pid)
+        # Before the command runs. Later it would need a SIGCONT too, which could undo a Ctrl-Z.
+        with contextlib.suppress(OSError):
+            if terminal and os.tcgetpgrp(0) == os.getpgrp():
+                os.tcsetpgrp(0, pid)
         os.setpgid(0, 0)
     else:
         os.setsid()

@@ -30,6 +30,11 @@ IDLE = (
     # A handler only runs after a sleep if its signal arrives just before that.
     "for _ in range(600): time.sleep(0.1)"
 )
+LATE_SIGNALS = (
+    "import time; from coordinator_client.cli.job import Job; send = Job.signal_own_group\n"
+    "Job.signal_own_group = lambda *arguments: (time.sleep(0.2), send(*arguments), time.sleep(0.05))\n"
+)
+"""Makes the wrapper lose the CPU around each signal, as on a busy machine."""
 CTRL_C, CTRL_Z = "\x03", "\x1a"
 PLACES = {
     "alone": "{}",
@@ -123,6 +128,20 @@ def test_a_command_that_reads_is_suspended_and_interrupted(
     assert "script goes on" not in terminal.signal(CTRL_C, reader)
     terminal.type("echo code $?\n")
     terminal.expect("code 130")
+
+
+def test_a_slow_wrapper_does_not_wake_a_suspended_command(terminal: Terminal) -> None:
+    command = shlex.join([sys.executable, "-c", LATE_SIGNALS + RUN, "sh", "-c", ECHO])
+    terminal.type(f"{command}\n")
+    reader = terminal.ready()
+    for line in ("one", "two"):
+        terminal.type(f"{line}\n")
+        terminal.expect(f"got {line}")
+        assert "Stopped" in terminal.signal(CTRL_Z, reader)
+        terminal.type("fg\n")
+    terminal.type("three\n")
+    terminal.expect("got three")
+    terminal.signal(CTRL_C, reader)
 
 
 def test_a_command_that_does_not_read_leaves_the_terminal_to_its_script(
