@@ -139,14 +139,22 @@ def test_instances_stay_as_they_are(cluster, tmp_path, kind, trouble):
 
 
 @pytest.mark.parametrize("kind", ["haproxy-shipped", "nginx-shipped"])
-def test_a_caller_starts_without_a_majority(cluster, tmp_path, kind):
+def test_a_caller_starts_without_a_majority(cluster, tmp_path, kind, capfd):
+    log = []
+
+    def checks_have_failed() -> bool:
+        log.append(capfd.readouterr().err)
+        down = ("nodes/n1", "nodes/n2", "nodes/n3", "living/n2", "living/n3")
+        return all(f"{server} is DOWN" in "".join(log) for server in down)
+
     with connect(cluster.endpoints[0]) as client:
         client.put("/services/web/instances/a", '{"address": "127.0.0.1", "port": 80}')
     with proxy(kind, cluster, tmp_path) as address:
         cluster.kill(2)
         cluster.kill(3)
-        # Until the proxy's checks have failed.
-        time.sleep(SILENCE_S + 1)
+        wait_until(lambda: httpx.get(f"http://{cluster.nodes[0].http}/readyz").is_error)
+        if kind == "haproxy-shipped":
+            wait_until(checks_have_failed)
         with (
             connect(address, timeout_s=30) as client,
             client.discover("web", allow_stale=True) as view,
