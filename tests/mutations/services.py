@@ -444,6 +444,26 @@ MUTATIONS = [
         "xds-sends-no-partial-state", "gateways/xds/streams", "found = _NO_STATE", "pass", "streams"
     ),
     of_services(
+        "xds-lets-grpc-js-wait", "gateways/xds/streams", "if waits else", "if False else", "streams"
+    ),
+    of_services(
+        "xds-never-answers-the-wait",
+        "gateways/xds/streams",
+        "name == NOWHERE and",
+        "False and",
+        "streams",
+    ),
+    of_services(
+        "xds-remembers-sent-lists",
+        "gateways/xds/streams",
+        "self._client.lists.add(name)",
+        "pass",
+        "streams",
+    ),
+    of_services(
+        "xds-waits-to-hear-of-lists", "gateways/xds/clients", "return told and", "return", "streams"
+    ),
+    of_services(
         "xds-refuses-when-behind",
         "gateways/xds/streams",
         "freshness.offers_last_state() or",

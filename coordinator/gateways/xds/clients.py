@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 
 from coordinator.gateways.xds.pb.discovery_pb2 import DiscoveryRequest
-from coordinator.gateways.xds.resources import ASSIGNMENT, LISTENER
+from coordinator.gateways.xds.resources import ASSIGNMENT, CLUSTER, LISTENER
 from coordinator_client._shared.service_rules import FULL_SERVICE_SIZE_MAX
 from coordinator_client._shared.xds import ID_WITH_ADDRESS_LIST, ID_WITH_FALLBACK
 
@@ -29,8 +29,8 @@ class Client:
     def __init__(self) -> None:
         self.agent = ""
         self.zone = ""
-        self.lists = frozenset[str]()
-        """The targets whose assignments it has from an earlier stream."""
+        self.lists = set[str]()
+        """The targets whose assignments it has."""
         self._id = ""
         self._versions: dict[str, str] = {}
         """From its first request of each type."""
@@ -44,7 +44,12 @@ class Client:
         if request.type_url not in self._versions:
             self._versions[request.type_url] = request.version_info[:32]
             if request.type_url == ASSIGNMENT and request.version_info:
-                self.lists = frozenset(request.resource_names)
+                self.lists = set(request.resource_names)
+
+    def lacks(self, name: str) -> bool:
+        """Returns whether it surely has no list of a target. One that came with clusters may still name its lists."""
+        told = ASSIGNMENT in self._versions or not self._versions.get(CLUSTER)
+        return told and name not in self.lists
 
     def is_a(self, *kinds: str) -> bool:
         """Returns whether it is one of C_CORE, GO, JAVA and JS."""

@@ -56,9 +56,12 @@ def listener(name: str, cluster_name: str) -> bytes:
     return field(19, field(1, _text(1, _MANAGER) + field(2, routes + router)))
 
 
-def cluster(*, ejects: bool) -> bytes:
-    """Returns a cluster without its name. `ejects`: whether clients stop calling endpoints whose calls fail."""
-    from_this_stream = varint_field(2, 3) + field(3, field(1, field(3, b"")))
+def cluster(assignment: str, *, ejects: bool) -> bytes:
+    """Returns a cluster without its name.
+
+    `assignment`: empty for that of the same name. `ejects`: whether clients stop calling endpoints whose calls fail.
+    """
+    from_this_stream = varint_field(2, 3) + field(3, field(1, field(3, b"")) + _text(2, assignment))
     # By default, clients fail all calls beyond 1,024 at a time.
     calls_max = field(10, field(1, _wrapped(4, 2**31 - 1)))
     if not ejects:

@@ -12,7 +12,7 @@ from collections import deque
 from contextlib import suppress
 from typing import NoReturn
 
-from coordinator.catalog import listing
+from coordinator.catalog import last_lists
 from coordinator.catalog.audience import Audience, split_tag
 from coordinator.catalog.endpoints import EndpointList, Wanted
 from coordinator.catalog.instances import portable_service
@@ -26,20 +26,21 @@ from coordinator.gateways.xds.reports import Reports
 from coordinator.gateways.xds.resources import ASSIGNMENT, CLUSTER, LISTENER
 from coordinator.gateways.xds.settings import XdsSettings
 from coordinator.net.rpc import DivertibleStream, Message, deadline_of
+from coordinator.node.health.freshness import NotCurrent
 from coordinator.work.steps import Pace
 from coordinator_client._shared.service_rules import service_fault
 
 NAME_SIZE_BYTES_MAX = 512
 """Of a target. So the listeners of a stream fit into the 4 MiB that clients accept."""
 NOWHERE = "/no instance that this caller may use"
-"""A target that never has an endpoint, as it names no service. Java shows it in the error of a call."""
+"""A target that never has an endpoint, as it names no service. Java shows it in errors; grpc-js waits for it."""
 RIGHTS_CHECK_S = 1.0
 """How often a target that was refused is tried again."""
 OPENING_S = 0.25
 """How long a stale member listens before it answers. By then, a client has named all that it has."""
 SETTLING_S = 1.0
 """How long a client gets to ask for the other resources of a new target, before a stale member ends its stream."""
-_NO_STATE = Assignment(resources.refusal("the xDS server has not been current since its start"))
+_NO_STATE = Assignment(resources.refusal("the xDS server is not current"))
 
 
 class _Diverted(Exception):
@@ -117,25 +118,18 @@ class DiscoveryStream:
 
     async def _catch_up(self) -> None:
         """Reads linearizably, unless this member is stale or becomes so. Raises RequestError."""
-        node = self._node
-        deadline = deadline_of(self._stream, node.timing)
-        try:
-            with node.freshness.required():
-                await listing.catch_up(node, self._catalog, deadline, local=False)
-        except RequestError:
-            if not node.freshness.stale.is_set():
-                raise
-            await listing.catch_up(node, self._catalog, deadline, local=True)
-            return
-        # With the lock, no response is half made.
-        async with self._sending:
-            if not self._was_current:
-                self._was_current = True
-                # The tasks may still have lists from before the read.
-                self._start_over()
+        deadline = deadline_of(self._stream, self._node.timing)
+        # `_guard_freshness` decides how the stream ends.
+        with suppress(NotCurrent):
+            if not await last_lists.catch_up(self._node, self._catalog, deadline):
+                async with self._sending:
+                    if not self._was_current:
+                        self._was_current = True
+                        # The tasks may still have lists from before the read.
+                        self._start_over()
 
     def _start_over(self) -> None:
-        """Has all resources made and sent anew."""
+        """Has all resources made and sent anew. No response may be half made."""
         for name, task in self._tasks.items():
             task.cancel()
             self._tasks[name] = self._group.create_task(self._follow(name))
@@ -168,9 +162,12 @@ class DiscoveryStream:
             or await self._recovers_by(self._asked_at + SETTLING_S)
         ):
             self._divert()
+        if client.is_a(JS):
+            async with self._sending:
+                self._start_over()
 
     async def _recovers_by(self, deadline: float) -> bool:
-        """Waits for this member to be current. Ends the stream if it has nothing to offer meanwhile."""
+        """Waits for this member to be current. Ends the stream if it has no lists, unless that harms the client."""
         freshness = self._node.freshness
         with suppress(TimeoutError):
             async with asyncio.timeout_at(deadline):
@@ -186,8 +183,16 @@ class DiscoveryStream:
         # After an error, grpc-js fails the calls that wait for a new target.
         raise _Diverted if self._client.is_a(JS) else self._node.freshness.error()
 
+    def _withholds(self, name: str) -> bool:
+        """Returns whether grpc-js, which must get an answer, lacks a list that this member may not give."""
+        client, freshness = self._client, self._node.freshness
+        unfit = freshness.is_stale() and not freshness.offers_last_state()
+        return unfit and client.is_a(JS) and client.lacks(name)
+
     def _may_send(self, type_url: str, name: str = "") -> bool:
         """Keeps the last state from replacing what may be newer. `name`: that of an assignment."""
+        if name == NOWHERE and self._client.is_a(JS):
+            return False
         if self._was_current or not self._gives_last_state:
             return self._was_current
         if type_url == LISTENER and self._client.is_a(JAVA):
@@ -225,6 +230,7 @@ class DiscoveryStream:
         if type_url != ASSIGNMENT:
             self._owe(type_url)
             return
+        self._client.lists &= names
         for name in (names - before) & self._assignments.keys():
             await self._send_assignment(name)
             await Pace(self._node.user).step()
@@ -324,8 +330,10 @@ class DiscoveryStream:
         async with self._sending:
             found = self._assignments.get(name)
             if found and name in self._wanted[ASSIGNMENT] and self._may_send(ASSIGNMENT, name):
-                if not self._was_current and self._node.freshness.age_s is None:
+                if self._withholds(name):
                     found = _NO_STATE
+                else:
+                    self._client.lists.add(name)
                 self._unanswered += 1
                 await self._stream.send(found.response(name, self._catalog.seen))
 
@@ -356,5 +364,6 @@ class DiscoveryStream:
         if type_url == LISTENER:
             content = resources.listener(name, name if self._routed(assignment) else NOWHERE)
         else:
-            content = resources.cluster(ejects=assignment.ejects)
+            waits = self._withholds(name) and name not in self._wanted[ASSIGNMENT]
+            content = resources.cluster(NOWHERE if waits else "", ejects=assignment.ejects)
         return resources.resource(type_url, name, content)

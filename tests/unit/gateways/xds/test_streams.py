@@ -345,17 +345,51 @@ async def test_a_cut_off_node_keeps_no_client(outage, monkeypatch, agent, code):
     assert (await refusal(outage.stream(agent=agent), "a", version_info="1"))[0] == code
 
 
-@pytest.mark.parametrize(("how", "ports"), [({"behind": True}, [1]), ({"age_s": None}, [])])
-async def test_a_node_without_a_good_state_answers_only_grpc_js(outage, how, ports):
+async def waiting(stream):
+    """Returns the targets whose calls wait, by the next response, which must have the clusters."""
+    clusters = await stream.next(CLUSTER)
+    return {name for name, cluster in clusters.items() if any(fields(cluster, 3, 2))}
+
+
+@pytest.mark.parametrize("how", [{"behind": True}, {"age_s": None}])
+async def test_a_node_without_a_good_state_gives_no_list(outage, how):
     outage.bus.make_stale(1)
     outage.bus.make_stale(1, **how)
     stream = outage.stream(agent=clients.JS)
-    await stream.ask("a")
-    assert await stream.ports("a") == ports
+    await stream.ask("a", type_url=CLUSTER)
+    assert await waiting(stream) == {"a"}
+    await stream.ask(streams.NOWHERE)
+    await stream.ask(streams.NOWHERE, "b")
+    assert await stream.ports("b") == []
     other = outage.stream()
     await other.ask("a")
     with pytest.raises(grpc.RpcError, match="UNAVAILABLE"):
         await other.next()
+
+
+async def test_grpc_js_keeps_its_lists_on_a_node_that_is_behind(outage):
+    outage.bus.make_stale(1, behind=True)
+    stream = outage.stream(agent=clients.JS)
+    await stream.ask("a", type_url=CLUSTER, version_info="1.1")
+    assert not await waiting(stream)
+    await stream.ask("a", version_info="1")
+    await stream.ask("a", "b", type_url=CLUSTER)
+    assert await waiting(stream) == {"b"}
+
+
+async def test_a_new_target_of_grpc_js_waits_while_its_node_is_behind(outage):
+    stream = outage.stream(agent=clients.JS)
+    await stream.ask("a")
+    assert await stream.ports("a") == [1]
+    outage.bus.make_stale(1, behind=True)
+    await stream.ask("a", "b", type_url=CLUSTER)
+    assert await waiting(stream) == {"b"}
+    await stream.ask()
+    await stream.ask("b", type_url=CLUSTER)
+    await until(lambda: outage.metric("targets") == 1)
+    outage.bus.make_current(1)
+    while await waiting(stream):
+        pass
 
 
 async def test_rights_hold_on_a_cut_off_node(outage):
