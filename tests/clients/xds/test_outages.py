@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import re
+import select
+import socket
+import socketserver
+import threading
 import time
 import urllib.request
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 
 import pytest
 
+from coordinator.gateways.xds.resources import LISTENER
 from coordinator_client import connect
 from tests.clients.xds.programs import WAIT_S, Programs, bootstrap
 from tests.cluster.harness import Cluster
@@ -20,7 +26,6 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 
 OUTAGE_S = 30
 """By then, a client whose backoff grows waits for about 20 s."""
-RECOVERY_S = 10
 RESOURCE_TIMEOUT_S = 15
 """After it, grpc-js gives up a resource that an earlier stream left unanswered."""
 
@@ -32,12 +37,42 @@ def cluster(tmp_path):
         yield made
 
 
-def wait_stale(endpoint: str) -> None:
-    def stale() -> bool:
-        with urllib.request.urlopen(f"http://{endpoint}/metrics") as response:
-            return b"\ncoordinator_stale 1.0\n" in response.read()
+def is_stale(endpoint: str) -> bool:
+    with urllib.request.urlopen(f"http://{endpoint}/metrics") as response:
+        return b"\ncoordinator_stale 1.0\n" in response.read()
 
-    wait_until(stale, WAIT_S)
+
+def wait_stale(endpoint: str) -> None:
+    wait_until(lambda: is_stale(endpoint), WAIT_S)
+
+
+class Tap:
+    """Relays one caller to a node. Each stream has its own connection, as a stale node ends both together."""
+
+    def __init__(self, stack: ExitStack, endpoint: str) -> None:
+        connections = self._connections = []
+
+        class Relaying(socketserver.BaseRequestHandler):
+            def handle(self) -> None:
+                with suppress(OSError), socket.create_connection(endpoint.split(":")) as node:
+                    sent = {self.request: bytearray(), node: bytearray()}
+                    connections.append(sent.values())
+                    while data := (source := select.select(sent, [], [])[0][0]).recv(65_536):
+                        sent[source] += data
+                        (self.request if source is node else node).sendall(data)
+
+        server = stack.enter_context(socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relaying))
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        stack.callback(server.shutdown)
+        self.file = bootstrap("--server", f"127.0.0.1:{server.server_address[1]}")
+
+    def streams(self) -> list[str]:
+        """Returns for each stream the version of the first listeners that it brought; empty: it brought none."""
+        url = LISTENER.encode()
+        # The nonce follows the type, and equals the version.
+        nonce = re.escape(url) + rb"\*.([\d.]+)"
+        found = [re.search(nonce, bytes(got)) for asked, got in self._connections if url in asked]
+        return [each[1].decode() if each else "" for each in found]
 
 
 def separate_servers(endpoints: list[str]) -> dict:
@@ -54,14 +89,14 @@ def test_callers_start_without_a_majority_and_become_current(language, cluster):
     first = cluster.endpoints[0]
     with connect(first, timeout_s=WAIT_S) as client, Programs(language, client, "pay") as programs:
         programs.add("a")
-        file = bootstrap("--server", first)
-        callers = [programs.caller(file)]
+        taps = [Tap(programs, first), Tap(programs, first)]
+        callers = [programs.caller(taps[0].file)]
         callers[0].reaches("a")
         cluster.kill(2)
         cluster.kill(3)
         ends_at = time.monotonic() + OUTAGE_S
         wait_stale(first)
-        callers.append(programs.caller(file))
+        callers.append(programs.caller(taps[1].file))
         if language in ("python", "js"):
             callers.append(programs.caller(bootstrap("--endpoints", ",".join(cluster.endpoints))))
         if language == "python":
@@ -70,12 +105,20 @@ def test_callers_start_without_a_majority_and_become_current(language, cluster):
         while {each.call() for each in callers} == {"a"} and time.monotonic() < ends_at:
             time.sleep(0.2)
         assert time.monotonic() >= ends_at, "a call has failed"
+        wait_until(lambda: all(len(tap.streams()) > 2 for tap in taps), WAIT_S)
         cluster.restart(2)
+        wait_until(lambda: not is_stale(first), WAIT_S)
+        counts = [len(tap.streams()) for tap in taps]
         replace(programs, "a", "b")
-        began = time.monotonic()
         wait_until(lambda: {each.call() for each in callers} == {"b"}, WAIT_S)
-        print(f"current after {time.monotonic() - began:.1f} s")
-        assert time.monotonic() - began < RECOVERY_S
+        for tap, count in zip(taps, counts, strict=True):
+            versions = tap.streams()
+            assert len(versions) <= count + 1, "the open stream or the next one must bring the list"
+            assert all(versions), "a stream without a response makes the client's backoff grow"
+            if language == "js":
+                # Its backoff grows anyway. From this number, the node knows how long to keep a stream.
+                numbers = [int(each.partition(".")[2]) for each in versions]
+                assert numbers == list(range(1, len(versions) + 1))
 
 
 @pytest.mark.parametrize(
@@ -99,7 +142,7 @@ async def test_callers_leave_a_stale_node(language, trouble, tmp_path):
         wait_stale(fleet.endpoints[0])
         replace(programs, "b", "c")
         callers.append(programs.caller(file))
-        assert callers[-1].call() in ("a", "b", "c")
+        assert callers[-1].call() in (("a", "b", "c") if trouble == "cut-off" else ("c",))
         began = time.monotonic()
         if language == "python":
             callers.append(programs.caller(separate_servers(fleet.endpoints)))
