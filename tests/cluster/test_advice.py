@@ -67,8 +67,9 @@ class WorstElection:
         logs = sorted(filter(None, found), key=lambda each: (each.last_term, each.last_index))
         members = logs[-1].members
         assert set(folders) <= {each.name for each in members.members if each.voter}
-        # Of two members, one with a shortened journal votes for the other.
-        winner = logs[-1 if len(members.members) == len(found) == 2 else len(members.voters) // 2]
+        assert len(found) > len(members.voters) // 2
+        # At worst, those with a shortened journal vote for anyone.
+        winner = logs[max(0, len(members.voters) // 2 - found.count(None))]
         state = winner.load()
         self._keys = {key for key in KEYS if state.get(key.encode())}
 

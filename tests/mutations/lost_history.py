@@ -129,7 +129,7 @@ MUTATIONS = [
     of_consensus(
         "no-vote-for-an-old-copy-of-the-partner",
         "engine/catching_up",
-        " or request.last_index < committed",
+        " or theirs[1] < committed",
         "",
         "history_check",
     ),

@@ -20,6 +20,13 @@ MUTATIONS = [
         "tests/unit/tools/recovery/test_plan.py",
     ),
     Mutation(
+        "a-member-that-abstains-makes-no-majority",
+        "coordinator/tools/recovery/plan.py",
+        " if usable[each].admits(voters[0].id, best.position)",
+        "",
+        "tests/unit/tools/recovery/test_plan.py",
+    ),
+    Mutation(
         "a-bare-majority-starts-first",
         "coordinator/tools/recovery/plan.py",
         "voters[:majority]",

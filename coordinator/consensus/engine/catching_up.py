@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TypeVar
 
 from msgspec.structs import replace
@@ -21,10 +21,35 @@ from coordinator.consensus.codec import PreVote, RequestVote
 from coordinator.consensus.engine.durability import Durability
 from coordinator.consensus.engine.reads import Reads, Waiter
 from coordinator.consensus.folder import Storage, partner_of
+from coordinator.consensus.member_set import ConfigurationHistory
+from coordinator.consensus.recovery import Recovery
 
 Request = TypeVar("Request", PreVote, RequestVote)
 
 _log = logging.getLogger(__name__)
+
+
+def admitted_position(
+    this: int,
+    recovery: Recovery,
+    history: ConfigurationHistory,
+    met: Iterable[int],
+    *,
+    candidate: int,
+    theirs: tuple[int, int],
+) -> tuple[int, int] | None:
+    """Returns the position by which a member judges a candidate whose log ends at `theirs`; None: it gives no vote."""
+    journal, lost = recovery.journal, recovery.lost
+    if lost is None:
+        return theirs
+    if lost.exact and theirs >= lost.position:
+        return theirs
+    committed = max(journal.commit_index, lost.commit_index)
+    member_sets = (history.at(journal.commit_index), history.newest)
+    if candidate != partner_of(this, member_sets, met) or theirs[1] < committed:
+        return None
+    # What the partner lacks was never committed. Such entries must not count against the only possible leader.
+    return max(theirs, journal.position)
 
 
 class CatchingUp:
@@ -57,20 +82,16 @@ class CatchingUp:
 
     def admit(self, candidate: int, request: Request) -> Request | None:
         """Returns the request to which the usual rules of an election apply; None: the candidate gets no vote."""
-        journal, lost, history = self._recovery.journal, self._recovery.lost, self._storage.history
-        if lost is None or not self.active:
+        if not self.active:
             return request
+        history, met = self._storage.history, self._storage.folder_ids.members
         theirs = (request.last_term, request.last_index)
-        if lost.exact and theirs >= lost.position:
-            return request
-        committed = max(journal.commit_index, lost.commit_index)
-        member_sets = (history.at(journal.commit_index), history.newest)
-        partner = partner_of(self._this, member_sets, self._storage.folder_ids.members)
-        if candidate != partner or request.last_index < committed:
+        position = admitted_position(
+            self._this, self._recovery, history, met, candidate=candidate, theirs=theirs
+        )
+        if position is None:
             return None
-        # What the partner lacks was never committed. Such entries must not count against the only possible leader.
-        last_term, last_index = max(theirs, journal.position)
-        return replace(request, last_term=last_term, last_index=last_index)
+        return replace(request, last_term=position[0], last_index=position[1])
 
     def tick(self) -> None:
         """Must be called in each pass while `active`."""

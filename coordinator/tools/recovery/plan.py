@@ -11,7 +11,6 @@ from pathlib import Path
 import msgspec
 
 from coordinator.certificates.revoked_by_cluster import FILE as REVOKED_FILE
-from coordinator.consensus.folder import partner_of
 from coordinator.consensus.member_set import Member, MemberSet
 from coordinator.tools.recovery.histories import History, conflict, histories
 from coordinator.tools.recovery.remains import Remains
@@ -110,15 +109,16 @@ def _restart(history: History, best: Salvaged) -> Iterator[str]:
             for each in history.folders
         )
     }
-    voters = [
-        each
-        for each, folder in usable.items()
-        if each.voter
-        and (folder.condition == "intact" or partner_of(each.id, [members], folder.met))
-    ]
-    voters.sort(key=lambda each: _has_all(usable[each], best), reverse=True)
+    voters = [each for each in usable if each.voter]
+    # Intact members come first: a restart of its machine can keep one with a shortened journal from voting.
+    voters.sort(
+        key=lambda each: (not _has_all(usable[each], best), usable[each].condition != "intact")
+    )
+    if not voters or not _has_all(usable[voters[0]], best):
+        return
+    voters[1:] = [each for each in voters[1:] if usable[each].admits(voters[0].id, best.position)]
     majority = len(members.voters) // 2 + 1
-    if len(voters) < majority or not _has_all(usable[voters[0]], best):
+    if len(voters) < majority:
         return
     # A bare majority needs the vote of the member that has everything, so no outdated one can win.
     first = voters[:majority]

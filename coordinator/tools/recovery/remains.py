@@ -13,6 +13,7 @@ from typing import Literal
 
 from coordinator.consensus import journal, staging
 from coordinator.consensus.disk import LocalDisk
+from coordinator.consensus.engine.catching_up import admitted_position
 from coordinator.consensus.folder import LOCK, Identity, is_alone, read_identity
 from coordinator.consensus.folder_ids import read_folder_ids
 from coordinator.consensus.journal import Entry
@@ -179,6 +180,17 @@ class Remains:
         if sole_voter and recovery.lacks_entries:
             return "damaged"
         return "intact" if recovery.lost is None or sole_voter else "cut short"
+
+    def admits(self, candidate: int, position: tuple[int, int]) -> bool:
+        """Whether the member of an undamaged folder may vote for a candidate, despite any loss. Raises OSError."""
+        assert self.identity is not None
+        recovery = recover(ReadOnlyDisk(self._disk), owned=True)
+        this, history = self.identity.member_id, recovery.member_sets(self.identity.member_set)
+        return bool(
+            admitted_position(
+                this, recovery, history, self.met, candidate=candidate, theirs=position
+            )
+        )
 
     def _read_folder(self) -> None:
         disk = self._disk

@@ -179,7 +179,7 @@ def test_no_leader_because_journals_are_shortened(patient: Patient) -> None:
     for member in patient.bus.members[1:]:
         member.sick = Condition(catching_up=True)
     text = patient.finds(2, "critical majority", "warning troubles b", "warning troubles c")
-    assert "b and c can't vote" in text and "check the connections" not in text
+    assert "b and c can't lead" in text and "check the connections" not in text
 
 
 def test_a_follower_is_not_blamed_for_the_damaged_snapshot_of_its_leader(patient: Patient) -> None:

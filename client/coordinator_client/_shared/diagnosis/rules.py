@@ -141,7 +141,7 @@ def _majority(case: _Case) -> _Found:
     down = [each.name for each in voters if each.vitals is None]
     running, needed = len(voters) - len(down), len(voters) // 2 + 1
     count = f"{running} of {len(voters)} voters"
-    abstaining = [
+    shortened = [
         each.name for each in voters if each.vitals and each.vitals.trouble == "journal-lost"
     ]
     if running < needed:
@@ -151,12 +151,12 @@ def _majority(case: _Case) -> _Found:
             f"There is no majority: only {count} can be reached, and writes need {needed}.",
             f"Start {_listed(down)}, or repair the network. If a majority can't be started, {compare_copies()}.",
         )
-    elif not case.cluster.leader and running - len(abstaining) < needed:
+    elif not case.cluster.leader and running - len(shortened) < needed:
         yield (
             "critical",
             "",
-            f"There is no leader: {_listed(abstaining)} can't vote after a loss in the journal, and an election needs "
-            f"{needed} of {len(voters)} voters.",
+            f"There is no leader: {_listed(shortened)} can't lead after a loss in the journal, and can only vote "
+            f"for a member that is sure to have what was lost. An election needs {needed} of {len(voters)} voters.",
             f"Start {_listed(down)}. If that is not enough, {compare_copies()}."
             if down
             else f"If this lasts, {compare_copies()}.",

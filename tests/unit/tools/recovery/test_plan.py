@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.folder import Storage
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.journal import NO_OP, REGULAR
@@ -38,6 +39,17 @@ def test_outdated_members_start_only_with_one_that_has_everything(tmp_path):
     n1, n2, n3 = (member(tmp_path / f"n{n}", [1] * n) for n in (1, 2, 3))
     found = json.loads(run("inspect", "--json", n1, n2, n3).output)
     assert found["ok"] and found["steps"][0] == f"Start n3 from {n3}, n1 from {n1}"
+
+
+@pytest.mark.parametrize(
+    ("boot", "step"), [(b"first", "Start n2"), (b"later", "force-new-cluster")]
+)
+def test_a_shortened_journal_counts_if_its_member_would_vote(tmp_path, monkeypatch, boot, step):
+    monkeypatch.setattr(LocalDisk, "boot_id", lambda _: b"first")
+    short, whole = (member(tmp_path / name, [1, 1]) for name in ("n1", "n2"))
+    spoil(short, b"/1/3")
+    monkeypatch.setattr(LocalDisk, "boot_id", lambda _: boot)
+    assert step in compare([short, whole])[1].steps[0]
 
 
 def test_damaged_folders_count_and_revocations_are_carried_over(tmp_path):
