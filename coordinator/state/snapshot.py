@@ -22,7 +22,7 @@ import contextlib
 import enum
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from itertools import islice, starmap
+from itertools import chain, islice, starmap
 from operator import itemgetter
 from typing import Annotated, Any
 
@@ -436,17 +436,19 @@ def prepare(slices: Iterable[bytes], existing: Get | None = None) -> Prepared:
         raise _damage(str(error)) from error
 
 
-def prepare_readable(slices: Iterable[bytes]) -> tuple[Prepared, Section | None]:
+def prepare_readable(
+    slices: Iterable[bytes], earlier: FrozenState | None = None
+) -> tuple[Prepared, Section | None]:
     """Returns the state in a damaged snapshot as far as it can be read, and where that ends; None: all was read.
 
     The section is SESSIONS, KEYS, CHANGES, USERS or ARCHIVE, and stands for those up to the next of these. Raises
-    DamageError if not even the head can be read.
+    DamageError if not even the head can be read. An `earlier` state stands in for what can't be read.
     """
     try:
         records = _Records(slices, lenient=True)
         heads = list(records.of(Section.HEAD))
         _require(len(heads) == 1, "it does not have one head")
-        return _Restoration(heads[0], None).run_while_readable(records)
+        return _Restoration(heads[0], None).run_while_readable(records, earlier)
     except _UNREADABLE as error:
         raise _damage(str(error)) from error
 
@@ -560,7 +562,9 @@ class _Restoration:
         )
         return Prepared((self._head, self._keyspace, self._sessions, self._accounts, self._archive))
 
-    def run_while_readable(self, records: _Records) -> tuple[Prepared, Section | None]:
+    def run_while_readable(
+        self, records: _Records, earlier: FrozenState | None
+    ) -> tuple[Prepared, Section | None]:
         """See `prepare_readable`."""
         stopped_in: Section | None = Section.SESSIONS
         with contextlib.suppress(DamageError, *_UNREADABLE):
@@ -584,6 +588,8 @@ class _Restoration:
             self._take_accounts(records.of(Section.FORMER_RIGHTS))
             _require(bool(list(records.of(Section.END))), "it ends too early")
             stopped_in = None
+        if earlier is not None and stopped_in is not None:
+            self._fill_in(earlier, stopped_in)
         for owner in sorted(self._keyspace.owners()):
             if owner not in self._sessions:
                 self._sessions.open(
@@ -594,6 +600,38 @@ class _Restoration:
         head = msgspec.structs.replace(self._head, revision=self._keyspace.revision)
         parts = (head, self._keyspace, self._sessions, self._accounts, self._archive)
         return Prepared(parts), stopped_in
+
+    def _fill_in(self, earlier: FrozenState, stopped_in: Section) -> None:
+        keyspace, revision = self._keyspace, self._keyspace.revision
+        if stopped_in <= Section.KEYS:
+            # An earlier key that is missing before the last one was deleted.
+            last = max(keyspace.copy_keys(b"", None), default=b"")
+            # After a gap in the log, the revisions of the earlier state may be too high.
+            keyspace.load(
+                [
+                    msgspec.structs.replace(
+                        kv,
+                        create_revision=min(kv.create_revision, revision),
+                        mod_revision=min(kv.mod_revision, revision),
+                    )
+                    for kv in chain.from_iterable(earlier.keys_now())
+                    if kv.key > last
+                ]
+            )
+        if stopped_in <= Section.CHANGES:
+            # Writes that the keys lack may follow. They need their sessions, and must not count as applied.
+            former = (session for page in earlier.sessions.sessions() for session, _ in page)
+            sessions = {each.id: each for each in chain(former, self._sessions.above(0))}
+            self._sessions = Sessions()
+            for session in sessions.values():
+                self._sessions.open(session)
+        if stopped_in <= Section.USERS and not any(self._accounts.users()):
+            for record in chain.from_iterable(earlier.accounts.records()):
+                self._accounts.load(record)
+        if not self._archive.size_bytes:
+            with contextlib.suppress(DamageError):
+                self._take_archive(chain.from_iterable(earlier.archive.versions()))
+                self._take_gaps(chain.from_iterable(earlier.archive.gaps()))
 
     def _take_sessions(self, records: Iterator[SessionRecord]) -> int:
         count = last = 0

@@ -1,14 +1,17 @@
 """Writes the folders and backups of a cluster, and damages, ages and mixes them by a seed.
 
 What they still allow is found without the code under test: an entry can be read if its bytes are in a journal, or if a
-snapshot that covers it was left alone. Each entry has its own frame, and damage to a journal always hits an entry.
+snapshot that covers it was left alone, or if its key is before the cut in a torn one. Each entry has its own frame, and
+damage to a journal always hits an entry.
 """
 
 from __future__ import annotations
 
 import random
+import re
 import shutil
 from pathlib import Path
+from unittest import mock
 
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.folder import Storage
@@ -19,7 +22,9 @@ from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Description, SnapshotStore
 from coordinator.server.bootstrap import cluster_key, member_id
 from coordinator.settings.core import Settings
-from coordinator.state.commands import LeaderElected, Put, Write
+from coordinator.state import snapshot
+from coordinator.state.commands import Compact, LeaderElected, Put, UseVersion, Write
+from coordinator.tools.recovery.stored_state import load_state
 from tests.unit.state.workload import bundle
 from tests.unit.tools.recovery.stage import state_after
 
@@ -31,7 +36,8 @@ DAMAGES = ("cut", "cut", "hole", "hole", "file", "snapshot", "identity", "gone",
 
 
 def put(prefix: str, index: int, term: int) -> Entry:
-    return Entry(REGULAR + bundle([Write(Put(f"/{prefix}/{index}".encode(), VALUE))]), index, term)
+    write = Write(Put(f"/{prefix}/{index}".encode(), VALUE))
+    return Entry(REGULAR + bundle([write], 1_700_000_000_000 + 1_000 * term + index), index, term)
 
 
 class Disaster:
@@ -52,6 +58,9 @@ class Disaster:
         self._log = self._new_log("kept")
         self.writes = {each.index for each in self._log if VALUE in each.content}
         self._snapshots: dict[Path, int] = {}
+        self._tears = seed % 3 == 1
+        self.in_torn: set[int] = set()
+        """The writes that can be read in torn snapshots."""
         self.known_end = 0
         """The last entry of which the files have a trace."""
         self.gone: list[str] = []
@@ -59,7 +68,7 @@ class Disaster:
         self.backups = [self._backup(f"b{n}", self._log) for n in range(chance.randrange(3))]
         if self.backups and chance.random() < 0.3:
             self._spoil_snapshot(self.backups[0])
-        self.readable = self._readable()
+        self.readable = self._readable() | self.in_torn
         self.strangers = self._strangers()
 
     def _new_log(self, prefix: str) -> list[Entry]:
@@ -67,7 +76,7 @@ class Disaster:
         for term, index in ((1, 2), (2, self.change)):
             elected = LeaderElected(term, self._chance.getrandbits(62))
             log[index] = Entry(NO_OP, index, term)
-            log[index + 1] = Entry(REGULAR + bundle([elected]), index + 1, term)
+            log[index + 1] = Entry(REGULAR + bundle([elected, UseVersion(2)]), index + 1, term)
         log[4] = Entry(MEMBERS + encode_member_set(member_set_of(self.peers)), 4, 1)
         return list(log.values())
 
@@ -79,11 +88,17 @@ class Disaster:
             stale = [put("stale", self.change + n, 1) for n in range(chance.randrange(1, 9))]
             end = max(end, self.change - 1)
             log = [*self._log[: self.change - 2], *stale, *log[self.change - 2 :]]
-        self._write(path, peer, log, chance.choice((0, chance.randrange(5, end))))
+        snapshot_of = chance.choice((0, chance.randrange(5, end)))
+        if self._tears:
+            snapshot_of = max(5, end - chance.randrange(1, 6))
+        self._write(path, peer, log, snapshot_of)
         damages = chance.sample(DAMAGES, chance.choice((0, 0, 1, 1, 2)))
         print(f"{peer.name}: voter {peer.voter}, up to {end}, {len(log)} entries, {damages}")
         for damage in sorted(damages, key=DAMAGES.index):
             self._damage(path, damage, log)
+        for file in list(path.glob("snapshot-*")):
+            if self._tears and file in self._snapshots:
+                self._tear(file)
         if {"gone", "empty"} & set(damages):
             self.gone.append(peer.name)
         else:
@@ -132,6 +147,25 @@ class Disaster:
     def _spoil_snapshot(self, file: Path) -> None:
         file.write_bytes(file.read_bytes()[:20])
         del self._snapshots[file]
+
+    def _tear(self, file: Path) -> None:
+        """Cuts the state in a snapshot short, among its keys, among its changes, or after them."""
+        store, chance = SnapshotStore(LocalDisk(file.parent)), self._chance
+        whole = store.check(file.name)
+        state = load_state(store.slices(whole))
+        state.apply(bundle([Compact(chance.randint(1, state.revision))]))
+        with mock.patch.object(snapshot, "FRAME_RECORDS_MAX", 1):
+            stream = b"".join(state.capture().encode())
+        ends = [len(snapshot.MAGIC) + 1]
+        while (end := ends[-1]) < len(stream):
+            ends.append(end + 4 + int.from_bytes(stream[end : end + 4]))
+        left = stream[: chance.choice(ends) + 5]
+        store.write(whole.description, [left])
+        file.write_bytes(file.read_bytes()[:-8] + bytes(8))
+        del self._snapshots[file]
+        read = sorted(map(int, re.findall(rb"/kept/(\d+)", left)))
+        print(f"torn: up to {whole.index}, compacted {state.compacted_revision}, with {read}")
+        self.in_torn.update(read)
 
     def _damage(self, path: Path, damage: str, log: list[Entry]) -> None:
         files = sorted(path.glob("journal-*"))

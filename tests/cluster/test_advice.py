@@ -173,12 +173,20 @@ def check(disaster: Disaster, plan: str, keys: set[str]) -> None:
     named = set()
     for first, last in re.findall(r"lost +log entr\w+ (\d+)(?: to (\d+))?", losses):
         named.update(range(int(first), int(last or first) + 1))
-    assert not named & kept
+    # A torn snapshot has revisions, and does not say from which entries they came.
+    assert named & kept <= disaster.in_torn
+    for revision, last in re.findall(
+        r"changes after revision (\d+), up to log entry (\d+)", losses
+    ):
+        named.update(i for i in sorted(disaster.writes)[int(revision) - 1 :] if i <= int(last))
+    for key, last in re.findall(r"keys after '(.*?)', up to log entry (\d+)", losses):
+        named.update(i for i in range(int(last) + 1) if f"/kept/{i}" > key)
     for last in re.findall(r"term 1, up to log entry (\d+)", losses):
         named.update(range(disaster.change, int(last) + 1))
     assert {index for index in disaster.writes - kept if index <= disaster.known_end} <= named
     unseen = "".join(re.findall("No data of (.*) was read", plan))
-    assert all(name in unseen for name in disaster.gone)
+    for peer in disaster.peers:
+        assert peer.name not in disaster.gone or peer.name in unseen or str(peer.id) in unseen
     if disaster.known_end >= disaster.change and not losses:
         assert not any(key.startswith("/stale/") for key in keys)
 

@@ -6,6 +6,34 @@ from tests.mutations.mutation import Mutation
 
 MUTATIONS = [
     Mutation(
+        "a-key-that-a-damaged-snapshot-lacks-stays-deleted",
+        "coordinator/state/snapshot.py",
+        "if kv.key > last",
+        "if keyspace.get(kv.key) is None",
+        "tests/unit/tools/recovery/test_salvage.py",
+    ),
+    Mutation(
+        "results-in-a-damaged-snapshot-hold-back-no-write",
+        "coordinator/state/snapshot.py",
+        "if stopped_in <= Section.CHANGES:",
+        "if False:",
+        "tests/unit/tools/recovery/test_salvage.py",
+    ),
+    Mutation(
+        "older-entries-do-not-overwrite-a-damaged-snapshot",
+        "coordinator/tools/recovery/salvage.py",
+        ">= fragment.time_ms",
+        ">= 0",
+        "tests/unit/tools/recovery/test_salvage.py",
+    ),
+    Mutation(
+        "users-from-older-data-are-named",
+        "coordinator/tools/recovery/fragments.py",
+        "not self._has_users",
+        "False",
+        "tests/unit/tools/recovery/test_salvage.py",
+    ),
+    Mutation(
         "salvage-keeps-authentication-on",
         "coordinator/tools/recovery/salvage.py",
         "    machine.accounts.enabled |= suspended\n",

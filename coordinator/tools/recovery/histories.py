@@ -128,4 +128,9 @@ class History:
         """Returns the names of the members of which no entry or snapshot was read."""
         members = self.member_set
         seen = {id for id, folder in self.folders_by_member().items() if folder.position[1] > 1}
-        return [each.name for each in members.members if each.id not in seen] if members else []
+        # The name of a member is lost with the entry or snapshot that added it.
+        names = {id: f"member {id}" for each in self.folders for id in each.met}
+        if members:
+            names.update((each.id, each.name) for each in members.members)
+            seen.update(members.removed)
+        return sorted(name for id, name in names.items() if id not in seen)

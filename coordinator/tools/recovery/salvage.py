@@ -13,14 +13,14 @@ from tempfile import TemporaryDirectory
 
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.interface import Peer
-from coordinator.consensus.journal import APPLICATION_KINDS, Entry
+from coordinator.consensus.journal import APPLICATION_KINDS
 from coordinator.consensus.member_set import MemberSet, member_set_of
 from coordinator.consensus.snapshots import Description, SnapshotStore
 from coordinator.errors import ConfigError, DamageError
 from coordinator.state import commands
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Failure
-from coordinator.state.snapshot import Section, prepare_readable
+from coordinator.tools.recovery.fragments import Fragment
 from coordinator.tools.recovery.histories import History, conflict
 from coordinator.tools.recovery.remains import FoundSnapshot, Remains, decoded, in_use
 from coordinator.tools.recovery.stored_state import load_state
@@ -39,6 +39,9 @@ class Salvaged:
     losses: list[str] = field(default_factory=list)
     unseen: list[str] = field(default_factory=list)
     """The members whose data was not read."""
+    applied: int = 0
+    failed: int = 0
+    """Both count the commands after a loss."""
 
     @property
     def position(self) -> tuple[int, int]:
@@ -66,8 +69,15 @@ def salvage(sources: Sequence[Path], output: Path, *, stop_at_gap: bool = False)
 
 def best_state(history: History, *, stop_at_gap: bool = False) -> Salvaged:
     """Returns the state with all that can be read; its index is 1 if that is nothing. Raises OSError."""
-    found = _begin(history.snapshots, history.entries, stop_at_gap=stop_at_gap)
-    _replay(found, history, stop_at_gap=stop_at_gap)
+    found = _begin(history.snapshots)
+    last = max([found.index, *history.entries])
+    joined = not stop_at_gap and _join_fragments(found, history)
+    _replay(found, history, last, stop_at_gap=stop_at_gap, trusted=joined)
+    if found.applied:
+        found.losses.append(
+            f"{found.applied:,} later commands were applied without what is lost, so their revisions and the results "
+            f"of their conditions may differ; {found.failed:,} of them failed"
+        )
     # A longer log of an earlier term was replaced, so its end is no loss.
     term, index = max(max(each.end for each in history.copies), found.position)
     end = max([index, *history.entries, *(each.index for each in history.snapshots)])
@@ -96,65 +106,80 @@ def _one_history(copies: list[Remains]) -> History:
     return History(copies)
 
 
-def _begin(
-    snapshots: list[FoundSnapshot], entries: dict[int, Entry], *, stop_at_gap: bool
-) -> Salvaged:
-    """Returns the newest intact state, or else what is readable of a damaged snapshot that covers lost entries."""
-    found = Salvaged()
-    snapshots = sorted(snapshots, key=lambda each: each.index, reverse=True)
-    for each in snapshots:
+def _begin(snapshots: list[FoundSnapshot]) -> Salvaged:
+    """Returns the newest intact state."""
+    for each in sorted(snapshots, key=lambda each: each.index, reverse=True):
         if each.intact is not None:
             with contextlib.suppress(DamageError):
                 machine = load_state(each.store.slices(each.intact))
-                found = Salvaged(machine, each.path, each.index, each.intact.term)
-                break
-    gap = found.index + 1
-    while gap in entries:
+                return Salvaged(machine, each.path, each.index, each.intact.term)
+    return Salvaged()
+
+
+def _fragments(history: History, start: int) -> list[Fragment]:
+    """Returns the damaged snapshots that cover entries which are lost after `start`, in the order of their states."""
+    gap, fragments = start + 1, []
+    while gap in history.entries and not history.may_be_replaced(gap):
         gap += 1
-    partial: list[Salvaged] = []
-    for each in snapshots:
-        if each.index >= gap and not stop_at_gap:
+    for each in history.snapshots:
+        if each.index <= start or each.head is None:
+            continue
+        if each.index >= gap or history.entries[each.index].term < each.head.leader_term:
             with contextlib.suppress(DamageError):
-                read = _read_damaged(each, needs_all_keys=gap > 2)
-                read.term = entries[each.index].term if each.index in entries else 0
-                partial = [max([*partial, read], key=_extent)]
-    return partial[0] if partial else found
+                fragments.append(Fragment(each))
+    return sorted(fragments, key=lambda each: each.extent)
 
 
-def _extent(found: Salvaged) -> tuple[int, int, int]:
-    return found.machine.revision, found.machine.key_count, -len(found.losses)
-
-
-def _read_damaged(snapshot: FoundSnapshot, *, needs_all_keys: bool) -> Salvaged:
-    """Raises DamageError if too little can be read."""
-    prepared, stopped_in = prepare_readable(snapshot.store.unchecked_slices(snapshot.path.name))
-    machine = StateMachine()
-    machine.restore(prepared)
-    losses = [
-        f"{snapshot.path} is damaged, and was read without its checksum: keys and values from it may have wrong bytes"
+def _join_fragments(found: Salvaged, history: History) -> bool:
+    """Advances a state through the damaged snapshots that add to it, each at its place in the log. False: none does."""
+    fragments, sure = _fragments(history, found.index), found.index
+    while any(
+        sure + 1 in each.entries and each.has_committed(sure + 1) for each in history.folders
+    ):
+        sure += 1
+    _replay(found, history, sure)
+    # Without anything earlier, even a head is of use: it says whether authentication is on.
+    fragments = [
+        each
+        for each in fragments
+        if each.snapshot.index > sure
+        and (each.revision > found.machine.revision or not each.lacks_changes or sure == 1)
     ]
-    if stopped_in in (Section.SESSIONS, Section.KEYS, Section.CHANGES):
-        if needs_all_keys:
-            raise DamageError("an earlier state is complete")
-        keys = f"all but {machine.key_count:,} of its keys, and " * (stopped_in != Section.CHANGES)
-        losses.append(f"of that snapshot, {keys}the changes after revision {machine.revision}")
-    if stopped_in is not None:
-        users = "users and roles (see `coordinator regain-root`), " * (
-            stopped_in != Section.ARCHIVE
-        )
-        losses.append(
-            f"of that snapshot, some or all {users}earlier versions of documents and flags, and counters of znodes"
-        )
-    return Salvaged(machine, snapshot.path, snapshot.index, 0, losses)
+    for number, fragment in enumerate(fragments):
+        place = min(each.snapshot.index for each in fragments[number:])
+        if fragment.lacks_changes:
+            # An entry of the same millisecond may be only partly in it, so that one is applied again.
+            later = (
+                index - 1
+                for index, entry in history.entries.items()
+                if found.index < index <= place and decoded(entry)[0] >= fragment.time_ms
+            )
+            place = min(later, default=place)
+        _replay(found, history, place, trusted=number > 0)
+        if not fragment.lacks_keys:
+            found.losses, found.applied, found.failed = [], 0, 0
+        found.machine, losses = fragment.joined(found.machine)
+        found.losses += losses
+        found.base = fragment.snapshot.path
+        if place > found.index or found.term < found.machine.leader_term:
+            found.index, found.term = place, 0
+    return bool(fragments)
 
 
-def _replay(found: Salvaged, history: History, *, stop_at_gap: bool) -> None:
-    """Applies the entries after a state, committed or not."""
-    machine, entries, applied, failed = found.machine, history.entries, 0, 0
+def _replay(
+    found: Salvaged,
+    history: History,
+    last: int,
+    *,
+    stop_at_gap: bool = False,
+    trusted: bool = False,
+) -> None:
+    """Applies the entries after a state, up to `last`, committed or not. `trusted`: without a check of rights."""
+    machine, entries = found.machine, history.entries
     # The authors of later writes may be among the lost users. Their rights were checked when they wrote.
-    suspended = bool(found.losses) and machine.accounts.enabled
+    suspended = trusted and machine.accounts.enabled
     machine.accounts.enabled &= not suspended
-    for index in sorted(index for index in entries if index > found.index):
+    for index in sorted(index for index in entries if found.index < index <= last):
         entry = entries[index]
         if index > found.index + 1:
             if stop_at_gap:
@@ -172,14 +197,9 @@ def _replay(found: Salvaged, history: History, *, stop_at_gap: bool) -> None:
                 _use_version(machine, APPLICATION_KINDS.index(entry.content[:1]) + 1)
             outcomes = machine.apply(entry.content[1:]).outcomes
             if found.losses:
-                applied += len(outcomes)
-                failed += sum(isinstance(each.result, Failure) for each in outcomes)
+                found.applied += len(outcomes)
+                found.failed += sum(isinstance(each.result, Failure) for each in outcomes)
     machine.accounts.enabled |= suspended
-    if applied:
-        found.losses.append(
-            f"{applied:,} later commands were applied without what is lost, so their revisions and the results of "
-            f"their conditions may differ; {failed:,} of them failed"
-        )
 
 
 def _use_version(machine: StateMachine, version: int) -> None:

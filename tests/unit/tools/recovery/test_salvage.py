@@ -20,10 +20,15 @@ from coordinator.settings.core import Settings
 from coordinator.state.commands import (
     AddUser,
     ChangeAccounts,
+    Compact,
+    DeleteRange,
+    DeleteUser,
     EnableAuth,
     GrantRole,
     LeaderElected,
     Put,
+    RequestId,
+    Selector,
     UseVersion,
     Write,
 )
@@ -151,7 +156,7 @@ def test_a_damaged_snapshot_is_read_as_far_as_possible(tmp_path: Path) -> None:
     snapshot.write_bytes(snapshot.read_bytes()[:500_000])
     found = salvage([folder], tmp_path / "out")
     lost = missing(tmp_path / "out")
-    assert lost == list(range(lost[0], 18)) and lost[0] > 0
+    assert lost == list(range(lost[0], 17)) and lost[0] > 0
     assert f"the changes after revision {lost[0] + 1}" in found.losses[1]
 
 
@@ -164,6 +169,51 @@ def test_the_least_damaged_snapshot_is_read(tmp_path: Path) -> None:
         snapshot.write_bytes(content[:size] + bytes([content[-1] ^ 1]))
     salvage([one, two], tmp_path / "out")
     assert not missing(tmp_path / "out")
+
+
+def tear(folder: Path, before: bytes) -> None:
+    """Cuts the state in a snapshot short."""
+    (file,) = folder.glob("snapshot-*")
+    whole = open_snapshot(file)
+    left = b"".join(whole.store.slices(whole.snapshot)).partition(before)[0]
+    whole.store.write(whole.snapshot.description, [left])
+    file.write_bytes(file.read_bytes()[:-8] + bytes(8))
+
+
+@pytest.mark.parametrize("compacted", [False, True])
+def test_a_damaged_snapshot_is_joined_with_a_backup_and_the_journal(
+    tmp_path: Path, monkeypatch, compacted: bool
+) -> None:
+    monkeypatch.setattr("coordinator.state.snapshot.FRAME_RECORDS_MAX", 1)
+    log = [
+        [
+            UseVersion(2),
+            ChangeAccounts(AddUser("eve")),
+            Write(Put(b"/a", b"")),
+            Write(Put(b"/z", b"")),
+        ],
+        [Write(Put(b"/b", b"first gap"))],
+        [Write(Put(b"/b", b"outdated"))],
+        [
+            Write(DeleteRange(Selector(b"/a"))),
+            Write(Put(b"/b", b"new")),
+            ChangeAccounts(DeleteUser("eve")),
+            Write(Put(b"/c", b"second gap")),
+        ],
+        [Write(Put(b"/d", b""), RequestId(7, 1)), Compact(8 * compacted)],
+    ]
+    contents = [*entries(0), *(bundle(each, time_ms) for time_ms, each in enumerate(log, 1))]
+    backup = write_backup(tmp_path / "b", contents[:2])
+    folder = write_folder(tmp_path / "d", snapshot_of=7, contents=contents)
+    spoil(folder, b"first gap")
+    spoil(folder, b"second gap")
+    tear(folder, b"second gap")
+    losses = "\n".join(salvage([folder, backup], tmp_path / "out").losses)
+    state = open_snapshot(tmp_path / "out").load()
+    assert state.get(b"/a") is None and state.get(b"/b").value == b"new"
+    assert state.get(b"/d") and state.get(b"/z")
+    assert ("the keys after '/b'" if compacted else "the changes after revision 7") in losses
+    assert state.accounts.user("eve") and "revoked rights" in losses
 
 
 def test_authentication_stays_on_after_a_damaged_snapshot(tmp_path: Path) -> None:
