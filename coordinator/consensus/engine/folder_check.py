@@ -33,12 +33,14 @@ class FolderCheck:
         durability: Durability,
         send: Send,
         deliver: Callable[[int, Sequence[Message]], None],
+        name_of: Callable[[int], str],
     ) -> None:
         """`deliver` receives the messages that had to wait, with their sender."""
         self._ids = ids
         self._durability = durability
         self._send = send
         self._deliver = deliver
+        self._name_of = name_of
         self._unsaved: set[int] = set()
         """Members whose folder is known, but not on disk yet."""
         self._waiting: dict[int, list[Message]] = {}
@@ -78,8 +80,8 @@ class FolderCheck:
             self._durability.write_file(write, partial(self._note_saved, member))
         elif known != folder:
             _log.warning(
-                "member %d has lost its data: its data folder is not the one that it had before",
-                member,
+                "member %s has lost its data: its data folder is not the one that it had before",
+                self._name_of(member),
             )
             self._refused.add(member)
             self._send(member, FolderRefusal())

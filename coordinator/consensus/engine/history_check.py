@@ -122,8 +122,8 @@ class HistoryCheck:
             if peer.id != self._core.this:
                 self.tell_of_fork(peer.id)
         raise HistoryForked(
-            f"this member has committed entries up to {commit_index}, and its leader {self._name(leader)} lacks entry "
-            f"{index}, or has another one"
+            f"this member has committed entries up to {commit_index}, and its leader {self.name_of(leader)} lacks "
+            f"entry {index}, or has another one"
         )
 
     def tell_of_fork(self, member: int) -> None:
@@ -143,7 +143,7 @@ class HistoryCheck:
         acknowledged = self._acknowledged.pop(member, 0)
         if check.last_index < acknowledged:
             message = (
-                f"the log of {self._name(member)} has shrunk: it ends at entry {check.last_index}, but that member "
+                f"the log of {self.name_of(member)} has shrunk: it ends at entry {check.last_index}, but that member "
                 f"had acknowledged entry {acknowledged}"
             )
             if check.catching_up:
@@ -179,12 +179,12 @@ class HistoryCheck:
 
     def note_clone(self, member: int) -> None:
         """Reports that two processes run as one member."""
-        message = f"two processes run as member {self._name(member)}"
+        message = f"two processes run as member {self.name_of(member)}"
         self._report(member, "clone", message, CLONE_S)
 
     def _report_fork(self, member: int, commit_index: int) -> None:
         message = (
-            f"{self._name(member)} has stopped, because it has committed entries, up to {commit_index}, that its "
+            f"{self.name_of(member)} has stopped, because it has committed entries, up to {commit_index}, that its "
             "leader lacks: the members have two different histories"
         )
         self._report(member, "forked-history", message, math.inf)
@@ -194,5 +194,6 @@ class HistoryCheck:
             _log.error("%s", message)
         self._incidents[member, kind] = message, self._core.now() + seconds
 
-    def _name(self, member: int) -> str:
+    def name_of(self, member: int) -> str:
+        """Returns the name of a member, or its id if it is not known."""
         return next((peer.name for peer in self._members() if peer.id == member), str(member))

@@ -136,9 +136,6 @@ class Replica:
             synced=self._note_sync,
             failed=self.failed,
         )
-        self.folder_check = FolderCheck(
-            self.storage.folder_ids, self.durability, send, self._deliver
-        )
         self.log_compaction = LogCompaction(
             settings,
             core,
@@ -173,6 +170,13 @@ class Replica:
         )
         self.history_check = HistoryCheck(
             core, journal, send, lambda: self.members, lambda: self.catching_up.active
+        )
+        self.folder_check = FolderCheck(
+            self.storage.folder_ids,
+            self.durability,
+            send,
+            self._deliver,
+            self.history_check.name_of,
         )
 
     def _make_leader_parts(self) -> None:

@@ -43,7 +43,9 @@ async def test_each_connection_begins_with_the_id_of_the_folder(tmp_path: Path) 
         assert ids == 3 * [FolderIds(stage.disk, stage.settings.cluster_key, new=False).own]
 
 
-async def test_another_folder_of_a_member_is_refused_after_a_restart(tmp_path: Path) -> None:
+async def test_another_folder_of_a_member_is_refused_after_a_restart(
+    tmp_path: Path, caplog
+) -> None:
     async with Stage(tmp_path) as stage:
         stage.receive(2, folder_notice(5))
         await stage.until(lambda: b'"2":5' in stage.disk.read(FOLDERS))
@@ -51,6 +53,7 @@ async def test_another_folder_of_a_member_is_refused_after_a_restart(tmp_path: P
         vote = await ask_for_votes(stage)
         stage.receive(2, folder_notice(6))
         assert stage.take(FolderRefusal) == [FolderRefusal()]
+        assert f"member {stage.settings.peers[1].name} has lost its data" in caplog.text
         stage.receive(2, vote)
         await stage.settle()
         assert stage.role() is Role.CANDIDATE
