@@ -243,4 +243,11 @@ MUTATIONS = [
         "if True:",
         "tests/unit/client/connection/test_crowd.py",
     ),
+    of_client(
+        "a-node-in-back-off-is-asked-for-its-cluster",
+        "_async/cluster_identity",
+        "reconnect=True",
+        "reconnect=False",
+        "tests/unit/client/connection/test_other_cluster.py",
+    ),
 ]

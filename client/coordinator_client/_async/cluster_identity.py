@@ -25,7 +25,7 @@ class Endpoints(Protocol):
     def endpoints(self) -> Sequence[str]:
         """All endpoints."""
 
-    async def find_cluster(self, endpoint: str) -> int:
+    async def find_cluster(self, endpoint: str, *, reconnect: bool = False) -> int:
         """Returns the id of the cluster that the endpoint serves now; 0: it serves none, or does not answer."""
 
     async def find_connected(self, endpoint: str) -> Sequence[str]:
@@ -130,7 +130,7 @@ class ClusterIdentity:
         async def ask() -> None:
             cluster_id = None
             try:
-                cluster_id = await self._connection.find_cluster(endpoint)
+                cluster_id = await self._connection.find_cluster(endpoint, reconnect=True)
             except errors.Closed:
                 pass
             finally:

@@ -26,7 +26,7 @@ class Endpoints(Protocol):
     def endpoints(self) -> Sequence[str]:
         """All endpoints."""
 
-    def find_cluster(self, endpoint: str) -> int:
+    def find_cluster(self, endpoint: str, *, reconnect: bool = False) -> int:
         """Returns the id of the cluster that the endpoint serves now; 0: it serves none, or does not answer."""
 
     def find_connected(self, endpoint: str) -> Sequence[str]:
@@ -131,7 +131,7 @@ class ClusterIdentity:
         def ask() -> None:
             cluster_id = None
             try:
-                cluster_id = self._connection.find_cluster(endpoint)
+                cluster_id = self._connection.find_cluster(endpoint, reconnect=True)
             except errors.Closed:
                 signals.pass_on()
             finally:

@@ -387,13 +387,23 @@ class Connection:
             self._leader = None
         self.leave(endpoint)
 
-    def find_cluster(self, endpoint: str, timeout_s: float = FIND_CLUSTER_TIMEOUT_S) -> int:
-        """Returns the id of the cluster that an endpoint serves now; 0: it serves none, or does not answer."""
+    def find_cluster(
+        self, endpoint: str, timeout_s: float = FIND_CLUSTER_TIMEOUT_S, *, reconnect: bool = False
+    ) -> int:
+        """Returns the id of the cluster that an endpoint serves now; 0: it serves none, or does not answer.
+
+        `reconnect`: if the connection fails, a new one is tried. During its back-off, a channel of grpcio fails calls
+        without connecting, even if the node has returned.
+        """
+        link, deadline_s = self._link(endpoint), io.now_s() + timeout_s
         try:
-            reply = self._link(endpoint).call(
-                calls.ANONYMOUS_TXN, calls.LINEARIZABLE_PROBE, timeout_s, True
-            )
-        except CallFailed:
+            reply = link.call(calls.ANONYMOUS_TXN, calls.LINEARIZABLE_PROBE, timeout_s, True)
+        except CallFailed as failed:
+            unreachable = failed.failure.code is Code.UNAVAILABLE and not failed.failure.reason
+            left_s = deadline_s - io.now_s()
+            if reconnect and unreachable and left_s >= RETRY_TIME_S_MIN:
+                link.reconnect(CONNECT_TIMEOUT_S)
+                return self.find_cluster(endpoint, left_s)
             return 0
         return reply.header.cluster_id
 

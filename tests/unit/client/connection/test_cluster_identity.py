@@ -25,7 +25,7 @@ class Endpoints:
     async def find_connected(self, endpoint: str) -> list[str]:
         return self.endpoints
 
-    async def find_cluster(self, endpoint: str) -> int:
+    async def find_cluster(self, endpoint: str, *, reconnect: bool = False) -> int:
         self.questions += 1
         await asyncio.sleep(0)
         return self.served[endpoint]
@@ -59,7 +59,7 @@ async def test_silent_endpoints_are_awaited_concurrently() -> None:
     waiting = asyncio.Barrier(3)
 
     class Silent(Endpoints):
-        async def find_cluster(self, endpoint: str) -> int:
+        async def find_cluster(self, endpoint: str, *, reconnect: bool = False) -> int:
             if endpoint != "a":
                 await waiting.wait()
             return await super().find_cluster(endpoint)
@@ -72,7 +72,7 @@ async def test_silent_endpoints_are_awaited_concurrently() -> None:
 
 async def test_a_closed_client_does_not_change_its_cluster() -> None:
     class Closing(Endpoints):
-        async def find_cluster(self, endpoint: str) -> int:
+        async def find_cluster(self, endpoint: str, *, reconnect: bool = False) -> int:
             if endpoint == "b":
                 raise Closed("the client is closed")
             return await super().find_cluster(endpoint)

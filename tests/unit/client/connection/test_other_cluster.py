@@ -13,6 +13,7 @@ import coordinator_client
 from coordinator_client import ChangeType, Closed, ClusterMismatch, OutcomeUnknown, SessionLost, aio
 from coordinator_client._model import calls
 from coordinator_client._services import stored_views
+from coordinator_client._transport import grpcio_async
 from coordinator_client._transport.failures import CallFailed, Code, Failure
 from tests.unit.client.stage import Stage, StageThread
 from tests.waiting import idle, until
@@ -288,6 +289,28 @@ async def test_endpoints_of_two_clusters_are_reported_and_one_cluster_is_used(
             assert await there.get("/a") is None
     reported = [r.getMessage() for r in caplog.records if r.levelno == logging.ERROR]
     assert [text for text in reported if "different clusters" in text and endpoints[2] in text]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("transport", ["http2", "grpcio"])
+async def test_a_node_that_has_just_returned_keeps_the_client_in_its_cluster(
+    stage: Stage, monkeypatch: pytest.MonkeyPatch, transport: str
+) -> None:
+    backoff = {f"grpc.{each}_reconnect_backoff_ms": 60_000 for each in ("initial", "max")}
+    options = dict(grpcio_async.CHANNEL_OPTIONS) | backoff
+    monkeypatch.setattr(grpcio_async, "CHANNEL_OPTIONS", tuple(options.items()))
+    async with Stage() as other:
+        own, foreign = stage.endpoints[0], other.endpoints[0]
+        async with aio.connect([own, foreign], shuffle=False, transport=transport) as client:
+            connection = client._connection
+            connection.cluster.compared = True
+            await client.put("/a")
+            await stage.stop_front(own)
+            for _ in range(2):  # The first call may still use the old connection.
+                assert not await connection.find_cluster(own)
+            await stage.start_front(own)
+            connection.leave(own)
+            assert await client.get("/a") is not None
 
 
 @pytest.mark.ci
