@@ -250,4 +250,11 @@ MUTATIONS = [
         "reconnect=False",
         "tests/unit/client/connection/test_other_cluster.py",
     ),
+    of_client(
+        "a-stream-of-grpcio-waits-for-its-connection",
+        "_transport/grpcio_async",
+        "self.writable = connected",
+        "self.writable = True",
+        "tests/unit/client/connection/test_silence.py",
+    ),
 ]

@@ -72,7 +72,8 @@ class GrpcioTransport:
         if invoke is None:
             invoke = self._streams[path] = self._channel.stream_stream(path)
         try:
-            return GrpcioStream(invoke(metadata=metadata), receiver)
+            connected = self._channel.get_state() is grpc.ChannelConnectivity.READY
+            return GrpcioStream(invoke(metadata=metadata), receiver, connected=connected)
         except grpc.aio.UsageError as error:
             raise CallFailed(CANCELED) from error
 
@@ -107,10 +108,10 @@ class GrpcioTransport:
 class GrpcioStream:
     """A stream of messages; see `ByteStream`."""
 
-    def __init__(self, call: Any, receiver: Receiver) -> None:
+    def __init__(self, call: Any, receiver: Receiver, *, connected: bool) -> None:
         self._call = call
         self._receiver = receiver
-        self.writable = True
+        self.writable = connected
         self._outgoing: asyncio.Queue[bytes | None] = asyncio.Queue()
         self._running = asyncio.Event()
         """Not set during a pause."""
@@ -138,11 +139,14 @@ class GrpcioStream:
         # A separate task, because a write waits for the connection without limit, and is not woken when the call is
         # cancelled.
         try:
-            while (message := await self._outgoing.get()) is not None:
-                await self._call.write(message)
+            await self._call.wait_for_connection()
+            while True:
                 if self._outgoing.empty():
                     self.writable = True
                     self._receiver.ready()
+                if (message := await self._outgoing.get()) is None:
+                    break
+                await self._call.write(message)
             await self._call.done_writing()
         except (grpc.aio.AioRpcError, grpc.aio.UsageError, asyncio.InvalidStateError):
             self.writable = False  # The stream has ended, and `_read` gets the reason.

@@ -105,7 +105,10 @@ async def test_a_slow_leader_is_not_abandoned() -> None:
             assert await asyncio.wait_for(reading, WAIT_S) == "leader"
 
 
-async def test_a_node_that_has_just_accepted_the_connection_gets_more_time(monkeypatch) -> None:
+@pytest.mark.parametrize("transport", ["http2", pytest.param("grpcio", marks=pytest.mark.ci)])
+async def test_a_node_that_has_just_accepted_the_connection_gets_more_time(
+    monkeypatch, transport: str
+) -> None:
     monkeypatch.setattr(pipelining, "NEW_CONNECTION_S", 60)
     busy, other = Node("busy"), Node("other")
     async with scripted() as first, scripted() as second:
@@ -113,7 +116,8 @@ async def test_a_node_that_has_just_accepted_the_connection_gets_more_time(monke
         serve(second, other.run)
         busy.leader = other.leader = second.endpoint
         busy.goes.clear()
-        async with aio.connect([first.endpoint, second.endpoint], shuffle=False) as client:
+        endpoints = [first.endpoint, second.endpoint]
+        async with aio.connect(endpoints, shuffle=False, transport=transport) as client:
             reading = asyncio.create_task(value(client))
             await idle(3 * pipelining.SILENCE_S)
             busy.goes.set()
