@@ -257,4 +257,18 @@ MUTATIONS = [
         "self.writable = True",
         "tests/unit/client/connection/test_silence.py",
     ),
+    of_client(
+        "a-failed-write-keeps-the-status",
+        "_transport/grpcio_async",
+        "self._writer.cancel()",
+        "pass",
+        "tests/unit/client/transport/test_grpcio_async.py",
+    ),
+    of_client(
+        "the-status-is-awaited-after-a-failed-write",
+        "_transport/grpcio_async",
+        "await self._next_message()",
+        "await self._call.read()",
+        "tests/unit/client/transport/test_grpcio_async.py",
+    ),
 ]

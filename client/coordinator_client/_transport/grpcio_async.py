@@ -17,13 +17,22 @@ from coordinator_client._shared.grpc_options import (
     for_reconnect,
 )
 from coordinator_client._shared.tls import Secured
-from coordinator_client._transport.failures import CANCELED, CallFailed, Code, Failure, failure_from
+from coordinator_client._transport.failures import (
+    CANCELED,
+    SEND_FAILED_PREFIX,
+    CallFailed,
+    Code,
+    Failure,
+    failure_from,
+)
 from coordinator_client._transport.interface import Metadata, Receiver
 
 LAST_EVENTS_S = 0.005
 """How long `close` keeps the event loop running after a channel was closed. gRPC still delivers events then; if the
 loop is closed before that, the program's next loop logs a traceback.
 """
+STATUS_WAIT_S, STATUS_POLL_S = 0.5, 0.005
+"""How long a stream waits for the node's status after a write has failed, and how often it checks."""
 
 
 def _failure(error: grpc.aio.AioRpcError) -> Failure:
@@ -119,11 +128,31 @@ class GrpcioStream:
         self._loop = asyncio.get_running_loop()
         self._writer = self._loop.create_task(self._write())
         self._reader = self._loop.create_task(self._read())
+        call.add_done_callback(self._note_status)
+
+    def _note_status(self, _call: object) -> None:
+        """Stops writing at once: grpc.aio would replace the node's status by the error of a write that fails."""
+        self.writable = False
+        self._writer.cancel()
+
+    async def _next_message(self) -> Any:
+        """Returns a message or EOF. If a write fails before the node's status arrives, it waits for that status."""
+        waited_s = 0.0
+        while True:
+            try:
+                return await self._call.read()
+            except grpc.aio.AioRpcError as error:
+                write_failed = (error.details() or "").startswith(SEND_FAILED_PREFIX)
+                if not write_failed or waited_s >= STATUS_WAIT_S:
+                    raise
+            # grpc.aio announces only the first status of a call.
+            await asyncio.sleep(STATUS_POLL_S)
+            waited_s += STATUS_POLL_S
 
     async def _read(self) -> None:
         end: Failure | None = None
         try:
-            while (message := await self._call.read()) is not grpc.aio.EOF:
+            while (message := await self._next_message()) is not grpc.aio.EOF:
                 self._receiver.receive(message)
                 await self._running.wait()
         except grpc.aio.AioRpcError as error:
@@ -132,7 +161,6 @@ class GrpcioStream:
             if not self._call.cancelled():
                 raise
             end = CANCELED
-        self._writer.cancel()
         self._receiver.end(end)
 
     async def _write(self) -> None:

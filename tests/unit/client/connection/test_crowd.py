@@ -21,6 +21,7 @@ from coordinator_client._transport import crowd
 from coordinator_client._transport.crowd import Crowd
 from coordinator_client._transport.failures import Backoff
 from coordinator_client._transport.link import BaseLink
+from tests import hosts
 from tests.unit.client.stage import Stage, StageThread
 from tests.waiting import until, wait_until
 
@@ -293,7 +294,7 @@ async def test_a_watch_that_is_told_to_retry_stays_on_its_node(stage: Stage, mon
     [(0.01, True, 2, 0), (0.01, True, 3, 1), (0.01, False, 1, 1), (0.0, True, 4, 1)],
 )
 async def test_a_watch_that_resumes_in_a_crowd_stays_on_an_overloaded_node_for_a_while(
-    stage: Stage, monkeypatch, crowd_s: float, resumes: bool, count: int, node: int
+    monkeypatch, crowd_s: float, resumes: bool, count: int, node: int
 ) -> None:
     start_call, refusals, reconnects = FrontConnection._start_call, [OVERLOADED] * count, []
 
@@ -306,7 +307,12 @@ async def test_a_watch_that_resumes_in_a_crowd_stays_on_an_overloaded_node_for_a
     monkeypatch.setattr(Backoff, "LAST_S", 0.01)
     monkeypatch.setattr(FrontConnection, "_start_call", refuse_some)
     monkeypatch.setattr(BaseLink, "reconnect", lambda *given: reconnects.append(given))
-    async with aio.connect(stage.addresses, shuffle=False, timeout_s=WAIT_S) as client:
+    # grpcio's server refuses no streams because of its load.
+    monkeypatch.setattr(hosts, "HOST", "front")
+    async with (
+        Stage() as stage,
+        aio.connect(stage.addresses, shuffle=False, timeout_s=WAIT_S) as client,
+    ):
         client._connection.crowd.spread_s = crowd_s
         watch = client.watch("/a")
         watch.lost_at_s = 0.0 if resumes else None
