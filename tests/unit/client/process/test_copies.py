@@ -21,6 +21,7 @@ from coordinator_client._process import clock, forks
 from coordinator_client._transport import io_async
 from coordinator_client._transport.choice import HTTP2
 from coordinator_client.pb import common_pb2, kv_pb2
+from tests import hosts
 from tests.unit.client.children import Child, without_hooks
 from tests.waiting import idle, soon, until
 
@@ -119,7 +120,14 @@ async def test_the_answer_to_another_write_is_not_taken_for_the_own(client, monk
     assert (await client.put("/own")).revision == (await client.get("/own")).mod_revision
 
 
+@pytest.fixture
+def front_only(monkeypatch):
+    """A server of grpcio in this process makes children crash, and their replacements are forked at a busy time."""
+    monkeypatch.setattr(hosts, "HOST", "front")
+
+
 @pytest.mark.ci
+@pytest.mark.usefixtures("front_only")
 def test_forks_that_notice_nothing_lose_no_write_and_share_no_lock(stage_thread, monkeypatch):
     stage_thread.run(lambda: use_nonces(stage_thread.stage))
     client = coordinator_client.connect(stage_thread.addresses, transport=HTTP2, timeout_s=4)
