@@ -26,8 +26,8 @@ from coordinator_client._shared.subtrees.items import (
     Details,
     Item,
     ZnodeDetails,
-    acts_for_author,
 )
+from coordinator_client._shared.subtrees.kinds import acts_for_author
 
 PAGE_ITEMS = 500
 PAGE_SIZE_BYTES = 512 * 1024

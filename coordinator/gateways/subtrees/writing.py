@@ -41,7 +41,8 @@ from coordinator.state.znodes.paths import BUILT_IN
 from coordinator.state.znodes.tree import ZnodeWithData
 from coordinator.work.steps import Pace
 from coordinator_client._shared.printing import spell_key
-from coordinator_client._shared.subtrees.items import NO_ZNODE, Item, ZnodeDetails, acts_for_author
+from coordinator_client._shared.subtrees.items import NO_ZNODE, Item, ZnodeDetails
+from coordinator_client._shared.subtrees.kinds import acts_for_author
 
 _NO_ZNODE_HERE = "it has an ACL, or is a container or TTL node, and the new key would be no znode"
 _OLD_VERSION = (

@@ -23,8 +23,8 @@ from coordinator_client._shared.subtrees.items import (
     Details,
     Item,
     ZnodeDetails,
-    acts_for_author,
 )
+from coordinator_client._shared.subtrees.kinds import acts_for_author
 
 MAGIC = b"CRDSNAP\n"
 FORMAT_VERSION = 2
