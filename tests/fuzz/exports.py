@@ -30,7 +30,7 @@ def check(content: bytes) -> None:
         file.write(content)
         file.flush()
         try:
-            keys = stack.enter_context(FileKeys(file.name, Selection(b"")))
+            keys = stack.enter_context(FileKeys(file.name, Selection(b""), lambda: b"/consul/"))
         except CoordinatorError:
             return
         places = [item.place for item in keys.items()]
@@ -50,7 +50,10 @@ def seeds() -> list[bytes]:
         b"".join(machine.capture().encode()),
         b'{"folder":"/a/","details":{"sequence":3}}\n{"key":"/a/b","value_base64":"/w==",'
         b'"details":{"flags":1,"znode":{"acl":[{"perms":1,"scheme":"ip","id":"::1"}]}}}\n{"total":1}',
-        'sep=;\nkey;value;folder;details\n;;/a/;"{""sequence"":1}"\n/a;"1\n";;'.encode("utf-16"),
+        b'[\n\t{"key": "a/b", "flags": 42, "value": "/w=="}\n]\n',
+        b'{"header":{},"kvs":[{"key":"L2E=","version":1,"value":"/w==","lease":7}],"count":1}',
+        b'{\n "total": 0,\n "prefix": "/a/"\n}\n',
+        'sep=;\nkey;value;folder;details\n;;/a/;"{""sequence"":1}"\n/a;"1\n";;\n'.encode("utf-16"),
     ]
 
 

@@ -130,6 +130,10 @@ class Imported(Struct, kw_only=True):
     revision: int
     written: int
     deleted: int
+    left_out: (
+        Annotated[int, Meta(description="Keys of sessions or leases, which are not written.")]
+        | UnsetType
+    ) = UNSET
 
 
 def _may_import(node: UserNode, query: ImportQuery) -> None:
@@ -262,27 +266,34 @@ class SubtreeApi:
                 "Content-Disposition": f"attachment; filename=export.{query.format}",
             }
         )
-        await send_parts(call, response, self._export(call, selector, ExportWriter(as_csv=as_csv)))
+        await send_parts(
+            call, response, self._export(call, query.prefix or b"", ExportWriter(as_csv=as_csv))
+        )
         await response.write_eof()
         return response
 
     async def _export(
-        self, call: HttpCall, selector: Selector, writer: ExportWriter
+        self, call: HttpCall, prefix: bytes, writer: ExportWriter
     ) -> AsyncGenerator[bytes]:
         begin = writer.begin()
-        async for items in self._pages(call, selector, call.node.state.revision):
+        async for items in self._pages(call, with_prefix(prefix), call.node.state.revision):
             yield begin + writer.add(filter(None, map(Item.without_session, items)))
             begin = b""
-        yield writer.end()
+        yield writer.end(prefix)
 
     async def import_keys(self, call: HttpCall, query: ImportQuery, body: bytes) -> Imported:
-        """Writes the keys of an export, JSON lines or CSV, in one revision. Any byte-order mark and line ends work."""
+        """Writes the keys of an export, JSON lines or CSV, in one revision. Any byte-order mark and line ends work.
+
+        It also reads the output of `consul kv export` and `etcdctl get -w json`.
+        """
         node, selector = call.node, with_prefix(query.prefix or b"")
-        items = await _parse(node, body, query.prefix or b"", complete=query.replace)
+        items = await _parse(node, body, query, self._store.consul_prefix)
+        leased = {item.key for item in items if item.session}
+        items = [item for item in items if not item.session]
         keys = [item.key for item in items if not item.is_folder]
         for _ in range(ATTEMPTS_MAX):
             await call.read()
-            revision, imported = node.state.revision, set(keys)
+            revision, imported = node.state.revision, leased.union(keys)
             present = read_all(node, selector) if query.replace else ()
             missing = [kv.key for kv in present if not kv.session and kv.key not in imported]
             plan = await self._plan(node, [Change(item) for item in items])
@@ -290,17 +301,25 @@ class SubtreeApi:
                 plan.compares.append(nothing_new(selector, revision))
                 plan.ops[:0] = [DeleteRange(Selector(key)) for key in missing]
             if (written := await plan.run()) is not None:
-                return Imported(revision=written, written=len(keys), deleted=len(missing))
+                return Imported(
+                    revision=written,
+                    written=len(keys),
+                    deleted=len(missing),
+                    left_out=len(leased) or UNSET,
+                )
         raise keys_changed()
 
 
-async def _parse(node: Node, content: bytes, prefix: bytes, *, complete: bool) -> list[Item]:
-    """Returns the items of an export, in order. Raises RequestError. `complete`: it must have its last line."""
+async def _parse(
+    node: Node, content: bytes, query: ImportQuery, consul_prefix: bytes
+) -> list[Item]:
+    """Returns the items of an export, in order. Raises RequestError."""
+    prefix = query.prefix or b""
     items, pace, limit = list[Item](), Pace(node.user), node.limits.import_keys_max
     try:
         if not (text := decode(content)).strip():
             raise invalid("the body", "is empty")
-        reader = ExportReader(io.StringIO(text))
+        reader = ExportReader(io.StringIO(text), lambda: consul_prefix)
         for item in reader.items():
             if pace.due:
                 await pace.pause()
@@ -309,12 +328,15 @@ async def _parse(node: Node, content: bytes, prefix: bytes, *, complete: bool) -
             try:
                 one_key(node.limits, item.key or b"/")
                 if not item.key.startswith(prefix):
-                    raise invalid("key", "does not begin with the prefix")
+                    shown = item.key.decode(errors="replace")
+                    raise invalid("key", f"does not begin with the prefix: {shown!r:.200}")
             except RequestError as error:
                 message = f"line {reader.number}: {error.message}"
                 raise RequestError(error.status, error.reason, message, error.details) from None
             items.append(item)
-        reader.check_total(required=complete)
+        reader.check_total(required=False)
+        if query.replace:
+            reader.check_covers(prefix)
     except InvalidDocument as error:
         field, _, reason = str(error).partition(": ")
         raise invalid(field, reason) from None

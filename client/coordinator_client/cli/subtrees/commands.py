@@ -117,7 +117,11 @@ class _Places(ExitStack):
             return ClusterKeys(cluster or self.cluster(), selection, revision)
         if revision or cluster:
             raise click.UsageError("a file excludes a revision and a cluster on the same side")
-        return self.enter_context(FileKeys(file, selection))
+        return self.enter_context(FileKeys(file, selection, lambda: self.cluster().consul_prefix()))
+
+
+def _placed(source: Source, target: Selection) -> Selection:
+    return source.placed(target) if isinstance(source, FileKeys) else target
 
 
 def _selections(old: bytes, new: bytes) -> tuple[Selection, Selection]:
@@ -170,16 +174,17 @@ def export(
     with _Places() as places:
         source = places.source(Selection(prefix), revision, from_file)
         require_keys(source, _where(revision, from_file))
+        target = _placed(source, Selection(_renamed(prefix, to))).key
         with _written(file) as stream:
             stream.write(writer.begin())
-            for item in lasting(source, _renamed(prefix, to), report):
+            for item in lasting(source, target, report):
                 if item.details.znode is not None and item.details.znode.hidden:
                     report.fail(
                         item.key,
                         "only root can export its whole ACL, so this copy can't be imported",
                     )
                 stream.write(writer.add([item]))
-            stream.write(writer.end())
+            stream.write(writer.end(target))
     report.clear()
     left_out = report.counts["of_sessions_left_out"]
     text = f"{writer.keys} exported" + (f", {left_out} of sessions left out" if left_out else "")
@@ -229,6 +234,8 @@ def import_keys(
 ) -> None:
     """Writes the keys of an export or a backup, over those of the same names. FILE - is standard input.
 
+    It also reads the output of `consul kv export` and `etcdctl get -w json`.
+
     Nothing is written unless the whole file can be read. Keys that can't be written with all that belongs to them are
     named, and the exit code is 1. If it is interrupted, run it again.
     """
@@ -238,6 +245,7 @@ def import_keys(
     target = Selection(_renamed(selection.key, to))
     with _Places() as places:
         source = places.source(selection, file=file)
+        target = _placed(source, target)
         if prefix is None and isinstance(source, FileKeys) and source.is_backup:
             raise click.UsageError(
                 "a backup needs --prefix; `coordinator restore` restores a whole cluster"
@@ -294,6 +302,7 @@ def cp(
             places.source(selection, revision, from_file),
             places.cluster(to_context, to_endpoints),
         )
+        target = _placed(source, target)
         _check_delete(source, delete)
         if not revision:
             _refuse_overlap(source, cluster, target)
@@ -382,6 +391,7 @@ def diff(
     report, seen, differs = Report(), False, False
     with _Places() as places:
         left = places.source(selection, revision, from_file)
+        old, target = left.selection.key, _placed(left, target)
         other = places.cluster(to_context, to_endpoints) if elsewhere else None
         right = places.source(target, to_revision, to_file, other)
         if other is not None and selection == target and revision == to_revision:
