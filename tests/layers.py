@@ -45,7 +45,9 @@ HOSTED = {"gateways", "features", "checks"}
 
 PACKAGES = {
     "state": allow(
-        "errors", "msgspec sortedcontainers xxhash", "time random os logging asyncio uuid secrets"
+        "errors",
+        "msgspec sortedcontainers xxhash coordinator_client._shared.snapshot_format",
+        "time random os logging asyncio uuid secrets",
     ),
     "consensus.engine": allow(
         "errors thresholds settings.core consensus metrics.measures work.freed_memory",
@@ -54,7 +56,7 @@ PACKAGES = {
     "consensus": allow(
         "errors settings.core certificates.files certificates.names certificates.revocation "
         "certificates.revoked_by_cluster certificates.validity",
-        "msgspec zstandard structlog xxhash",
+        "msgspec zstandard structlog xxhash coordinator_client._shared.snapshot_format",
     ),
     "node": allow(
         "errors thresholds settings.core metrics.measures net.naming shares state consensus.disk "
@@ -325,6 +327,8 @@ LIMIT_LOG = "limit_log"
 CLIENT_PACKAGES = {
     "cli": allow("coordinator_client", "click google.protobuf msgspec rich zstandard"),
     "_shared": allow(SHARED, "grpc msgspec"),
+    # It is part of the state machine.
+    "_shared.snapshot_format": allow("", "msgspec"),
     "_shared.configuration": allow(SHARED, "dotenv javaproperties jsonschema_rs msgspec yaml"),
     "_shared.diagnosis": allow("coordinator_client._shared.diagnosis", "msgspec"),
     "_shared.diagnosis.replies": allow(SHARED, "google.protobuf msgspec"),

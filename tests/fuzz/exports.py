@@ -12,7 +12,7 @@ import zstandard
 from coordinator.state.commands import CreateZnode, MountZnodes, Put, UseVersion, Write, WriteZnodes
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import VERSION, Acl
-from coordinator_client.cli.subtrees import backups
+from coordinator_client._shared.snapshot_format import FILE_MAGIC, FORMAT_VERSION
 from coordinator_client.cli.subtrees.sources import FileKeys, Selection
 from coordinator_client.errors import CoordinatorError
 from tests.fuzz.target import Target
@@ -24,7 +24,7 @@ def check(content: bytes) -> None:
     if content.startswith(b"CSTATE"):
         # With the right checksum, so that mutations reach the records.
         content = zstandard.compress(struct.pack("<I", len(content)) + content)
-        content = backups.MAGIC + struct.pack("<HI", backups.FORMAT_VERSION, 0) + content
+        content = FILE_MAGIC + struct.pack("<HI", FORMAT_VERSION, 0) + content
         content += b"\xc0End" + hashlib.blake2b(content, digest_size=16).digest()
     with tempfile.NamedTemporaryFile() as file, contextlib.ExitStack() as stack:
         file.write(content)
