@@ -93,16 +93,19 @@ class UserQuotas:
         if self._user.rights.root:
             names = {*held, *shares.writes, *state.key_holdings.by_author}
             names = names.union(state.session_holdings.by_author) - {SYSTEM, DELETED}
-        return [
-            Usage(
-                name,
+        stored = {
+            name: (
                 state.key_holdings.of(name).count,
                 state.session_holdings.of(name).count,
                 state.space_of(name),
-                shares.writes[name],
-                **held[name],
             )
-            for name in nlargest(USERS_MAX, sorted(names), state.space_of)
+            for name in names
+        }
+        if self._user.rights.root and any(rest := state.held_by_nobody()):
+            stored[""] = rest
+        return [
+            Usage(name, *stored[name], shares.writes[name], **held[name])
+            for name in nlargest(USERS_MAX, sorted(stored), lambda name: stored[name][2])
         ]
 
     def refusals(self) -> tuple[Mapping[tuple[str, str], int], Mapping[str, int]]:

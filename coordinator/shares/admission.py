@@ -77,8 +77,7 @@ class Admission:
             if command.request is not None and self._state.has_result(command.request):
                 return None
             raise
-        if author:
-            self._shares.writes[author] += 1
+        self._shares.writes[author] += 1
         return reservation
 
     def reserve(self, reservation: Reservation, outcome: asyncio.Future[Outcome]) -> None:
