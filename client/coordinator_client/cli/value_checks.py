@@ -1,0 +1,77 @@
+"""Checks an edited value as the command of its feature would. The nodes check schemas, on every write."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from coordinator_client import errors
+from coordinator_client._shared import service_reader
+from coordinator_client._shared import service_rules as rules
+from coordinator_client._shared.check_definitions import parse_check
+from coordinator_client._shared.configuration import review
+from coordinator_client._shared.configuration.keys import place_of
+from coordinator_client._shared.configuration.rollouts import NEXT, read_next
+from coordinator_client._shared.files.json_text import read_json
+from coordinator_client._shared.flags import table
+from coordinator_client._shared.flags.evaluation import new_definition
+from coordinator_client._shared.flags.faults import Fault
+from coordinator_client._shared.subtrees.kinds import RESERVED, WEBHOOKS
+from coordinator_client.cli import output
+
+_COMMANDS = {WEBHOOKS: "`coordctl webhook`", b"/system/quotas/": "`coordctl quota`"}
+
+
+def require_editable(key: bytes) -> None:
+    """Raises InvalidArgument for a key whose value only the nodes can check, in the requests of its feature."""
+    checked = key.startswith((b"/system/schemas", rules.ROOT.encode()))
+    if key.startswith(tuple(RESERVED)) and not checked:
+        ways = (name for prefix, name in _COMMANDS.items() if key.startswith(prefix))
+        raise errors.InvalidArgument(
+            f"`edit` can't check {output.key(key)}: use {next(ways, 'the command or API of its feature')}"
+        )
+
+
+def check(key: bytes, value: bytes) -> None:
+    """Raises InvalidArgument if the feature to which a key belongs can't use a value."""
+    try:
+        if key.startswith(table.PREFIX):
+            new_definition(table.name_of(key), _object(value))
+        elif (place := place_of(key.removesuffix(NEXT.encode()))) and place.format:
+            if key.endswith(NEXT.encode()):
+                if (version := read_next(value)) is None:
+                    raise ValueError(
+                        "a rollout has a document, a percent from 0 to 100, and labels"
+                    )
+                value = version.document.encode()
+            review.checked(place, value)
+        elif parts := rules.split_key(key):
+            _check_service(parts[1], _object(value))
+        elif rules.split_check_key(key):
+            _check_state(_object(value), rules.RESULTS)
+    except (ValueError, Fault) as error:
+        raise errors.InvalidArgument(f"{output.key(key)} was not written: {error}") from None
+
+
+def _object(value: bytes) -> dict[str, Any]:
+    fields = read_json(value.decode())
+    if not isinstance(fields, dict):
+        raise ValueError("it is not a JSON object")
+    return fields
+
+
+def _check_state(fields: dict[str, Any], words: tuple[str, ...]) -> None:
+    if fields.get("state") not in words:
+        raise ValueError(f"state is none of {', '.join(words)}")
+
+
+def _check_service(part: str, fields: dict[str, Any]) -> None:
+    if part == rules.STATES:
+        _check_state(fields, rules.STATUSES)
+    elif part == rules.SETTINGS:
+        if list(service_reader.read_proxies(fields).values()) != (fields.get(rules.PROXIES) or []):
+            raise ValueError("proxies: each needs a valid address and port, and an id of its own")
+    elif fault := rules.definition_fault(fields):
+        raise ValueError(": ".join(fault))
+    else:
+        for each in (fields.get("checks") or {}).values():
+            parse_check(each, fields["address"], fields["port"], 1)
