@@ -349,6 +349,10 @@ class UserNode:
             raise _always_on()
         return asyncio.ensure_future(self._administer(command, describe_command(command), deadline))
 
+    async def rehearse(self, write: Write) -> None:
+        self._authorise(write)
+        await self._node.rehearse(msgspec.structs.replace(write, author=self._user))
+
     async def _administer(self, command: ClientCommand, event: Event, deadline: float) -> Outcome:
         with self._recorded(event) as recorded:
             outcome = await self._node.propose(command, deadline)

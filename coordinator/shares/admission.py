@@ -80,6 +80,11 @@ class Admission:
         self._shares.writes[author] += 1
         return reservation
 
+    def rehearse(self, command: Description) -> None:
+        """Raises RequestError if there is no room for a command. It does not count as a write."""
+        if command.author is not None and command.author != SYSTEM:
+            self._check_room(command, command.author)
+
     def reserve(self, reservation: Reservation, outcome: asyncio.Future[Outcome]) -> None:
         """Counts what a command may take until it has an outcome."""
         self._reserved.update(reservation)
@@ -97,15 +102,17 @@ class Admission:
             self._check_sessions(author)
             if author:
                 reservation = {(author, SESSIONS): 1, SESSIONS: 1}
-        self._check_counters(command.counted_keys, author)
-        if self._contested and self._shares.competes(author):
-            self._check_space(command, author)
-        if self._quotas.prefixes:
-            reservation.update(self._check_prefixes(command))
+        reservation.update(self._check_room(command, author))
         quota = self._quotas.users.get(author)
         if quota is not None and quota.writes_per_s is not None and not _changes_quotas(command):
             self._check_rate(author, quota.writes_per_s)
         return reservation
+
+    def _check_room(self, command: Description, author: str) -> Reservation:
+        self._check_counters(command.counted_keys, author)
+        if self._contested and self._shares.competes(author):
+            self._check_space(command, author)
+        return self._check_prefixes(command) if self._quotas.prefixes else {}
 
     def _check_sessions(self, author: str) -> None:
         state, limit = self._state, self._limits.sessions_max

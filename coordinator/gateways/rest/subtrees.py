@@ -12,7 +12,7 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
-from coordinator.errors import RequestError, Status, invalid, too_large
+from coordinator.errors import RequestError, Status, invalid, permission_denied, too_large
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
 from coordinator.gateways.kit.failures import key_not_found, revision_mismatch
@@ -38,12 +38,13 @@ from coordinator.state.commands import (
     Target,
     unchanged,
 )
-from coordinator.state.model import Access, signed_id
+from coordinator.state.model import Access, KeyValue, signed_id
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
 from coordinator_client._shared.configuration.text import InvalidDocument, decode
 from coordinator_client._shared.subtrees.formats import ExportReader, ExportWriter
 from coordinator_client._shared.subtrees.items import Item
+from coordinator_client._shared.subtrees.kinds import TABLE, copy_of
 
 JSON_LINES, CSV = "application/jsonl", "text/csv"
 
@@ -138,6 +139,8 @@ class Imported(Struct, kw_only=True):
 
 def _may_import(node: UserNode, query: ImportQuery) -> None:
     node.require_some(Access.WRITE, with_prefix(query.prefix or b""))
+    if query.replace and not query.prefix and node.rights.missing(Range(with_prefix(b""))):
+        raise permission_denied("without `prefix`, this would replace the keys of all users")
 
 
 class SubtreeApi:
@@ -161,6 +164,9 @@ class SubtreeApi:
         plan.require_all()
         return plan
 
+    def _is_pruned(self, kv: KeyValue) -> bool:
+        return TABLE[self._store.kind_of(kv)].pruned and not self._store.has_contenders(kv.key)
+
     async def _pages(
         self, call: HttpCall, selector: Selector, revision: int, *, reveal: bool = False
     ) -> AsyncGenerator[list[Item]]:
@@ -178,7 +184,8 @@ class SubtreeApi:
     async def copy(self, call: HttpCall, body: Copy) -> Copied:
         """Copies or renames a key, or all keys below a path, in one revision.
 
-        They keep their ACLs, flags and sequence counters. Keys of sessions are renamed, but not copied.
+        They keep their ACLs, flags and sequence counters. Keys of sessions are renamed, but not copied. Locks in
+        use are neither.
         """
         node, limits = call.node, call.node.limits
         source = one_key(limits, bytes_of("from", body.source, body.from_base64))
@@ -198,17 +205,22 @@ class SubtreeApi:
                 raise _refused("SOURCE_CHANGED", f"the keys have changed since {body.revision}")
             if read_all(node, new):
                 raise _refused("TARGET_EXISTS", "there are keys at the target already")
-            ending = (kv for kv in found if kv.session and not self._store.outlives_session(kv))
-            left_out = 0 if body.move else sum(1 for _ in ending)
+            kinds = [self._store.kind_of(kv) for kv in found]
+            for kv, kind in zip(found, kinds, strict=True) if body.move else ():
+                if not TABLE[kind].removed or self._store.has_contenders(kv.key):
+                    why = "locks in use and the cluster's own records can't be moved"
+                    raise _refused("DETAILS_REFUSED", f"{kv.key.decode(errors='replace')}: {why}")
+            left_out = 0 if body.move else sum(not TABLE[kind].copied for kind in kinds)
             if left_out == len(found):
                 raise _refused(
-                    "SESSION_KEYS", "keys of sessions are not copied, as they end with them"
+                    "SESSION_KEYS",
+                    "keys of sessions are not copied, as they end with them; nor are the cluster's own records",
                 )
             changes = []
             async for items in self._pages(call, old, revision, reveal=True):
                 for item in items:
-                    if (kept := item if body.move else item.without_session()) is not None:
-                        changes.append(Change(kept.renamed(source, target)))
+                    if (kept := item if body.move else copy_of(item)) is not None:
+                        changes.append(Change(kept.renamed(source, target), origin=item.key))
                         one_key(limits, changes[-1].item.key)
             plan = await self._plan(node, changes)
             plan.compares = [
@@ -244,7 +256,7 @@ class SubtreeApi:
                 if not each.is_folder
             ]
         if body.replaces == (0 if now is None else now.mod_revision):
-            plan = await self._plan(node, [Change(item) for item in items])
+            plan = await self._plan(node, [Change(item, origin=item.key) for item in items])
             plan.compares = [unchanged(key, body.replaces)]
             if (written := await plan.run()) is not None:
                 return Restored(revision=written)
@@ -277,7 +289,7 @@ class SubtreeApi:
     ) -> AsyncGenerator[bytes]:
         begin = writer.begin()
         async for items in self._pages(call, with_prefix(prefix), call.node.state.revision):
-            yield begin + writer.add(filter(None, map(Item.without_session, items)))
+            yield begin + writer.add(filter(None, map(copy_of, items)))
             begin = b""
         yield writer.end(prefix)
 
@@ -288,14 +300,14 @@ class SubtreeApi:
         """
         node, selector = call.node, with_prefix(query.prefix or b"")
         items = await _parse(node, body, query, self._store.consul_prefix)
-        leased = {item.key for item in items if item.session}
-        items = [item for item in items if not item.session]
+        left_out = {item.key for item in items if copy_of(item) is None}
+        items = list(filter(None, map(copy_of, items)))
         keys = [item.key for item in items if not item.is_folder]
         for _ in range(ATTEMPTS_MAX):
             await call.read()
-            revision, imported = node.state.revision, leased.union(keys)
+            revision, imported = node.state.revision, left_out.union(keys)
             present = read_all(node, selector) if query.replace else ()
-            missing = [kv.key for kv in present if not kv.session and kv.key not in imported]
+            missing = [kv.key for kv in present if kv.key not in imported and self._is_pruned(kv)]
             plan = await self._plan(node, [Change(item) for item in items])
             if query.replace:
                 plan.compares.append(nothing_new(selector, revision))
@@ -305,7 +317,7 @@ class SubtreeApi:
                     revision=written,
                     written=len(keys),
                     deleted=len(missing),
-                    left_out=len(leased) or UNSET,
+                    left_out=len(left_out) or UNSET,
                 )
         raise keys_changed()
 

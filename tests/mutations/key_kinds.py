@@ -1,0 +1,55 @@
+"""Breakages of what the data tools do with locks, records and definitions."""
+
+from __future__ import annotations
+
+from tests.mutations.mutation import Mutation
+
+GUARDS = "coordinator/gateways/subtrees/guards.py"
+WRITING = "coordinator/gateways/subtrees/writing.py"
+KINDS = "tests/unit/subtrees/test_kinds.py"
+
+MUTATIONS = [
+    Mutation(
+        "mv-takes-no-lock-away",
+        GUARDS,
+        "not TABLE[kind := store.kind_of(kv)].removed",
+        "False",
+        KINDS,
+    ),
+    Mutation("no-lock-returns", GUARDS, "if not (returns and allowed):", "if False:", KINDS),
+    Mutation(
+        "no-record-of-an-ended-session-returns",
+        GUARDS,
+        "session, session_of(item.key):",
+        "(session,):",
+        KINDS,
+    ),
+    Mutation("a-lock-keeps-its-holder", GUARDS, "if not kept:", "if False:", KINDS),
+    Mutation(
+        "a-session-stays-closable",
+        GUARDS,
+        "accounts.rights(session.author).missing(put)",
+        "False",
+        KINDS,
+    ),
+    Mutation("only-root-names-an-owner", GUARDS, "if not user.rights.root:", "if False:", KINDS),
+    Mutation(
+        "a-value-returns-without-its-lock",
+        WRITING,
+        "if session and locks and",
+        "if False and",
+        KINDS,
+    ),
+    Mutation("a-lock-index-never-goes-back", WRITING, "max(flags[1], had[1])", "flags[1]", KINDS),
+    Mutation(
+        "the-znode-of-a-lock-stays", WRITING, "self._store.has_contenders(now.key)", "False", KINDS
+    ),
+    Mutation(
+        "no-copy-joins-the-queue-of-a-lock",
+        WRITING,
+        "cache(store.is_queue)",
+        "lambda parent: False",
+        KINDS,
+    ),
+    Mutation("a-dry-run-is-rehearsed", WRITING, "await user.rehearse(Write(txn))", "pass", KINDS),
+]
