@@ -25,7 +25,6 @@ from coordinator_client._shared.subtrees.items import (
     Item,
     ZnodeDetails,
 )
-from coordinator_client._shared.subtrees.kinds import acts_for_author
 
 PAGE_ITEMS = 500
 PAGE_SIZE_BYTES = 512 * 1024
@@ -119,7 +118,7 @@ class Reader:
         flags = kv.flags or (0 if key.startswith(self._store.consul_prefix) else None)
         is_znode = state.znodes.prefix and self._store.path_of(key) is not None
         znode = self._znode(kv) if is_znode else None
-        author = self._store.owner_of(kv) if acts_for_author(key, kv.value) else ""
+        author = self._store.owner_of(kv) if self._store.acts_for_author(key, kv.value) else ""
         details, outlives = NO_DETAILS, self._store.outlives_session(kv, self._revision)
         if flags is not None or kv.lock_index or znode is not None or author:
             details = Details(flags, kv.lock_index, 0, znode, author, outlives)

@@ -16,7 +16,7 @@ from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.state.znodes.paths import is_path
 from coordinator_client._shared.subtrees.items import NO_ZNODE, UNKNOWN_AUTHOR, Details, Item
-from coordinator_client._shared.subtrees.kinds import Kind, kind_of, named_owner
+from coordinator_client._shared.subtrees.kinds import Kind, acts_for_author, kind_of, named_owner
 
 CONTENDERS_SEARCHED = 16
 """How many keys below a parent are looked at to see whether it is a lock."""
@@ -28,7 +28,9 @@ class Store:
     def __init__(self, host: Host) -> None:
         self.acting_as = host.acting_as
         self._node = host.acting_as(SYSTEM).node
-        self._setting = host.settings.of(ZooKeeperSettings).zookeeper_prefix.encode()
+        zookeeper = host.settings.of(ZooKeeperSettings)
+        self._setting = zookeeper.zookeeper_prefix.encode()
+        self._curator = self._setting + f"{zookeeper.zookeeper_services_path or '/'}/".encode()
         self.consul_prefix = host.settings.of(ConsulSettings).consul_prefix.encode()
 
     @property
@@ -89,6 +91,10 @@ class Store:
             for kv in found.kvs
             if kv.session and not kv.lock_index
         )
+
+    def acts_for_author(self, key: bytes, value: bytes) -> bool:
+        """Applies `kinds.acts_for_author` with this node's settings."""
+        return acts_for_author(key, value, self._curator)
 
     def owner_of(self, kv: KeyValue) -> str:
         """Returns for whom a version of a key acts, as in `Details.author`."""

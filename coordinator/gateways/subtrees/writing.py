@@ -50,7 +50,6 @@ from coordinator.state.znodes.tree import ZnodeWithData
 from coordinator.work.steps import Pace
 from coordinator_client._shared.printing import spell_key
 from coordinator_client._shared.subtrees.items import NO_ZNODE, Item, ZnodeDetails
-from coordinator_client._shared.subtrees.kinds import acts_for_author
 
 VERSIONS_SEARCHED = 16
 """How many changes of a znode are searched for the hashes that a file lacks."""
@@ -203,10 +202,7 @@ class Plan:
         many_keys.check_size(user.limits, compares, (*ops, *owned), more)
         if not (ops or owned or self._folders_change):
             return []
-        later = [
-            (self._store.acting_as(owner).node, _conditional(pairs))
-            for owner, pairs in self._owned.items()
-        ]
+        later = [self._of_owner(owner) for owner in self._owned]
         if later:
             puts = tuple(op for op in ops if isinstance(op, Put))
             written = {put.key for put in (*puts, *owned)}
@@ -219,10 +215,25 @@ class Plan:
             ]
             later += [(user, _conditional(deletes))] if deletes else []
             ops = puts
-        details = tuple(self._znodes), tuple(self._folders)
-        if any(details):
-            return [(user, RestoringTxn(compares, ops, (), False, *details)), *later]
-        return [(user, Txn(compares, ops)), *later]
+        return [(user, self._with_details(Txn(compares, ops), self._folders)), *later]
+
+    def _of_owner(self, owner: str) -> tuple[UserNode, Txn]:
+        user, pairs = self._store.acting_as(owner).node, self._owned[owner]
+        # The znode of a folder may only come to exist with these keys.
+        folders = [
+            each
+            for each in self._folders
+            if any(put.key.startswith(each.key) for _, put in pairs)
+            and (each.acl or not user.rights.missing(DeleteRange(with_prefix(each.key))))
+        ]
+        return user, self._with_details(_conditional(pairs), folders)
+
+    def _with_details(self, txn: Txn, folders: Sequence[SavedFolder]) -> Txn:
+        keys = {op.key for op in txn.success if isinstance(op, Put)}
+        znodes = tuple(each for each in self._znodes if each.key in keys)
+        if not znodes and not folders:
+            return txn
+        return RestoringTxn(txn.compares, txn.success, (), False, znodes, tuple(folders))
 
     def _note(self, text: str) -> None:
         self.notes[len(self.outcomes)] = text
@@ -343,7 +354,7 @@ class Plan:
     def _owner_of(self, change: Change) -> str:
         """Returns for whom an item is to act; empty: for whoever writes it."""
         item, origin = change.item, change.origin
-        if not acts_for_author(item.key, item.value or b""):
+        if not self._store.acts_for_author(item.key, item.value or b""):
             return ""
         if item.details.author or origin is None or item.revision <= 0:
             return item.details.author

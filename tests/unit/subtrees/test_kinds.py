@@ -256,6 +256,20 @@ async def test_definitions_of_a_deleted_user_return_without_rights(here):
     assert {read(here, key).details.author for key in (INSTANCE, WEBHOOK)} == {"(unknown)"}
 
 
+@pytest.mark.parametrize("prefix", ["/zk/", "/zk/services/web/"])
+async def test_the_znode_of_an_instance_returns_with_its_author_and_its_acl(here, prefix):
+    key = b"/zk/services/web/1"
+    paths = {b"/services": OPEN, b"/services/web": ANNS, b"/services/web/1": BOBS}
+    await here.znodes(*(c.CreateZnode(path, b"", acl) for path, acl in paths.items()))
+    await here.add_user("ann", "/zk/services/web/")
+    await here.do(c.Write(c.Put(key, b'{"address": "a", "port": 1}'), author="ann"))
+    exported = await here.http(f"/export?prefix={prefix}", user="root")
+    await here.delete("/")
+    await here.http("/import", exported, user="root")
+    assert here.state.get(key).stamp.author == "ann"
+    assert (here.acl("/services/web"), here.acl("/services/web/1")) == (ANNS, BOBS)
+
+
 async def test_only_root_names_an_owner(here):
     await define(here)
     await here.add_user("mate")

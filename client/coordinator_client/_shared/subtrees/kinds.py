@@ -128,14 +128,18 @@ def _reserved(key: bytes) -> Kind:
     return next(kind for prefix, kind in RESERVED.items() if key.startswith(prefix))
 
 
-def acts_for_author(key: bytes, value: bytes) -> bool:
+def acts_for_author(key: bytes, value: bytes, curator: bytes = b"/zk/services/") -> bool:
     """Returns whether the rights of a key's author decide what it does, so that a copy by another user could do more.
 
     These are webhooks, the records of machines, and instances with alias checks or Eureka's further names. So is an
     instance that can't be decoded here, as another decoder may find more in it.
+
+    `curator`: the prefix of the znodes that become instances if their authors may register them.
     """
     if _reserved(key) is Kind.OWNED:
         return True
+    if key.startswith(curator) and key.count(b"/", len(curator)) == 1:
+        return "address" in (json_object(value) or ())
     if not _INSTANCE.match(key):
         return False
     if (fields := json_object(value)) is None or fields.get("interface") == "eureka":
