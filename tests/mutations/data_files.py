@@ -15,7 +15,7 @@ MUTATIONS = [
     Mutation(
         "a-cut-table-is-refused",
         "client/coordinator_client/_shared/subtrees/formats.py",
-        "map(_whole, lines)",
+        "map(self._note_end, lines)",
         "lines",
         "tests/unit/subtrees/test_files.py",
     ),

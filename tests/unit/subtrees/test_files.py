@@ -92,12 +92,22 @@ def test_a_cut_is_noticed_except_between_the_rows_of_a_table():
     table = 'key,value\r\n/a,"one\n""two"""\r\n/b,three\r\n'
     for text in (CONSUL.strip(), ETCD.strip(), exported(detailed, b"/", as_csv=True), table):
         for size in range(1, len(text)):
-            if "\r" in text[size - 2 : size]:
-                found, _ = read(text[:size])
-                assert found == detailed[: len(found)]
-            else:
-                with pytest.raises(InvalidDocument):
-                    read(text[:size])
+            try:
+                found, reader = read(text[:size])
+            except InvalidDocument:
+                continue
+            assert reader.is_csv
+            assert found == detailed[: len(found)] or reader.ends_in_row
+            if text is not table:
+                assert [each.value for each in found] == [e.value for e in detailed[: len(found)]]
+    with pytest.raises(InvalidDocument, match="cut short"):
+        read("key,key_base64,value,value_base64\r\n/a,,,/wAK")
+
+
+def test_a_whole_table_needs_no_last_line_break():
+    items = [Item(b"/a", b"one")]
+    for text in ("key,value\n/a,one", exported(items, b"/", as_csv=True).rstrip()):
+        assert read(text)[0] == items
 
 
 def test_a_file_shows_what_it_covers():

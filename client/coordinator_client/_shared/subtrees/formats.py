@@ -123,6 +123,8 @@ class ExportReader:
         self._is_foreign = False
         self.keys = 0
         self.is_csv = False
+        self.ends_in_row = False
+        """Whether CSV ends without a line break. It may be cut, but editors save whole files so, too."""
         self.number = 0
         """Of the line at which the last item begins, or the document that has it."""
 
@@ -221,7 +223,8 @@ class ExportReader:
     def _read_csv(self, lines: Iterable[str], delimiter: str) -> Iterator[Item | None]:
         # The limit is one of the process, and by default less than a value may have.
         csv.field_size_limit(max(csv.field_size_limit(), CELL_LENGTH_MAX))
-        rows, first = csv.reader(map(_whole, lines), delimiter=delimiter, strict=True), self.number
+        rows = csv.reader(map(self._note_end, lines), delimiter=delimiter, strict=True)
+        first = self.number
         names = [name.strip().lower() for name in next(rows)]
         while not names[-1]:
             names.pop()
@@ -232,14 +235,14 @@ class ExportReader:
             blank = not "".join(row).strip()
             if not blank and (len(row) < len(names) or any(row[len(names) :])):
                 raise csv.Error(f"there are {len(row)} cells, not {len(names)}")
+            if self.ends_in_row and names[-1].endswith("_base64") and row[-1]:
+                raise csv.Error("the last row is cut short: if it is whole, add a line break")
             yield None if blank else _item_of(_line_of_row(dict(zip(names, row, strict=False))))
             self.number = first + rows.line_num
 
-
-def _whole(line: str) -> str:
-    if not line.endswith("\n") and line.strip():
-        raise csv.Error("the last row may be cut short: if it is whole, add a line break after it")
-    return line
+    def _note_end(self, line: str) -> str:
+        self.ends_in_row = not line.endswith("\n") and bool(line.strip())
+        return line
 
 
 def _line_of_row(cells: dict[str, str]) -> _Line:

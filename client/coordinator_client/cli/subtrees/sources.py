@@ -19,6 +19,7 @@ from coordinator_client._shared.subtrees.items import Item, decode_details, enco
 from coordinator_client._shared.subtrees.messages import item_of
 from coordinator_client.cli import output
 from coordinator_client.cli.calls import ask
+from coordinator_client.cli.options import warn
 from coordinator_client.cli.permissions import layout_of
 from coordinator_client.cli.subtrees import backups
 from coordinator_client.pb import subtree_pb2 as pb
@@ -246,6 +247,8 @@ class FileKeys:
                     ) from None
         self.complete, self.covers = not reader.is_csv, reader.covers
         reader.check_total(required=self.complete)
+        if reader.ends_in_row:
+            warn("the last row has no line break: if the file was cut, so is its last cell")
 
 
 class _Rejoined(io.RawIOBase):
