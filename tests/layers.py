@@ -67,7 +67,9 @@ PACKAGES = {
     "node.serving.refusals": allow("errors state", "coordinator_client._shared.purposes"),
     # An edit of the client library, or of any other module, must not change what members send to each other.
     "node.messages": allow("", "msgspec"),
-    "shares": allow("errors settings.core state", "msgspec structlog"),
+    "shares": allow(
+        "errors settings.core state", "msgspec structlog coordinator_client._shared.quota_keys"
+    ),
     "work": allow("errors thresholds metrics.measures", "msgspec structlog"),
     "schemas": allow(
         "errors state.accounts state.commands state.schemas work",
@@ -82,6 +84,7 @@ PACKAGES = {
         "shares.quotas state.consul.sessions state.describing state.description state.view work "
         f"{NODE}",
         "argon2 msgspec coordinator_client._shared.diagnosis.facts coordinator_client._shared.printing "
+        "coordinator_client._shared.quota_keys "
         "coordinator_client._shared.revoked",
     ),
     "catalog": allow(
@@ -183,7 +186,8 @@ PACKAGES = {
         f"consensus.disk consensus.snapshots metrics.measures state.machine {GATEWAY}", "structlog"
     ),
     "features.quotas": allow(
-        f"metrics.families shares.quotas {GATEWAY}", "msgspec prometheus_client"
+        f"metrics.families shares.quotas {GATEWAY}",
+        "msgspec prometheus_client coordinator_client._shared.quota_keys",
     ),
     "features.webhooks": allow(
         f"metrics net.outbound net.rpc access api.render audit.entries checks gateways.rest.watch {GATEWAY}",

@@ -18,11 +18,12 @@ from coordinator.node.interface import UncheckedNode
 from coordinator.node.serving.failures import error_of
 from coordinator.node.serving.requests import check_key_size
 from coordinator.shares import quotas
-from coordinator.shares.quotas import PrefixQuota, UserQuota
 from coordinator.state.commands import DeleteRange, Put, Range, Selector, Write
 from coordinator.state.model import DELETED, SYSTEM
 from coordinator.state.results import DeleteResult, Failure, Outcome
 from coordinator.state.view import with_prefix
+from coordinator_client._shared import quota_keys
+from coordinator_client._shared.quota_keys import PrefixQuota, UserQuota
 
 if TYPE_CHECKING:
     from coordinator.access.user_node import UserNode
@@ -159,7 +160,7 @@ class UserQuotas:
         self._user.require_root()
         if bool(prefix) == bool(user):
             raise invalid("prefix", "either it or user must be given, and not be empty")
-        key = quotas.PREFIXES + prefix if prefix else quotas.USERS + user.encode()
+        key = quota_keys.PREFIXES + prefix if prefix else quota_keys.USERS + user.encode()
         check_key_size(self._user.limits, "prefix" if prefix else "user", key)
         return key
 

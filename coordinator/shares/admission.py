@@ -28,6 +28,7 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM, Access
 from coordinator.state.results import Outcome
 from coordinator.state.sessions import RESULTS_SIZE_BYTES_MAX, returns_keys
+from coordinator_client._shared import quota_keys
 
 SESSIONS = "sessions"
 
@@ -172,7 +173,7 @@ class Admission:
         for changes in changes_of(command.effect, self._state):
             growth: dict[LimitedPrefix, tuple[int, int]] = {}
             for key, count, size in changes:
-                if not key.startswith(quotas.ROOT):
+                if not key.startswith(quota_keys.ROOT):
                     for limited in table.covering(key):
                         before = growth.get(limited, (0, 0))
                         growth[limited] = before[0] + count, before[1] + size
@@ -206,5 +207,5 @@ def _changes_quotas(command: Description) -> bool:
     """Returns whether a command writes or deletes one quota, and does nothing else."""
     op = command.effect
     if isinstance(op, DeleteRange):
-        return op.selector.end is None and op.selector.key.startswith(quotas.ROOT)
-    return isinstance(op, Put) and op.key.startswith(quotas.ROOT)
+        return op.selector.end is None and op.selector.key.startswith(quota_keys.ROOT)
+    return isinstance(op, Put) and op.key.startswith(quota_keys.ROOT)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from coordinator_client import errors
-from coordinator_client._shared import service_reader
+from coordinator_client._shared import quota_keys, service_reader
 from coordinator_client._shared import service_rules as rules
 from coordinator_client._shared.check_definitions import parse_check
 from coordinator_client._shared.configuration import review
@@ -15,20 +15,16 @@ from coordinator_client._shared.files.json_text import read_json
 from coordinator_client._shared.flags import table
 from coordinator_client._shared.flags.evaluation import new_definition
 from coordinator_client._shared.flags.faults import Fault
-from coordinator_client._shared.subtrees.kinds import RESERVED, WEBHOOKS
+from coordinator_client._shared.subtrees.items import Item
+from coordinator_client._shared.subtrees.kinds import WEBHOOKS, Kind, kind_of
 from coordinator_client.cli import output
-
-_COMMANDS = {WEBHOOKS: "`coordctl webhook`", b"/system/quotas/": "`coordctl quota`"}
 
 
 def require_editable(key: bytes) -> None:
     """Raises InvalidArgument for a key whose value only the nodes can check, in the requests of its feature."""
-    checked = key.startswith((b"/system/schemas", rules.ROOT.encode()))
-    if key.startswith(tuple(RESERVED)) and not checked:
-        ways = (name for prefix, name in _COMMANDS.items() if key.startswith(prefix))
-        raise errors.InvalidArgument(
-            f"`edit` can't check {output.key(key)}: use {next(ways, 'the command or API of its feature')}"
-        )
+    if key.startswith(WEBHOOKS) or kind_of(Item(key, b"")) is Kind.RECORD:
+        way = "`coordctl webhook`" if key.startswith(WEBHOOKS) else "the API of its feature"
+        raise errors.InvalidArgument(f"`edit` can't check {output.key(key)}: use {way}")
 
 
 def check(key: bytes, value: bytes) -> None:
@@ -48,6 +44,10 @@ def check(key: bytes, value: bytes) -> None:
             _check_service(parts[1], _object(value))
         elif rules.split_check_key(key):
             _check_state(_object(value), rules.RESULTS)
+        elif key.startswith(quota_keys.PREFIXES):
+            _check_quota(value, quota_keys.PrefixQuota)
+        elif key.startswith(quota_keys.USERS):
+            _check_quota(value, quota_keys.UserQuota)
     except (ValueError, Fault) as error:
         raise errors.InvalidArgument(f"{output.key(key)} was not written: {error}") from None
 
@@ -57,6 +57,12 @@ def _object(value: bytes) -> dict[str, Any]:
     if not isinstance(fields, dict):
         raise ValueError("it is not a JSON object")
     return fields
+
+
+def _check_quota(value: bytes, kind: type[quota_keys.QuotaT]) -> None:
+    names = kind.__struct_fields__
+    if _object(value).keys() - names or quota_keys.read_quota(value, kind) is None:
+        raise ValueError(f"this quota has only whole numbers for {', '.join(names)}")
 
 
 def _check_state(fields: dict[str, Any], words: tuple[str, ...]) -> None:

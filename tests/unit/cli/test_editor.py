@@ -121,6 +121,8 @@ MISTAKES = [
     ("/services/a/state/1", '{"state": "draining"}', "draining", "drain"),
     ("/services/a/checks/1/c", '{"state": "passing"}', "passing", "pass"),
     ("/services/a/settings", '{"proxies": [{"address": "a", "port": 80}]}', "port", "prot"),
+    ("/system/quotas/prefixes//a/", '{"keys": 5}', "keys", "key"),
+    ("/system/quotas/users/a", '{"sessions": 5}', "5", "-5"),
 ]
 
 
