@@ -9,6 +9,7 @@ WRITING = "coordinator/gateways/subtrees/writing.py"
 KINDS = "tests/unit/subtrees/test_kinds.py"
 
 MUTATIONS = [
+    Mutation("no-delete-follows-a-failed-write", WRITING, "self._refuse_deletes()", "pass", KINDS),
     Mutation(
         "mv-takes-no-lock-away",
         GUARDS,

@@ -140,6 +140,19 @@ class Plan:
                 self._next_key = next(keys, change.item.key)
             self.outcomes.append(self._decide(change))
             self._changes.append(change)
+        decided = zip(self._changes, self.outcomes, strict=True)
+        if any(outcome >= Outcome.EXISTS and not change.delete for change, outcome in decided):
+            self._refuse_deletes()
+
+    def _refuse_deletes(self) -> None:
+        """A key that is to be deleted may have the only copy of a value that could not be written."""
+        kept = set()
+        for place, outcome in enumerate(self.outcomes):
+            if outcome is Outcome.DELETED:
+                kept.add(self._changes[place].item.key)
+                self.outcomes[place] = Outcome.REFUSED
+                self.notes[place] = "it stays, as other keys can't be written"
+        self.ops = [op for op in self.ops if isinstance(op, Put) or op.selector.key not in kept]
 
     def _decide(self, change: Change) -> Outcome:
         item, closed = change.item, self._closed

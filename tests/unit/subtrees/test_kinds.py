@@ -209,6 +209,13 @@ async def test_a_key_of_a_session_moves_only_where_its_owner_may_write(here):
     await here.do(c.SessionClose(9, author="ann"))
 
 
+async def test_a_page_deletes_nothing_if_one_of_its_writes_fails(here):
+    await here.put("/a", "/b")
+    plan = await planned(here, Change(Item(b"/a", b""), True), Change(Item(b"/b", b""), False, 0))
+    await plan.run()
+    assert plan.outcomes == [Outcome.REFUSED, Outcome.STALE] and [*here.keys()] == ["/a", "/b"]
+
+
 async def define(place):
     """Writes definitions as two users, and returns their owners."""
     owners = {INSTANCE: "ann", MACHINE: "bob", WEBHOOK: "ann"}
