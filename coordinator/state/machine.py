@@ -678,6 +678,8 @@ class StateMachine:
             result = former_rights.change_accounts(self.accounts, change, authors, self.revision)
         if isinstance(change, DeleteUser) and not isinstance(result, Failure):
             self._sessions.disown(change.name)
+        if (note := commands.note_of(change)) is not None and not isinstance(result, Failure):
+            return self._write(Write(note, author=command.author))
         return result
 
     def _use_version(self, command: UseVersion) -> Result:

@@ -15,14 +15,15 @@ from coordinator_client._shared.snapshot_format import Stamp as Stamp
 from coordinator_client._shared.snapshot_format import Znode as Znode
 from coordinator_client._shared.snapshot_format import ZnodeStep as ZnodeStep
 
-VERSION = 4
+VERSION = 5
 """The newest version of the state that this program knows. It decides what commands and snapshots may contain:
 
 1. keys, sessions, results and counters;
 2. users and roles, who changed a key and when, alarms that operators raise, and schemas of documents;
 3. the archive of earlier versions of documents and flags, details of keys, and znodes;
 4. users deleted in steps, nonces of numbered writes, a time that can be set back, writes that restore keys with their
-   ACLs and counters, and the former rights of authors.
+   ACLs and counters, and the former rights of authors;
+5. commands that replace the permissions of a role, the roles of a user, or a token.
 
 A cluster uses a version when all its members know it. From then on, older programs can't take part: they stop when they
 receive an entry that requires the version (`Consensus.propose`), and refuse files with such entries.
@@ -43,6 +44,8 @@ FORMER_RIGHTS_VERSION = 4
 """The version of the state from which on there are `FormerRights`, and Consul's sessions outlast their token."""
 DELETION_STEPS_VERSION = 4
 """The version of the state from which on a user with many sessions is deleted in steps."""
+REPLACEMENTS_VERSION = 5
+"""The version of the state from which on there is `commands.Replacement`."""
 SET_BACK_VERSION = 4
 """The version from which on the time of the state can go back (`stamp_time.py`), and its jumps end no lock delay."""
 

@@ -21,10 +21,11 @@ from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.dns.messages import ServerInfo
 from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder
+from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.settings.core import Limits, Settings
 from coordinator.state import commands
-from coordinator.state.model import SYSTEM, Access, Permission
+from coordinator.state.model import SYSTEM, VERSION, Access, Permission
 from coordinator.state.view import prefix_end
 from coordinator_client._shared import purposes
 from coordinator_client.cli.permissions import needed_for
@@ -52,10 +53,10 @@ HASH = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash("se
 class Teams:
     """Both teams may register `consul-nodes` and find all services. `agent` owns the machine `db1`."""
 
-    def __init__(self, bus: Bus) -> None:
+    def __init__(self, bus: Bus, more: tuple[str, ...] = ()) -> None:
         self.node = bus.nodes[0]
         self.node.member = replace(self.node.member, address="127.0.0.1:1")
-        self.consul_port, port = find_free_ports(2)
+        self.consul_port, self.redis_port, port = find_free_ports(3)
         config = Settings().having(
             ConsulSettings(
                 consul_address=f"127.0.0.1:{self.consul_port}",
@@ -63,9 +64,10 @@ class Teams:
                 consul_prefix="/",
             ),
             ZooKeeperSettings(zookeeper_address=f"127.0.0.1:{port}"),
+            RedisSettings(redis_address=f"127.0.0.1:{self.redis_port}"),
             WebhookSettings(webhook_networks=("127.0.0.1/32",)),
         )
-        self.hosted = Hosted(self.node, *GATEWAYS, config=config)
+        self.hosted = Hosted(self.node, *GATEWAYS, *listed(*more), config=config)
         self.catalog = self.hosted.catalog
         self.services = (*native_services_for_users(self.hosted.access), *self.hosted.host.services)
         self.server = grpc_server(self.services, Limits())
@@ -161,9 +163,10 @@ class Teams:
 
 
 @contextlib.asynccontextmanager
-async def sharing() -> AsyncIterator[Teams]:
-    async with Bus("a") as bus:
-        teams = Teams(bus)
+async def sharing(version: int = VERSION, *more: str) -> AsyncIterator[Teams]:
+    """`more`: the names of further gateways to run."""
+    async with Bus("a", version=version, holding="a" * (version < VERSION)) as bus:
+        teams = Teams(bus, more)
         async with teams.hosted, teams.client, teams.channel:
             await teams.server.start()
             await teams.server.set_serving(True)

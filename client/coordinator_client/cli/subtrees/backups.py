@@ -27,7 +27,7 @@ from coordinator_client._shared.subtrees.items import (
 from coordinator_client._shared.subtrees.kinds import acts_for_author, named_owner
 
 MAGIC = stored.FILE_MAGIC
-STATE_VERSION_MAX = 4
+STATE_VERSION_MAX = 5
 """A later state may have details of keys that this module would drop."""
 
 _CONSUL = b"/consul/"
