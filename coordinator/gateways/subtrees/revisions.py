@@ -46,13 +46,7 @@ async def list_changes(
         if not rights.allow(Need(Access.READ, key, key + b"\0")):
             page.partial = True
             continue
-        session = 0 if event.prev is None else event.prev.session
-        if (
-            event.prev is not None
-            and store.outlives_session(event.prev, request.revision - 1)
-            and state.session(session) is None
-        ):
-            session = 0
+        session = 0 if event.prev is None else store.session_of(event.prev, request.revision - 1)
         size += len(key)
         page.keys.add(
             key=key,

@@ -76,6 +76,8 @@ async def test_keys_that_were_changed_again_stay_and_are_named(here):
 
 async def test_revisions_that_cancel_each_other_are_not_reported_as_undone(here):
     both = await write(here, a=b""), await write(here, a=None)
+    assert (await here.ctl("undo", *both)).stdout == "1 unchanged\n" and not here.keys()
+    await write(here, a=b"")
     assert " a: it was changed again" in (await here.ctl("undo", *both, code=1)).stderr
 
 

@@ -21,6 +21,7 @@ from coordinator_client.cli.options import (
     EXIT_FAILED,
     CommandT,
     Options,
+    connection_words,
     given_options,
     options,
     shared_options,
@@ -56,6 +57,11 @@ _delete = click.option(
     "--delete",
     is_flag=True,
     help="Also delete the keys at the destination that the source lacks, and name them.",
+)
+_whole_prefix = click.option(
+    "--whole-prefix",
+    is_flag=True,
+    help="Let --delete reach all of the destination, also beyond what the source covers.",
 )
 _to = click.option(
     "--to",
@@ -120,6 +126,16 @@ class _Places(ExitStack):
         return self.enter_context(FileKeys(file, selection, lambda: self.cluster().consul_prefix()))
 
 
+def _words_for(context: str | None, endpoints: str | None) -> list[str]:
+    """Returns the options by which another command reaches the cluster of --to-context and --to-endpoints."""
+    own = connection_words() if endpoints and not context else []
+    given = dict(zip(own[::2], own[1::2], strict=True)) | {
+        "--context": context,
+        "--endpoints": endpoints,
+    }
+    return [word for flag, value in given.items() if value for word in (flag, value)]
+
+
 def _placed(source: Source, target: Selection) -> Selection:
     return source.placed(target) if isinstance(source, FileKeys) else target
 
@@ -143,7 +159,9 @@ def _where(revision: int, file: str | None) -> str:
     return f" in {file}" if file else f" at revision {revision}" if revision else ""
 
 
-def _check_delete(source: Source, delete: bool) -> None:
+def _check_delete(source: Source, delete: bool, whole_prefix: bool) -> None:
+    if whole_prefix and not delete:
+        raise click.UsageError("--whole-prefix needs --delete")
     if delete and isinstance(source, FileKeys) and not source.complete:
         raise click.UsageError(
             "--delete needs JSON lines or a backup: CSV does not show that it is complete"
@@ -222,6 +240,7 @@ def _written(name: str) -> Iterator[BinaryIO]:
 @_to
 @_skip_existing
 @_delete
+@_whole_prefix
 @_dry_run
 @shared_options
 def import_keys(
@@ -230,6 +249,7 @@ def import_keys(
     to: bytes | None,
     skip_existing: bool,
     delete: bool,
+    whole_prefix: bool,
     dry_run: bool,
 ) -> None:
     """Writes the keys of an export or a backup, over those of the same names. FILE - is standard input.
@@ -250,13 +270,13 @@ def import_keys(
             raise click.UsageError(
                 "a backup needs --prefix; `coordinator restore` restores a whole cluster"
             )
-        _check_delete(source, delete)
+        _check_delete(source, delete, whole_prefix)
         if prefix is not None:
             require_keys(source, f" in {file}")
         report = Report(dry_run=dry_run)
-        Transfer(
-            source, places.cluster(), target, report, not skip_existing, skip_existing, dry_run
-        ).copy(delete=delete)
+        Transfer(source, places.cluster(), target, report, not skip_existing, skip_existing).copy(
+            delete=delete, whole_prefix=whole_prefix
+        )
 
 
 def _refuse_overlap(source: Source, cluster: Cluster, target: Selection) -> None:
@@ -275,6 +295,7 @@ def _refuse_overlap(source: Source, cluster: Cluster, target: Selection) -> None
 @_overwrite
 @_skip_existing
 @_delete
+@_whole_prefix
 @_dry_run
 @shared_options
 def cp(
@@ -287,6 +308,7 @@ def cp(
     overwrite: bool,
     skip_existing: bool,
     delete: bool,
+    whole_prefix: bool,
     dry_run: bool,
 ) -> None:
     """Copies a key, or all keys below FROM if both end with a slash, as they are at one revision.
@@ -303,13 +325,13 @@ def cp(
             places.cluster(to_context, to_endpoints),
         )
         target = _placed(source, target)
-        _check_delete(source, delete)
+        _check_delete(source, delete, whole_prefix)
         if not revision:
             _refuse_overlap(source, cluster, target)
         require_keys(source, _where(revision, from_file))
-        report = Report(dry_run=dry_run)
-        Transfer(source, cluster, target, report, overwrite, skip_existing, dry_run).copy(
-            delete=delete
+        report = Report(dry_run=dry_run, elsewhere=_words_for(to_context, to_endpoints))
+        Transfer(source, cluster, target, report, overwrite, skip_existing).copy(
+            delete=delete, whole_prefix=whole_prefix
         )
 
 
@@ -341,9 +363,8 @@ def mv(
         )
         _refuse_overlap(source, cluster, target)
         require_keys(source)
-        Transfer(
-            source, cluster, target, Report(dry_run=dry_run), overwrite, dry_run=dry_run
-        ).move()
+        report = Report(dry_run=dry_run, elsewhere=_words_for(to_context, to_endpoints))
+        Transfer(source, cluster, target, report, overwrite).move()
 
 
 @click.command()
