@@ -38,14 +38,14 @@ MUTATIONS = [
     Mutation(
         "undo-only-what-is-unchanged",
         f"{CLI}/subtrees/undo.py",
-        'Change(Item(each.key, b""), True, revision)',
-        'Change(Item(each.key, b""), True)',
+        'Change(Item(key.key, b""), True, key.last)',
+        'Change(Item(key.key, b""), True)',
         "tests/unit/subtrees/test_undo.py",
     ),
     Mutation(
         "undo-leaves-what-was-deleted-again",
         f"{CLI}/subtrees/undo.py",
-        "key.last_revision > revision and not key.exists",
+        "not (untouched or key.exists or key.created)",
         "False",
         "tests/unit/subtrees/test_undo.py",
     ),

@@ -9,7 +9,7 @@ TESTS = "tests/unit/subtrees/test_plans.py"
 
 MUTATIONS = [
     Mutation(
-        "no-delete-follows-a-failed-write",
+        "no-delete-follows-a-failed-copy",
         f"{CLI}/plan.py",
         "                self.incomplete = True",
         "                pass",

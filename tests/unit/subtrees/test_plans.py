@@ -268,3 +268,15 @@ async def test_an_import_leaves_a_held_lock_to_its_holder(here):
     await here.put("/extra")
     done = await predicted(here, "import", "-", "--prefix", "/", "--delete", stdin=file)
     assert "/consul/lock is left out" in done.stderr and here.keys() == {"/consul/lock": b"new"}
+
+
+async def test_no_value_is_missing_while_a_chain_of_moves_is_undone(here, monkeypatch):
+    await write(here, a=b"1", b=b"2")
+    moves = await write(here, b=None, c=b"2"), await write(here, a=None, b=b"1")
+
+    async def has_both(number):
+        assert {*here.keys().values()} == {b"1", b"2"}
+
+    before_writes(monkeypatch, has_both)
+    await here.ctl("undo", *moves)
+    assert here.keys() == {"a": b"1", "b": b"2"}

@@ -236,7 +236,7 @@ class _Reversal:
                     item = item.without_session() or item
                 removes = not key.deleted and (self._partial or self._origin(key) is not None)
                 change = Change(item, expected=0 if key.deleted else key.last, origin=item.key)
-                plan.add(change, stage + removes * self._last, revision - 1, removes=removes)
+                plan.add(change, stage + removes * (self._last + 1), revision - 1, removes=removes)
         last_stage = max(plan.stages, default=0)
         for (encoded,) in self._sql("SELECT state FROM keys ORDER BY key"):
             if (key := _decode_key(encoded)).created and self._can_undo(key):
