@@ -120,7 +120,7 @@ PACKAGES = {
     ),
     "gateways.consul.acl": allow(
         "access.account_changes access.api_tokens access.identity access.tokens audit.entries gateways.consul "
-        f"state.consul.sessions {GATEWAY}",
+        f"access.replacements state.consul.sessions {GATEWAY}",
         "aiohttp cryptography jwt msgspec structlog coordinator_client._shared.purposes coordinator_client.errors",
     ),
     "gateways.consul.saved_state": allow(
