@@ -291,7 +291,7 @@ class SubtreeApi:
         async for items in self._pages(call, with_prefix(prefix), call.node.state.revision):
             yield begin + writer.add(filter(None, map(copy_of, items)))
             begin = b""
-        yield writer.end(prefix)
+        yield writer.end(prefix or None)
 
     async def import_keys(self, call: HttpCall, query: ImportQuery, body: bytes) -> Imported:
         """Writes the keys of an export, JSON lines or CSV, in one revision. Any byte-order mark and line ends work.

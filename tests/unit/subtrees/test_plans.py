@@ -217,7 +217,7 @@ async def test_delete_spares_the_neighbours_of_what_a_file_covers(here, stated):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("prefix", ["/", "/shop"])
+@pytest.mark.parametrize("prefix", ["", "/", "/shop"])
 async def test_delete_reaches_all_that_was_exported(here, prefix):
     await here.put("/shop/k")
     file = (await here.ctl("export", prefix)).stdout

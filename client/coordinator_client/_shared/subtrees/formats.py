@@ -41,7 +41,7 @@ class _Line(Struct, kw_only=True, gc=False, forbid_unknown_fields=True):
     total: int | UnsetType = UNSET
     """The number of keys: only in the last line, which has no key. So an export that broke off is noticed."""
     prefix: _Text = UNSET
-    """Beside the total: what was exported. Exports of all keys, and those of earlier releases, have none."""
+    """Beside the total: what was exported. Exports of all keys over HTTP, and those of earlier releases, have none."""
     prefix_base64: _Text = UNSET
 
 
@@ -68,9 +68,9 @@ class ExportWriter:
         csv.writer(text).writerows(map(_row, lines))
         return text.getvalue().encode()
 
-    def end(self, prefix: bytes) -> bytes:
+    def end(self, prefix: bytes | None) -> bytes:
         line = _Line(total=self.keys)
-        if prefix:
+        if prefix is not None:
             line.prefix, line.prefix_base64 = _text_of(prefix)
         return b"" if self._as_csv else msgspec.json.encode(line) + b"\n"
 
@@ -216,7 +216,7 @@ class ExportReader:
         if line != end or isinstance(line.total, UnsetType):
             raise ValueError("total: must have a line of its own, which alone may have a prefix")
         self._total = line.total
-        if line.prefix or line.prefix_base64:
+        if (line.prefix, line.prefix_base64) != (UNSET, UNSET):
             self._prefix = _bytes_of("prefix", line.prefix, line.prefix_base64)
         return [None]
 
