@@ -13,8 +13,9 @@ SECOND = "12f9a23"
 """The second release. It supports version 2 of the state."""
 THIRD = "33f94af"
 """The first of the two releases that are called 0.2.0. It supports version 3 of the state."""
-LAST = "2aa2b15d"
+FOURTH = "2aa2b15d"
 """The newest release, also called 0.2.0."""
+LAST = "d66f0abd"
 
 
 def unpack(commit: str, folder: Path) -> Path | None:
