@@ -256,6 +256,14 @@ class UserNode:
 
         return UserNode(self._node, SYSTEM, record, login_required=self._login_required)
 
+    def writing_for(self, owner: str, keys: Sequence[bytes]) -> _Recorded:
+        """Requires root, and records a write in another's name, as history won't show this user. `keys`: ascending."""
+        self.require_root()
+        name, end = SYSTEM_NAME if owner == SYSTEM else owner, keys[-1] + b"\0"
+        return self._recorded(
+            change_of_keys("write for owner", keys[0], end, owner=name, keys=str(len(keys)))
+        )
+
     def require_user(self) -> None:
         """Raises RequestError if authentication is on and the caller is not one of the users."""
         if not self.rights.root and self._node.state.accounts.user(self._user) is None:

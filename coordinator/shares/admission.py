@@ -82,9 +82,12 @@ class Admission:
         return reservation
 
     def rehearse(self, command: Description) -> None:
-        """Raises RequestError if there is no room for a command. It does not count as a write."""
+        """Raises RequestError if a command would be refused even after a pause. It does not count as a write."""
         if command.author is not None and command.author != SYSTEM:
             self._check_room(command, command.author)
+            quota = self._quotas.users.get(command.author)
+            if quota is not None and quota.writes_per_s == 0 and not _changes_quotas(command):
+                raise self._quotas.refusal("user", command.author, "writes_per_s", 0)
 
     def reserve(self, reservation: Reservation, outcome: asyncio.Future[Outcome]) -> None:
         """Counts what a command may take until it has an outcome."""

@@ -52,5 +52,13 @@ MUTATIONS = [
         "lambda parent: False",
         KINDS,
     ),
+    Mutation("a-write-for-an-owner-is-checked", WRITING, "author is self._user", "True", KINDS),
+    Mutation(
+        "a-rehearsal-meets-a-quota-of-no-writes",
+        "coordinator/shares/admission.py",
+        "quota.writes_per_s == 0",
+        "False",
+        KINDS,
+    ),
     Mutation("a-dry-run-is-rehearsed", WRITING, "await user.rehearse(Write(txn))", "pass", KINDS),
 ]

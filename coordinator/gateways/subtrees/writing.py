@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -31,6 +32,7 @@ from coordinator.state.commands import (
     Selector,
     Txn,
     Write,
+    puts_in,
     unchanged,
 )
 from coordinator.state.model import (
@@ -197,12 +199,27 @@ class Plan:
         ):
             await self._store.mount(self._user)
         for user, txn in transactions:
-            if (written := await many_keys.run(user, txn)) is None:
+            if (written := await self._run(user, txn)) is None:
                 return None
             revision = written
             if txn.success:
                 self.revisions.append(revision)
         return revision
+
+    async def _run(self, author: UserNode, txn: Txn) -> int | None:
+        try:
+            if author is self._user:
+                return await many_keys.run(author, txn)
+            with self._user.writing_for(author.user, [put.key for put in puts_in(txn)]) as recorded:
+                if (revision := await many_keys.run(author, txn)) is None:
+                    recorded.failed("KEY_CHANGED")
+                return revision
+        except RequestError as error:
+            if self.revisions:
+                undo = " ".join(map(str, self.revisions))
+                error.details.pop("applied", None)
+                error.message += f"; a part is written: try again, or run `coordctl undo {undo}`"
+            raise
 
     def _transactions(self) -> list[tuple[UserNode, Txn]]:
         """A transaction has one author. So other owners get one each, and the deletes then come last."""
@@ -232,11 +249,12 @@ class Plan:
 
     def _of_owner(self, owner: str) -> tuple[UserNode, Txn]:
         user, pairs = self._store.acting_as(owner).node, self._owned[owner]
+        keys = [put.key for _, put in pairs]
         # The znode of a folder may only come to exist with these keys.
         folders = [
             each
             for each in self._folders
-            if any(put.key.startswith(each.key) for _, put in pairs)
+            if keys[bisect_left(keys, each.key, hi=len(keys) - 1)].startswith(each.key)
             and (each.acl or not user.rights.missing(DeleteRange(with_prefix(each.key))))
         ]
         return user, self._with_details(_conditional(pairs), folders)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from coordinator.errors import RequestError
+from coordinator.gateways.kit import many_keys
 from coordinator.gateways.subtrees.reading import Reader
 from coordinator.gateways.subtrees.store import Store
 from coordinator.gateways.subtrees.writing import Change, Mode, Outcome, Plan
@@ -275,6 +276,51 @@ async def test_the_znode_of_an_instance_returns_with_its_author_and_its_acl(here
     await here.http("/import", exported, user="root")
     assert here.state.get(key).stamp.author == "ann"
     assert (here.acl("/services/web"), here.acl("/services/web/1")) == (ANNS, BOBS)
+
+
+async def restoring(place):
+    """Returns the plan of the user admin for a plain key and a definition of ann."""
+    await place.add_user("ann", "/services/")
+    await place.add_user("admin")
+    await place.do(c.ChangeAccounts(c.GrantRole("admin", "root"), SYSTEM))
+    items = Item(b"/a", b""), Item(INSTANCE, ALIASED, Details(author="ann"))
+    return await planned(place, *map(Change, items), user="admin")
+
+
+async def test_the_audit_log_names_who_wrote_for_an_owner(here, monkeypatch):
+    events = []
+    monkeypatch.setattr(here.hosted.access.audit, "record", events.append)
+    plan = await restoring(here)
+    await plan.check()
+    assert not events
+    await plan.run()
+    assert [(each.user, each.action, each.key, dict(each.details)) for each in events] == [
+        ("admin", "write for owner", INSTANCE, {"owner": "ann", "keys": "1"})
+    ]
+
+
+async def test_who_loses_the_role_root_writes_for_no_further_owner(here, monkeypatch):
+    plan, run = await restoring(here), many_keys.run
+
+    async def run_and_revoke(user, txn):
+        revision = await run(user, txn)
+        monkeypatch.setattr(many_keys, "run", run)
+        await here.do(c.ChangeAccounts(c.RevokeRole("admin", "root"), SYSTEM))
+        return revision
+
+    monkeypatch.setattr(many_keys, "run", run_and_revoke)
+    with pytest.raises(RequestError, match="role root") as caught:
+        await plan.run()
+    assert [*here.keys()] == ["/a"] and "applied" not in caught.value.details
+    assert caught.value.message.endswith(f"coordctl undo {here.state.get(b'/a').mod_revision}`")
+
+
+async def test_nothing_is_written_if_the_quota_of_an_owner_allows_no_writes(here):
+    await here.put("/system/quotas/users/ann", value=b'{"writes_per_s": 0}')
+    plan = await restoring(here)
+    with pytest.raises(RequestError, match="quota of the user 'ann'"):
+        await plan.run()
+    assert not here.keys("/a")
 
 
 async def test_only_root_names_an_owner(here):
