@@ -60,5 +60,6 @@ MUTATIONS = [
         "False",
         KINDS,
     ),
+    Mutation("no-acl-is-guessed", WRITING, "wanted.acl and not writable", "False", KINDS),
     Mutation("a-dry-run-is-rehearsed", WRITING, "await user.rehearse(Write(txn))", "pass", KINDS),
 ]

@@ -232,9 +232,10 @@ class Plan:
         many_keys.check_size(user.limits, compares, (*ops, *owned), more)
         if not (ops or owned or self._folders_change):
             return []
-        later = [self._of_owner(owner) for owner in self._owned]
+        puts = tuple(op for op in ops if isinstance(op, Put))
+        znodes = [put for put in puts if self._store.path_of(put.key)] if owned else []
+        later = [self._of_owner(owner, znodes) for owner in self._owned]
         if later:
-            puts = tuple(op for op in ops if isinstance(op, Put))
             written = {put.key for put in (*puts, *owned)}
             deletes = [
                 (unchanged(kv.key, kv.mod_revision), DeleteRange(Selector(kv.key)))
@@ -247,15 +248,19 @@ class Plan:
             ops = puts
         return [(user, self._with_details(Txn(compares, ops), self._folders)), *later]
 
-    def _of_owner(self, owner: str) -> tuple[UserNode, Txn]:
+    def _of_owner(self, owner: str, earlier: Sequence[Put]) -> tuple[UserNode, Txn]:
+        """`earlier`: the znodes of the first transaction, with which their folders have got their ACLs."""
         user, pairs = self._store.acting_as(owner).node, self._owned[owner]
-        keys = [put.key for _, put in pairs]
+        puts = [put for _, put in pairs]
         # The znode of a folder may only come to exist with these keys.
         folders = [
             each
             for each in self._folders
-            if keys[bisect_left(keys, each.key, hi=len(keys) - 1)].startswith(each.key)
-            and (each.acl or not user.rights.missing(DeleteRange(with_prefix(each.key))))
+            if _any_below(each.key, puts)
+            and (
+                (each.acl and not _any_below(each.key, earlier))
+                or not user.rights.missing(DeleteRange(with_prefix(each.key)))
+            )
         ]
         return user, self._with_details(_conditional(pairs), folders)
 
@@ -514,6 +519,9 @@ class Plan:
         wanted, znode = details.znode or NO_ZNODE, self._store.znode_of_folder(key)
         path = self._store.path_of(znode) if key.endswith(b"/") else None
         writable = self._user.rights.missing(DeleteRange(with_prefix(key))) is None
+        if wanted.acl and not writable:
+            # The outcome shows whether this is the present ACL.
+            self._user.require(Range(with_prefix(key)))
         acl = self._parent_acl(change, wanted, znode, path)
         counter = dict(state.sequence_counters(Selector(key), 1)).get(key, 0)
         sequence = 0 if path is None else wanted.sequence
@@ -563,6 +571,11 @@ class Plan:
         raise Refused(
             f"the znode {spell_key(path)} allows more than the old parent of its children did: give it that ACL first"
         )
+
+
+def _any_below(folder: bytes, ascending: Sequence[Put]) -> bool:
+    place = bisect_left(ascending, folder, key=lambda put: put.key)
+    return place < len(ascending) and ascending[place].key.startswith(folder)
 
 
 def _conditional(pairs: Sequence[tuple[Compare, Put | DeleteRange]]) -> Txn:

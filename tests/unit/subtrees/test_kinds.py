@@ -16,7 +16,7 @@ from coordinator.state import commands as c
 from coordinator.state.consul.sessions import record_key
 from coordinator.state.model import SYSTEM
 from coordinator.state.znodes.acls import OPEN
-from coordinator_client._shared.subtrees.items import Details, Item
+from coordinator_client._shared.subtrees.items import AclEntry, Details, Item, ZnodeDetails
 from coordinator_client._shared.subtrees.kinds import RESERVED, TABLE, Kind, acts_for_author
 from tests.unit.subtrees.conftest import ANNS, BOBS
 from tests.unit.subtrees.test_details import lock_for_consul
@@ -276,6 +276,28 @@ async def test_the_znode_of_an_instance_returns_with_its_author_and_its_acl(here
     await here.http("/import", exported, user="root")
     assert here.state.get(key).stamp.author == "ann"
     assert (here.acl("/services/web"), here.acl("/services/web/1")) == (ANNS, BOBS)
+
+
+async def test_an_owner_needs_no_right_to_a_protected_folder_that_root_restores(here):
+    await here.znodes(
+        c.CreateZnode(b"/services", b"", ANNS), c.CreateZnode(b"/services/web", b"", OPEN)
+    )
+    await here.add_user("ann", "/zk/services/web/")
+    await here.do(c.Write(c.Put(key := b"/zk/services/web/1", b'{"address": "a"}'), author="ann"))
+    exported = await here.http("/export?prefix=/zk/services/", user="root")
+    await here.delete("/")
+    await here.http("/import", exported, user="root")
+    assert (here.state.get(key).stamp.author, here.acl("/services")) == ("ann", ANNS)
+
+
+@pytest.mark.parametrize("blind", [False, True])
+async def test_a_team_cannot_test_guesses_of_the_acl_of_another_folder(here, blind):
+    await here.znodes(c.CreateZnode(b"/a", b"", ANNS))
+    await here.add_user("eve", "/zk/a/eve/")
+    for guess in "ann:hash", "ann:wrong", "ann:x":
+        details = Details(znode=ZnodeDetails((AclEntry(31, "digest", guess),)))
+        with pytest.raises(RequestError, match="right to read"):
+            await planned(here, Change(Item(b"/zk/a/", None, details)), user="eve", blind=blind)
 
 
 async def restoring(place):
