@@ -335,8 +335,8 @@ class SimLoop(asyncio.BaseEventLoop):
                 if not task.done() and isinstance(coroutine, Coroutine):
                     try:
                         coroutine.close()
-                    except RuntimeError:
-                        continue
+                    except* (RuntimeError, GeneratorExit):  # A TaskGroup wraps GeneratorExit.
+                        pass
         finally:
             asyncio._set_running_loop(previous)
         self._tasks.clear()
