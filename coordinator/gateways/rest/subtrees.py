@@ -185,7 +185,7 @@ class SubtreeApi:
         """Copies or renames a key, or all keys below a path, in one revision.
 
         They keep their ACLs, flags and sequence counters. Keys of sessions are renamed, but not copied. Locks in
-        use are neither.
+        use are neither. If root copies definitions that act for other users, each of these owners adds a revision.
         """
         node, limits = call.node, call.node.limits
         source = one_key(limits, bytes_of("from", body.source, body.from_base64))
@@ -296,7 +296,8 @@ class SubtreeApi:
     async def import_keys(self, call: HttpCall, query: ImportQuery, body: bytes) -> Imported:
         """Writes the keys of an export, JSON lines or CSV, in one revision. Any byte-order mark and line ends work.
 
-        It also reads the output of `consul kv export` and `etcdctl get -w json`.
+        It also reads the output of `consul kv export` and `etcdctl get -w json`. If root restores definitions that act
+        for other users, each of these owners adds a revision.
         """
         node, selector = call.node, with_prefix(query.prefix or b"")
         items = await _parse(node, body, query, self._store.consul_prefix)

@@ -280,3 +280,20 @@ async def test_no_value_is_missing_while_a_chain_of_moves_is_undone(here, monkey
     before_writes(monkeypatch, has_both)
     await here.ctl("undo", *moves)
     assert here.keys() == {"a": b"1", "b": b"2"}
+
+
+@pytest.mark.ci
+async def test_a_schema_is_checked_against_the_document_of_an_earlier_page(here, monkeypatch):
+    monkeypatch.setattr(mover, "PAGE_ITEMS", 1)
+    await here.put("/config/a/x.json", value=b'{"n":1}')
+    await here.put("/system/schemas/config/a/x.json", value=b'{"required":["n"]}')
+    file, before = await here.http("/export"), [*here.keys()]
+    await here.delete("/")
+    await here.put("/config/a/x.json", value=b"{}")
+    await predicted(here, "import", "-", stdin=file)
+    assert [*here.keys()] == before
+
+
+async def test_records_are_not_counted_as_keys_of_sessions(here):
+    done = await here.ctl("import", "-", stdin=export("/a", "/system/dead/a"))
+    assert done.stdout == "1 created, 1 records left out\n"

@@ -50,6 +50,7 @@ TABLE = {
     Kind.REVOCATION: Row(copied=True, replaced=True, pruned=False, removed=False, returns=True),
 }
 
+SCHEMAS = b"/system/schemas"
 WEBHOOKS = b"/system/webhooks/"
 RESERVED = {
     b"/services/consul-nodes/instances/": Kind.OWNED,
@@ -71,7 +72,7 @@ RESERVED = {
     b"/system/machines/": Kind.DATA,
     b"/system/quotas/": Kind.DATA,
     b"/system/revoked/": Kind.REVOCATION,
-    b"/system/schemas": Kind.DATA,
+    SCHEMAS: Kind.DATA,
     WEBHOOKS + b"progress/": Kind.RECORD,
     WEBHOOKS: Kind.OWNED,
 }

@@ -204,10 +204,10 @@ def export(
                 stream.write(writer.add([item]))
             stream.write(writer.end(target))
     report.clear()
-    left_out = report.counts["of_sessions_left_out"]
-    text = f"{writer.keys} exported" + (f", {left_out} of sessions left out" if left_out else "")
+    left_out = report.summary()
+    text = f"{writer.keys} exported" + (f", {left_out}" if left_out else "")
     if file != "-":
-        report.result({"exported": writer.keys, "of_sessions_left_out": left_out}, text)
+        report.result({"exported": writer.keys, "of_sessions_left_out": 0, **report.counts}, text)
     elif left_out:
         report.tell(text)
     report.exit_if_failed()

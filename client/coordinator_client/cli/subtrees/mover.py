@@ -14,7 +14,9 @@ from typing import NamedTuple
 
 from coordinator_client import errors
 from coordinator_client._model.calls import method_of
+from coordinator_client._shared.configuration.rollouts import NEXT
 from coordinator_client._shared.subtrees.items import Item, encode_details
+from coordinator_client._shared.subtrees.kinds import SCHEMAS
 from coordinator_client._shared.subtrees.messages import message_of
 from coordinator_client.cli.subtrees.sources import WRITE, Cluster
 from coordinator_client.pb import subtree_pb2 as pb
@@ -81,7 +83,14 @@ class Mover:
             for each in folders
             if each.details.znode and each.details.znode.acl
         )
-        sent = {each.item.place: each for each in (*parents, *above, *page) if each}
+        # A schema must fit its document as an earlier page will have left it.
+        documents = (
+            self.planned(each.item.key.removeprefix(SCHEMAS) + end)
+            for each in page
+            if each.item.key.startswith(SCHEMAS + b"/") and not each.delete
+            for end in (b"", NEXT.encode())
+        )
+        sent = {each.item.place: each for each in (*parents, *documents, *above, *page) if each}
         numbers = {place: number for number, place in enumerate(sorted(sent))}
         request = pb.WriteSubtreeRequest(
             changes=(_message(sent[place]) for place in numbers),

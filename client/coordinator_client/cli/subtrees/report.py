@@ -130,7 +130,7 @@ class Report:
             if self.dry_run:
                 raise
             self.tell(
-                f"stopped ({self._summary() or 'no key is confirmed'}): run it again to finish"
+                f"stopped ({self.summary() or 'no key is confirmed'}): run it again to finish"
             )
             if isinstance(error, errors.Unavailable | errors.DeadlineExceeded):
                 # Their exit code would say that nothing was changed.
@@ -141,7 +141,8 @@ class Report:
             with suppress(BrokenPipeError):
                 show_undo(self.revisions, self._others, self._elsewhere)
 
-    def _summary(self) -> str:
+    def summary(self) -> str:
+        """Returns the counts that are not 0, as text."""
         return ", ".join(
             f"{count} {name.replace('_', ' ')}"
             for name, count in self._all_counts().items()
@@ -154,7 +155,7 @@ class Report:
     def finish(self, **more: int) -> None:
         """Prints the numbers of keys. Exits with 1 if something is left undone."""
         counts = self._all_counts()
-        text = ("dry run: " if self.dry_run else "") + (self._summary() or "nothing changed")
+        text = ("dry run: " if self.dry_run else "") + (self.summary() or "nothing changed")
         self.clear()
         self.result({**counts, "failed": self.failed, "dry_run": self.dry_run, **more}, text)
         self.exit_if_failed()

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 import click
 
 from coordinator_client._shared.subtrees.items import Item
-from coordinator_client._shared.subtrees.kinds import copy_of, kind_of, row_of
+from coordinator_client._shared.subtrees.kinds import Kind, copy_of, kind_of, row_of
 from coordinator_client.cli import output
 from coordinator_client.cli.keys import EVERYTHING
 from coordinator_client.cli.subtrees import mover
@@ -43,7 +43,8 @@ def lasting(source: Source, target: bytes, report: Report | None = None) -> Iter
                 else kept.renamed(source.selection.key, target)
             )
         elif report is not None:
-            report.counts["of_sessions_left_out"] += 1
+            record = kind_of(item) is Kind.RECORD
+            report.counts["records_left_out" if record else "of_sessions_left_out"] += 1
 
 
 def require_keys(source: Source, where: str = "") -> None:
