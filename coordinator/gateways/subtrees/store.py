@@ -90,6 +90,8 @@ class Store:
             kv.key.rpartition(b"/")[0] == parent and self.kind_of(kv) is Kind.LOCK
             for kv in found.kvs
             if kv.session and not kv.lock_index
+            # A single key such as /locks/job is a lock without a queue.
+            if parent.count(b"/") > 1 or kv.key.endswith(b"/%x" % signed_id(kv.session))
         )
 
     def acts_for_author(self, key: bytes, value: bytes) -> bool:

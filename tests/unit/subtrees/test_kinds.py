@@ -189,7 +189,7 @@ async def test_the_znode_of_a_lock_in_use_stays(here):
 
 async def test_no_key_is_created_in_the_queue_of_a_lock(here):
     await here.do(c.SessionOpen(9, 600_000))
-    await here.put("/locks/a/write-1", "/etcd/9", "/plain/held", session=9)
+    await here.put("/locks/a/write-1", "/locks/job", "/etcd/9", "/plain/held", session=9)
     for key, status in ("/locks/a/k", 412), ("/etcd/k", 412), ("/locks/k", 200), ("/plain/k", 200):
         await here.http("/import", {"key": key, "value": ""}, status=status)
 
