@@ -157,3 +157,10 @@ async def test_a_user_gets_acls_back_but_cannot_replace_one(here):
     await here.znodes(c.SetZnodeAcl(b"/a/null", BOBS))
     await here.ctl("undo", here.state.revision, user="ann", code=1)
     assert here.acl("/a/null") == BOBS
+
+
+async def test_a_prefix_needs_keys_in_only_one_of_the_revisions(here):
+    all_three = [await write(here, **{name: b"1"}) for name in "abc"]
+    await here.ctl("undo", *all_three, "--prefix", "d", code=3)
+    await here.ctl("undo", *all_three, "--prefix", "b")
+    assert [*here.keys()] == ["a", "c"]

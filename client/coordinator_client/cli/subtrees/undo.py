@@ -53,8 +53,11 @@ def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool) -> None:
         plan = Plan(spool, Mover(cluster, revisions=report.revisions), report, _judged)
         # All is read before the first write, as writes can make the cluster compact its history.
         reversal = _Reversal(cluster, prefix, report, spool, plan)
-        for revision in sorted(set(revisions)):
-            reversal.read(revision)
+        ascending = sorted(set(revisions))
+        empty = [revision for revision in ascending if not reversal.read(revision)]
+        if empty == ascending or (empty and not prefix):
+            which = f" that starts with {output.key(prefix)}" if prefix else ""
+            raise errors.NotFound(f"revision {empty[0]} has changed no key{which}")
         reversal.fill_plan()
         plan.check()
         plan.write()
@@ -118,8 +121,8 @@ class _Reversal:
             """
         )
 
-    def read(self, revision: int) -> None:
-        """Reads a revision, which is newer than those read before."""
+    def read(self, revision: int) -> bool:
+        """Reads a revision, which is newer than those read before. Returns whether it concerns the prefix."""
         if revision > self._last + 1:
             self._skipped = revision - 1
         self._last, found, partial, writes = revision, False, False, False
@@ -143,9 +146,7 @@ class _Reversal:
         if partial:
             self._partial = True
             self._refuse(b"revision %d" % revision, "it has changed keys that you may not read")
-        elif not found:
-            which = f" that starts with {output.key(self._prefix)}" if self._prefix else ""
-            raise errors.NotFound(f"revision {revision} has changed no key{which}")
+        return found or partial
 
     def _pages(self, revision: int, prefix: bytes) -> Iterator[pb.ListChangesResponse]:
         request = pb.ListChangesRequest(revision=revision, prefix=prefix)
