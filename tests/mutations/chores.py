@@ -50,6 +50,13 @@ MUTATIONS = [
         "tests/unit/subtrees/test_undo.py",
     ),
     Mutation(
+        "check-counts-no-room-of-keys-that-stay",
+        f"{CLI}/subtrees/plan.py",
+        "in self._rehearsals():",
+        "in self._batches():",
+        "tests/unit/subtrees/test_plans.py",
+    ),
+    Mutation(
         "undo-names-only-readable-keys",
         "coordinator/gateways/subtrees/revisions.py",
         "            page.partial = True\n            continue\n",

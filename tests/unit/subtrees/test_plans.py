@@ -142,11 +142,11 @@ async def test_a_copy_stays_if_its_source_is_left_out(here):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize(("page", "room"), [(1, 1), (500, 0)])
-async def test_undoing_a_move_needs_room_for_one_page_at_most(here, monkeypatch, page, room):
+@pytest.mark.parametrize("page", [1, 2, 500])
+async def test_undoing_a_move_needs_no_room(here, monkeypatch, page):
     monkeypatch.setattr(mover, "PAGE_ITEMS", page)
     before = await documents(here)
-    await limit(here, "/config/", 3 + room)
+    await limit(here, "/config/", 3)
     await predicted(here, *undos(await predicted(here, "mv", OLD, NEW))[0])
     assert (here.keys(OLD), here.keys(NEW)) == (before, {})
 
@@ -297,3 +297,21 @@ async def test_a_schema_is_checked_against_the_document_of_an_earlier_page(here,
 async def test_records_are_not_counted_as_keys_of_sessions(here):
     done = await here.ctl("import", "-", stdin=export("/a", "/system/dead/a"))
     assert done.stdout == "1 created, 1 records left out\n"
+
+
+@pytest.mark.ci
+async def test_the_check_counts_no_room_of_keys_that_stay(here, monkeypatch):
+    monkeypatch.setattr(mover, "PAGE_ITEMS", 2)
+    moved = await documents(here)
+    (words,) = undos(await here.ctl("mv", OLD, NEW))
+    await here.put(f"{OLD}0.json", value=b"{}")
+    await limit(here, "/config/", 4)
+    assert "quota" in (await predicted(here, *words, code=1)).stderr
+    assert here.keys(NEW) == moved
+
+
+async def test_a_run_that_stops_at_a_quota_asks_for_room(here, monkeypatch):
+    monkeypatch.setattr(mover, "PAGE_ITEMS", 1)
+    await limit(here, "/a/", 1)
+    done = await here.ctl("import", "-", stdin=export("/a/1", "/a/2"), code=1)
+    assert "stopped (1 created): the rest needs more room in the quota" in done.stderr

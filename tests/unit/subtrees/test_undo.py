@@ -112,9 +112,10 @@ async def test_it_needs_no_history_once_it_writes(here, monkeypatch):
 
 async def test_moved_keys_are_back_before_their_copies_go(here, monkeypatch):
     monkeypatch.setattr(mover, "PAGE_ITEMS", 1)
-    await write(here, z=b"1")
-    await here.ctl("undo", revision := await write(here, a=b"1", z=None))
-    assert here.keys() == {"z": b"1"} and here.state.get(b"z").mod_revision == revision + 1
+    await write(here, y=b"1", z=b"2")
+    await here.ctl("undo", revision := await write(here, a=b"1", b=b"2", y=None, z=None))
+    assert here.keys() == {"y": b"1", "z": b"2"}
+    assert [here.state.get(key).mod_revision - revision for key in (b"y", b"z")] == [1, 2]
 
 
 async def test_revisions_that_history_does_not_have(here):

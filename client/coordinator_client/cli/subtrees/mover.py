@@ -24,6 +24,8 @@ from coordinator_client.pb import subtree_pb2 as pb
 LIST_CHANGES = method_of(pb.ListChangesRequest, pb.ListChangesResponse)
 PAGE_ITEMS = 500
 PAGE_SIZE_BYTES = 512 * 1024
+REVERSAL_PAGES = 3
+"""To take back one page of a move takes a page of writes, one of deletes, and the folders above them."""
 
 Outcome = pb.WriteSubtreeResponse.Outcome
 SAME, CREATED, CHANGED, DELETED = Outcome.SAME, Outcome.CREATED, Outcome.CHANGED, Outcome.DELETED
@@ -65,13 +67,15 @@ class Mover:
     """Gets the revisions in which keys were changed."""
     planned: Callable[[bytes], Change | None] = lambda key: None
     """For a dry run: returns the change of a key, which an earlier page would have made."""
+    scale: int = 1
+    """How many times larger than usual a page may be."""
 
     def run(self, changes: Iterable[Change]) -> Iterator[list[Result]]:
         """Makes changes, which are in the order of their items, and yields the results of each page.
 
         A change that is refused does not stop the others. Raises CoordinatorError.
         """
-        for above, page in _pages(changes):
+        for above, page in _pages(changes, scale=self.scale):
             yield self._write(above, page)
 
     def _write(self, above: Sequence[Change], page: Sequence[Change]) -> list[Result]:
@@ -139,9 +143,9 @@ class Mover:
         return []
 
 
-def is_one_page(changes: Iterable[Change]) -> bool:
+def is_one_page(changes: Iterable[Change], scale: int) -> bool:
     """Returns whether changes are sent in one request."""
-    return next(islice(_pages(changes), 1, None), None) is None
+    return next(islice(_pages(changes, scale=scale), 1, None), None) is None
 
 
 def _message(change: Change) -> pb.SubtreeChange:
@@ -154,7 +158,7 @@ def _message(change: Change) -> pb.SubtreeChange:
 
 
 def _pages(
-    changes: Iterable[Change], items_max: int = 0, skip: int = 0
+    changes: Iterable[Change], items_max: int = 0, skip: int = 0, scale: int = 1
 ) -> Iterator[tuple[list[Change], list[Change]]]:
     """Yields pages, each with the folders in which it begins. The first `skip` changes are only such folders.
 
@@ -164,7 +168,7 @@ def _pages(
     folders: list[Change] = []
     above: list[Change] = []
     page: list[Change] = []
-    size = 0
+    size, items_max = 0, items_max or scale * PAGE_ITEMS
     for count, change in enumerate(changes):
         item = change.item
         while folders and not item.key.startswith(folders[-1].item.key):
@@ -175,7 +179,7 @@ def _pages(
             + len(encode_details(item.details))
             + len(change.origin or b"")
         )
-        if page and (len(page) >= (items_max or PAGE_ITEMS) or size + more > PAGE_SIZE_BYTES):
+        if page and (len(page) >= items_max or size + more > scale * PAGE_SIZE_BYTES):
             kept = 0
             while kept < min(len(page), len(folders)) and page[-1 - kept] is folders[-1 - kept]:
                 kept += 1

@@ -71,7 +71,7 @@ class Plan:
     def check(self) -> set[mover.Outcome]:
         """Changes nothing. Names and drops the changes that the cluster refuses, and returns their outcomes."""
         refusals, done = set[mover.Outcome](), 0
-        for stage, writer, batch in self._batches():
+        for stage, writer, batch in self._rehearsals():
             writer = replace(writer, dry_run=True, planned=partial(self.get, stage))
             for page in writer.run(each.change for each in batch):
                 self._note_failures(page)
@@ -106,11 +106,25 @@ class Plan:
             if result and result.outcome not in mover.DONE and not result.change.delete:
                 self.incomplete = True
 
+    def _rehearsals(self) -> Iterator[tuple[int, Mover, Iterator[Result]]]:
+        yield from self._batches()
+        # Deletes that are held back make no room for the writes beside them.
+        for stage in filter(self._is_mixed, sorted(self.stages) if self.incomplete else ()):
+            writer = replace(self._writer, origin_revision=self.stages[stage])
+            yield stage, writer, self._read(stage, "NOT removes", False)
+
+    def _is_mixed(self, stage: int) -> bool:
+        """Returns whether a stage both writes and deletes."""
+        kinds = self._sql("SELECT DISTINCT deletes FROM plan WHERE stage = ?", (stage,))
+        return len(kinds.fetchall()) > 1
+
     def _batches(self, *, checked: bool = False) -> Iterator[tuple[int, Mover, Iterator[Result]]]:
         """A stage that fits into a page is one batch: it is atomic, and needs no room for both halves of a move."""
         for stage, revision in sorted(self.stages.items()):
-            writer = replace(self._writer, origin_revision=revision)
-            whole = mover.is_one_page(each.change for each in self._read(stage, "1", False))
+            scale = mover.REVERSAL_PAGES if self._is_mixed(stage) else 1
+            changes = (each.change for each in self._read(stage, "1", False))
+            whole = mover.is_one_page(changes, scale)
+            writer = replace(self._writer, origin_revision=revision, scale=scale if whole else 1)
             for part in ("1",) if whole else ("NOT deletes", "deletes"):
                 yield stage, writer, self._read(stage, part, checked)
 

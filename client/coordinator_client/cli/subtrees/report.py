@@ -129,9 +129,9 @@ class Report:
         except (errors.CoordinatorError, KeyboardInterrupt) as error:
             if self.dry_run:
                 raise
-            self.tell(
-                f"stopped ({self.summary() or 'no key is confirmed'}): run it again to finish"
-            )
+            full = isinstance(error, errors.RequestRefused) and error.reason == "QUOTA_EXCEEDED"
+            advice = "the rest needs more room in the quota" if full else "run it again to finish"
+            self.tell(f"stopped ({self.summary() or 'no key is confirmed'}): {advice}")
             if isinstance(error, errors.Unavailable | errors.DeadlineExceeded):
                 # Their exit code would say that nothing was changed.
                 raise errors.OutcomeUnknown(str(error)) from error

@@ -241,7 +241,7 @@ class _Reversal:
         last_stage = max(plan.stages, default=0)
         for (encoded,) in self._sql("SELECT state FROM keys ORDER BY key"):
             if (key := _decode_key(encoded)).created and self._can_undo(key):
-                # Each page of a move is taken back before the next, so the store needs room for only one.
+                # Each page of a move is taken back in one revision, so the store needs no room for it.
                 early = last_stage <= self._last and self._origin(key, revision=key.last)
                 stage = min(key.last, last_stage) if early else last_stage
                 plan.add(Change(Item(key.key, b""), True, key.last), stage)
