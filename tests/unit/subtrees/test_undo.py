@@ -165,3 +165,15 @@ async def test_a_prefix_needs_keys_in_only_one_of_the_revisions(here):
     await here.ctl("undo", *all_three, "--prefix", "d", code=3)
     await here.ctl("undo", *all_three, "--prefix", "b")
     assert [*here.keys()] == ["a", "c"]
+
+
+async def test_a_conflict_names_the_revisions_to_add(here):
+    await write(here, a=b"A", b=b"B")
+    first, second = await write(here, a=None, b=b"A"), await write(here, b=None, c=b"A")
+    await here.ctl("undo", second)
+    done = await here.ctl("undo", first, code=1)
+    assert f"changed b, add them to the command: {second} {second + 1}\n" in done.stderr
+    done = await here.ctl("undo", first, second + 1, "--dry-run", code=1)
+    assert f"changed b, add them to the command: {second}\n" in done.stderr
+    await here.ctl("undo", first, second, second + 1)
+    assert here.keys() == {"a": b"A", "b": b"B"}

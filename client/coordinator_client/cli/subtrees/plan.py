@@ -68,6 +68,11 @@ class Plan:
         row = self._sql(f"SELECT change FROM plan WHERE {_ONE}", (key, False, stage)).fetchone()
         return _decode(row[0]) if row else None
 
+    def stale_keys(self) -> Iterator[bytes]:
+        """Yields the keys that the check has found at another revision than expected."""
+        for (key,) in self._sql("SELECT key FROM plan WHERE outcome = ?", (mover.STALE,)):
+            yield key
+
     def check(self) -> set[mover.Outcome]:
         """Changes nothing. Names and drops the changes that the cluster refuses, and returns their outcomes."""
         refusals, done = set[mover.Outcome](), 0

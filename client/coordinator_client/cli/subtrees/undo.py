@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterator
 from hashlib import sha256
+from itertools import chain, islice
 
 import click
 import msgspec
@@ -25,6 +26,8 @@ from coordinator_client.pb import subtree_pb2 as pb
 
 HISTORY = method_of(kv_pb2.HistoryRequest, kv_pb2.HistoryResponse)
 CHANGED_AGAIN = "it was changed again since"
+HINTED_KEYS_MAX = 5
+HINTED_REVISIONS_MAX = 20
 
 
 @click.command()
@@ -60,6 +63,7 @@ def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool) -> None:
             raise errors.NotFound(f"revision {empty[0]} has changed no key{which}")
         reversal.fill_plan()
         plan.check()
+        reversal.name_later_revisions(revisions)
         plan.write()
     report.finish()
 
@@ -111,6 +115,7 @@ class _Reversal:
         self._last = 0
         self._skipped = 0  # The newest revision before `_last` that is not undone.
         self._partial = self._has_znodes = False
+        self._conflicts: list[bytes] = []
         spool.executescript(
             """
             CREATE TABLE keys (key BLOB PRIMARY KEY, state BLOB);
@@ -162,7 +167,7 @@ class _Reversal:
             new = _Key(each.key, revision, each.created, each.session_ended, each.writable)
             key = keys[each.key] = keys.get(each.key) or self._get(each.key) or new
             if 0 < key.last < self._skipped and each.created:
-                key.changed_by_others |= self._previous_change(key.key, revision) != key.last
+                key.changed_by_others |= self._changes(key.key, 1, revision) != [key.last]
             key.deleted, key.exists, key.newest = each.deleted, each.exists, each.last_revision
         existed = sorted({each.key for each in page.keys if not each.created})
         for item in self._cluster.read(existed, revision - 1):
@@ -186,12 +191,21 @@ class _Reversal:
             key.last = revision
             self._sql("REPLACE INTO keys VALUES (?, ?)", (key.key, msgspec.msgpack.encode(key)))
 
-    def _previous_change(self, key: bytes, revision: int) -> int:
-        request = kv_pb2.HistoryRequest(key=key, before_revision=revision, limit=1)
-        return max(
-            (each.kv.mod_revision for each in self._cluster.ask(HISTORY, request).versions),
-            default=0,
-        )
+    def _changes(self, key: bytes, limit: int, before: int = 0) -> list[int]:
+        """Returns the revisions of the last changes of a key, in ascending order."""
+        request = kv_pb2.HistoryRequest(key=key, before_revision=before, limit=limit)
+        return sorted(each.kv.mod_revision for each in self._cluster.ask(HISTORY, request).versions)
+
+    def name_later_revisions(self, undone: tuple[int, ...]) -> None:
+        """Says for the first keys that were changed again which revisions did that."""
+        names = [*islice(chain(self._conflicts, self._plan.stale_keys()), HINTED_KEYS_MAX)]
+        for key in filter(None, map(self._get, names)):
+            changes = self._changes(key.key, HINTED_REVISIONS_MAX)
+            if later := [str(each) for each in changes if each > key.first and each not in undone]:
+                self._report.tell(
+                    f"to undo also the later revisions that changed {output.key(key.key)}, "
+                    f"add them to the command: {' '.join(later)}"
+                )
 
     def _get(self, key: bytes) -> _Key | None:
         row = self._sql("SELECT state FROM keys WHERE key = ?", (key,)).fetchone()
@@ -261,6 +275,7 @@ class _Reversal:
         fail = self._report.fail if key.created else self._refuse
         if key.changed_by_others or not (untouched or key.exists or key.created):
             self._refuse(key.key, CHANGED_AGAIN)
+            self._conflicts = [*self._conflicts, key.key][:HINTED_KEYS_MAX]
         elif key.created and not key.exists:
             self._report.counts["unchanged"] += 1
         elif not key.writable:
