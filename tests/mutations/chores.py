@@ -57,6 +57,13 @@ MUTATIONS = [
         "tests/unit/subtrees/test_plans.py",
     ),
     Mutation(
+        "undo-keeps-what-was-moved-from-hidden-keys",
+        "coordinator/gateways/subtrees/revisions.py",
+        "event.kv is None and not readable",
+        "False",
+        "tests/unit/subtrees/test_undo.py",
+    ),
+    Mutation(
         "undo-names-only-readable-keys",
         "coordinator/gateways/subtrees/revisions.py",
         "            page.partial = True\n            continue\n",

@@ -177,3 +177,13 @@ async def test_a_conflict_names_the_revisions_to_add(here):
     assert f"changed b, add them to the command: {second}\n" in done.stderr
     await here.ctl("undo", first, second, second + 1)
     assert here.keys() == {"a": b"A", "b": b"B"}
+
+
+async def test_a_team_keeps_a_value_that_was_moved_from_a_hidden_key(here):
+    imported = await write(here, hidden=b"1", mine1=b"1")
+    moved = await write(here, hidden=None, mine2=b"1")
+    await here.add_user("ann", "mine")
+    done = await here.ctl("undo", moved, "--prefix", "mine", user="ann", code=1)
+    assert "may have been moved" in done.stderr and "hidden" not in done.output
+    await here.ctl("undo", imported, "--prefix", "mine", user="ann")
+    assert here.keys() == {"mine2": b"1"}

@@ -150,7 +150,10 @@ class _Reversal:
             raise errors.NotFound(f"there is no revision {revision} yet") from None
         if partial:
             self._partial = True
-            self._refuse(b"revision %d" % revision, "it has changed keys that you may not read")
+            risk = ", from which values may have been moved" if writes else ""
+            self._refuse(
+                b"revision %d" % revision, f"it has changed keys that you may not read{risk}"
+            )
         return found or partial
 
     def _pages(self, revision: int, prefix: bytes) -> Iterator[pb.ListChangesResponse]:
