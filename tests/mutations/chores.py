@@ -64,6 +64,13 @@ MUTATIONS = [
         "tests/unit/subtrees/test_undo.py",
     ),
     Mutation(
+        "copy-of-no-key-fails",
+        f"{CLI}/subtrees/transfers.py",
+        "report.counts.total() and not has_keys",
+        "False",
+        "tests/unit/subtrees/test_plans.py",
+    ),
+    Mutation(
         "undo-names-only-readable-keys",
         "coordinator/gateways/subtrees/revisions.py",
         "            page.partial = True\n            continue\n",

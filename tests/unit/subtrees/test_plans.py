@@ -315,3 +315,14 @@ async def test_a_run_that_stops_at_a_quota_asks_for_room(here, monkeypatch):
     await limit(here, "/a/", 1)
     done = await here.ctl("import", "-", stdin=export("/a/1", "/a/2"), code=1)
     assert "stopped (1 created): the rest needs more room in the quota" in done.stderr
+
+
+async def test_a_copy_fails_if_all_keys_are_left_out(here):
+    await here.do(c.SessionOpen(1, 600_000))
+    await here.put("/a/k", session=1)
+    await here.put("/b/extra")
+    assert "all of its keys are left out" in (await here.ctl("cp", "/a/k", "/k", code=1)).stderr
+    await predicted(here, "cp", "/a/", "/b/", "--delete", code=1)
+    file = export("/k", "/system/dead/a")
+    await here.ctl("import", "-", "--prefix", "/system/", stdin=file, code=1)
+    assert [*here.keys()] == ["/a/k", "/b/extra"]

@@ -75,13 +75,18 @@ class Transfer:
                 if not whole_prefix:
                     self._refuse_deleting_everything(item)
                 plan.add(Change(Item(item.key, b""), True, item.revision), _DELETES)
+            has_keys = False
             for item in lasting(source, self.target.key, report):
+                has_keys |= not item.is_folder
                 revision = source.revision if isinstance(source, ClusterKeys) else 0
                 if self._is_held(item):
                     report.counts["of_sessions_left_out"] += 1
                     report.tell(f"{output.key(item.key)} is left out: it is a lock that is held")
                 else:
                     plan.add(self._change(item), _WRITES, revision)
+            if report.counts.total() and not has_keys:
+                plan.incomplete = True
+                report.fail(b"the source", "all of its keys are left out, so none is copied")
             if mover.EXISTS in plan.check():
                 report.tell("nothing was changed, as these keys exist and differ")
             else:
