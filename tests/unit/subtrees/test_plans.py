@@ -326,3 +326,21 @@ async def test_a_copy_fails_if_all_keys_are_left_out(here):
     file = export("/k", "/system/dead/a")
     await here.ctl("import", "-", "--prefix", "/system/", stdin=file, code=1)
     assert [*here.keys()] == ["/a/k", "/b/extra"]
+
+
+@pytest.mark.ci
+async def test_a_denial_advises_the_folder_of_all_keys_and_no_wider_one(here):
+    await here.put("/seen/p/a/1", "/seen/p/b/1")
+    await here.add_user("ann", "/mine/")
+    reading = c.GrantPermission("ann", Permission(b"/seen/", b"/seen0", Access.READ))
+    await here.do(c.ChangeAccounts(reading, SYSTEM))
+    for words, keys, grant in (
+        ("import -", ["/x/a/", "/x/a/b/1"], "write /x/a/ --prefix"),
+        ("import -", ["/x/a/1"], "write /x/a/1"),
+        ("import -", ["/x/a/1", "/x/b/1"], "write /x/a/1"),
+        ("import -", ["/1", "/2"], "write /1"),
+        ("cp /seen/ /x/", [], "write /x/p/ --prefix"),
+        ("mv /seen/ /mine/", [], "read-write /seen/p/ --prefix"),
+    ):
+        done = await here.ctl(*words.split(), stdin=export(*keys), user="ann", code=1)
+        assert f"ROLE {grant}`" in done.stderr and done.stderr.count("ROLE") == 1

@@ -68,6 +68,11 @@ class Plan:
         row = self._sql(f"SELECT change FROM plan WHERE {_ONE}", (key, False, stage)).fetchone()
         return _decode(row[0]) if row else None
 
+    def bounds(self) -> tuple[bytes, bytes]:
+        """Returns the first and the last key; both are empty if there is none."""
+        first, last = self._sql("SELECT min(key), max(key) FROM plan WHERE NOT folder").fetchone()
+        return first or b"", last or b""
+
     def stale_keys(self) -> Iterator[bytes]:
         """Yields the keys that the check has found at another revision than expected."""
         for (key,) in self._sql("SELECT key FROM plan WHERE outcome = ?", (mover.STALE,)):

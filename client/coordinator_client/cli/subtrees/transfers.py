@@ -7,6 +7,8 @@ from dataclasses import dataclass, replace
 
 import click
 
+from coordinator_client import errors
+from coordinator_client._shared.purposes import READ, READ_WRITE, WRITE, Keys, grant_for
 from coordinator_client._shared.subtrees.items import Item
 from coordinator_client._shared.subtrees.kinds import Kind, copy_of, kind_of, row_of
 from coordinator_client.cli import output
@@ -87,7 +89,7 @@ class Transfer:
             if report.counts.total() and not has_keys:
                 plan.incomplete = True
                 report.fail(b"the source", "all of its keys are left out, so none is copied")
-            if mover.EXISTS in plan.check():
+            if mover.EXISTS in self._check(plan):
                 report.tell("nothing was changed, as these keys exist and differ")
             else:
                 plan.write()
@@ -114,7 +116,7 @@ class Transfer:
         with spooling() as spool:
             # Within a cluster, a page is written and deleted in one revision.
             plan = Plan(spool, replace(self._writer(), move=self._is_local), report, self._judged)
-            refusals = self._remove(replace(remover, dry_run=True), planned()) | plan.check()
+            refusals = self._remove(replace(remover, dry_run=True), planned()) | self._check(plan)
             if refusals - {mover.STALE}:
                 report.tell("nothing was changed, as these keys can't be moved")
             else:
@@ -125,6 +127,22 @@ class Transfer:
                     report.fail(item.key, "it was written meanwhile")
         report.finish()
 
+    def _check(self, plan: Plan) -> set[mover.Outcome]:
+        """Checks a plan. If the cluster advises the right to its first key, the error names the folder of all."""
+        try:
+            return plan.check()
+        except errors.PermissionDenied as error:
+            first, last = plan.bounds()
+            folder = first[: first.rfind(b"/") + 1]
+            # A file may have unrelated folders, whose parent would be too wide.
+            while isinstance(self.source, ClusterKeys) and not last.startswith(folder):
+                folder = folder[: folder.rfind(b"/", 0, -1) + 1]
+            if first != last and last.startswith(folder):
+                _advise_folder(error, first, folder)
+                if self._is_local:
+                    _advise_folder(error, self._origin_of(first), self._origin_of(folder))
+            raise
+
     @property
     def _is_local(self) -> bool:
         return isinstance(self.source, ClusterKeys) and self.source.cluster is self.cluster
@@ -133,10 +151,10 @@ class Transfer:
         return Mover(self.cluster, self.overwrite, revisions=self.report.revisions_of_target)
 
     def _change(self, item: Item) -> Change:
-        return Change(item, origin=self._origin_of(item) if self._is_local else None)
+        return Change(item, origin=self._origin_of(item.key) if self._is_local else None)
 
-    def _origin_of(self, item: Item) -> bytes:
-        return self.source.selection.key + item.key[len(self.target.key) :]
+    def _origin_of(self, key: bytes) -> bytes:
+        return self.source.selection.key + key[len(self.target.key) :]
 
     def _judged(self, result: Result) -> Result | None:
         return None if self.skip_existing and result.outcome == mover.EXISTS else result
@@ -212,7 +230,7 @@ class Transfer:
     def _remove(self, remover: Mover, copies: Iterable[Item]) -> set[mover.Outcome]:
         """Deletes the originals of copies in another cluster. Names those that stay, and returns their outcomes."""
         deletes = (
-            Change(Item(self._origin_of(item), b""), delete=True, expected=item.revision)
+            Change(Item(self._origin_of(item.key), b""), delete=True, expected=item.revision)
             for item in copies
             if not item.is_folder and not self._is_local
         )
@@ -222,6 +240,13 @@ class Transfer:
             self.report.add(refused)
             refusals |= {each.outcome for each in refused}
         return refusals
+
+
+def _advise_folder(error: errors.PermissionDenied, key: bytes, folder: bytes) -> None:
+    for access in () if folder in EVERYTHING else (READ, WRITE, READ_WRITE):
+        old, new = grant_for(access, Keys(key, False)), grant_for(access, Keys(folder, True))
+        error.message = error.message.replace(f"ROLE {old}`", f"ROLE {new}`")
+    error.args = error.message, *error.args[1:]
 
 
 def _is_pruned(item: Item) -> bool:
