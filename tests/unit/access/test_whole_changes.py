@@ -12,6 +12,7 @@ import pytest
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import OutcomeUnknown
+from coordinator.gateways.consul.blocking import Queries
 from coordinator.gateways.etcd.pb import watch_pb2 as etcd_watch
 from coordinator.gateways.zookeeper.protocol import Op
 from coordinator.state import commands as c
@@ -282,3 +283,37 @@ async def test_a_node_dies_after_each_entry_of_a_change(version, count, monkeypa
             if status == 200:
                 stored = (await teams.do("root", "GET", path)).json
                 assert all(stored.get(name) == body.get(name) for name in ("Description", "Rules"))
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("path", [*LISTS[:3], "/v1/health/state/any?"])
+async def test_an_edit_of_a_policy_wakes_the_lists_that_it_changes(path, monkeypatch):
+    def policy(*names):
+        rules = (
+            f'key "{FOLDER}{n}" {{ policy = "read" }}\nservice "{n}" {{ policy = "read" }}'
+            for n in names
+        )
+        return {"Name": "p", "Rules": "\n".join(rules)}
+
+    def note_wait(*arguments):
+        waits.append(arguments)
+        return change(*arguments)
+
+    waits, change = [], Queries.change
+    monkeypatch.setattr(Queries, "change", note_wait)
+    async with sharing(VERSION) as teams, asyncio.timeout(20), asyncio.TaskGroup() as group:
+        put = partial(teams.do, "root", "PUT")
+        made = await put("/v1/acl/policy", policy("it-a", "it-kept"))
+        secret = (await put("/v1/acl/token", {"Policies": [{"Name": "p"}]})).json["SecretID"]
+        for name in NAMES[:3]:
+            await touch(teams, b"first", name)
+            await put("/v1/agent/service/register", {"Name": name, "Check": {"TTL": "1h"}})
+        _, index = await listed(teams, secret, path)
+        waiting = group.create_task(listed(teams, secret, path, index))
+        await until(lambda: waits)
+        # The first edit only adds a name that does not exist.
+        for names in ("it-a", "it-x"), ("it-b",):
+            await put(f"/v1/acl/policy/{made.json['ID']}", policy("it-kept", *names))
+            late = await listed(teams, secret, path, index)
+        assert await waiting == late
+        assert late[0] == {"it-b", "it-kept"} and int(late[1]) > int(index)

@@ -19,6 +19,7 @@ from coordinator.access import replacements
 from coordinator.access.account_changes import change_accounts
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
+from coordinator.gateways.consul.account_texts import TEXTS
 from coordinator.gateways.consul.acl.permissions import of_management, require_additive
 from coordinator.gateways.consul.acl.templates import (
     IDENTITY,
@@ -55,8 +56,6 @@ COUNT_MAX = 1_000
 """Of policies, and of roles."""
 LINKS_MAX = 16
 """Policies and identities of one token or role."""
-TEXTS = sessions.ROOT + b"acl/"
-"""Below this, an account may have a key for what it has no field for. Others than root may be able to write it."""
 NAME = re.compile(r"[A-Za-z0-9_-]{1,128}")
 
 _IDS = uuid.UUID("8c1f7d52-0b6e-4a39-b7d4-52e9a6c3f180")
