@@ -161,7 +161,8 @@ PACKAGES = {
         "msgspec prometheus_client structlog",
     ),
     "gateways.subtrees": allow(
-        f"api.convert api.render gateways.consul.settings gateways.zookeeper.settings state.consul.sessions {GATEWAY}",
+        f"api.convert api.render gateways.consul.settings gateways.zookeeper.settings "
+        f"gateways.consul.account_texts state.consul.sessions {GATEWAY}",
         "msgspec coordinator_client._shared.printing coordinator_client._shared.subtrees coordinator_client.pb",
     ),
     "gateways.rest": allow(

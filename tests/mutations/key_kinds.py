@@ -62,4 +62,25 @@ MUTATIONS = [
     ),
     Mutation("no-acl-is-guessed", WRITING, "wanted.acl and not writable", "False", KINDS),
     Mutation("a-dry-run-is-rehearsed", WRITING, "await user.rehearse(Write(txn))", "pass", KINDS),
+    Mutation(
+        "the-text-of-a-policy-is-not-set-back",
+        GUARDS,
+        "(returns or now)",
+        "False",
+        KINDS,
+    ),
+    Mutation(
+        "a-live-instance-is-not-moved",
+        "client/coordinator_client/_shared/subtrees/kinds.py",
+        "_OF_INSTANCE.match(key)",
+        "False",
+        KINDS,
+    ),
+    Mutation(
+        "undo-names-an-acl-that-stays",
+        WRITING,
+        "self._store.leaves_new_acl(now)",
+        "False",
+        KINDS,
+    ),
 ]

@@ -22,7 +22,7 @@ from coordinator_client.cli import output
 
 def require_editable(key: bytes) -> None:
     """Raises InvalidArgument for a key whose value only the nodes can check, in the requests of its feature."""
-    if key.startswith(WEBHOOKS) or kind_of(Item(key, b"")) is Kind.RECORD:
+    if key.startswith(WEBHOOKS) or kind_of(Item(key, b"")) in (Kind.RECORD, Kind.ACL_TEXT):
         way = "`coordctl webhook`" if key.startswith(WEBHOOKS) else "the API of its feature"
         raise errors.InvalidArgument(f"`edit` can't check {output.key(key)}: use {way}")
 

@@ -27,7 +27,7 @@ from coordinator.gateways.kit.selection import Prefix, one_key
 from coordinator.gateways.kit.values import Base64Key, Revision, TextKey, bytes_of
 from coordinator.gateways.subtrees.reading import Reader
 from coordinator.gateways.subtrees.store import Store
-from coordinator.gateways.subtrees.writing import Change, Mode, Plan
+from coordinator.gateways.subtrees.writing import TEXT_LEFT_OUT, Change, Mode, Plan
 from coordinator.node.interface import Node
 from coordinator.state.commands import (
     Compare,
@@ -184,8 +184,9 @@ class SubtreeApi:
     async def copy(self, call: HttpCall, body: Copy) -> Copied:
         """Copies or renames a key, or all keys below a path, in one revision.
 
-        They keep their ACLs, flags and sequence counters. Keys of sessions are renamed, but not copied. Locks in
-        use are neither. If root copies definitions that act for other users, each of these owners adds a revision.
+        They keep their ACLs, flags and sequence counters. Keys of sessions are renamed, but not copied. Live
+        instances and locks in use are neither. If root copies definitions that act for other users, each of these
+        owners adds a revision.
         """
         node, limits = call.node, call.node.limits
         source = one_key(limits, bytes_of("from", body.source, body.from_base64))
@@ -208,7 +209,9 @@ class SubtreeApi:
             kinds = [self._store.kind_of(kv) for kv in found]
             for kv, kind in zip(found, kinds, strict=True) if body.move else ():
                 if not TABLE[kind].removed or self._store.has_contenders(kv.key):
-                    why = "locks in use and the cluster's own records can't be moved"
+                    why = (
+                        "live instances, locks in use and the cluster's own records can't be moved"
+                    )
                     raise _refused("DETAILS_REFUSED", f"{kv.key.decode(errors='replace')}: {why}")
             left_out = 0 if body.move else sum(not TABLE[kind].copied for kind in kinds)
             if left_out == len(found):
@@ -314,11 +317,12 @@ class SubtreeApi:
                 plan.compares.append(nothing_new(selector, revision))
                 plan.ops[:0] = [DeleteRange(Selector(key)) for key in missing]
             if (written := await plan.run()) is not None:
+                texts = [*plan.notes.values()].count(TEXT_LEFT_OUT)
                 return Imported(
                     revision=written,
-                    written=len(keys),
+                    written=len(keys) - texts,
                     deleted=len(missing),
-                    left_out=len(left_out) or UNSET,
+                    left_out=len(left_out) + texts or UNSET,
                 )
         raise keys_changed()
 

@@ -6,6 +6,7 @@ import msgspec
 
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.instances import parse_object
+from coordinator.gateways.consul.account_texts import is_missing
 from coordinator.gateways.subtrees.store import Store
 from coordinator.state.commands import Put
 from coordinator.state.consul.sessions import session_of
@@ -30,9 +31,11 @@ def require_writable(store: Store, item: Item, now: KeyValue | None, *, returns:
     for id in session, session_of(item.key):
         if id and store.state.session(id) is None:
             raise Refused("its session has ended")
+    if kind is Kind.ACL_TEXT and (returns or now) and not is_missing(store.state, item.key):
+        raise Refused(f"it is only {kind.value}, and sets no rights: use Consul's API")
     if TABLE[kind].copied or kind is Kind.SESSION:
         return
-    if now is None:
+    if now is None or kind is Kind.INSTANCE:
         allowed = TABLE[kind].returns
     elif kind is Kind.LOCK:
         allowed = bool(session)  # A contender that still exists has kept its place.

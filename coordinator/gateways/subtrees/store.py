@@ -56,6 +56,11 @@ class Store:
         found = self.state.range(Range(with_prefix(key + b"/"), revision, 1), counted=False)
         return isinstance(found, RangeResult) and bool(found.kvs)
 
+    def leaves_new_acl(self, kv: KeyValue) -> bool:
+        """Returns whether `setACL` has given an implied znode this key, whose deletion would not take the ACL back."""
+        without_data = kv.znode and kv.znode.aversion and kv.znode.mzxid < kv.create_revision
+        return bool(without_data) and self.has_children(kv.key, 0)
+
     def outlives_session(self, kv: KeyValue, revision: int = 0) -> bool:
         """Returns whether a key was locked by a session of Consul that releases its keys. `revision` 0: now."""
         if not (kv.session and kv.lock_index):

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status
+from coordinator.gateways.consul.account_texts import TEXTS, is_missing
 from coordinator.gateways.kit import many_keys
 from coordinator.gateways.subtrees import guards
 from coordinator.gateways.subtrees.guards import Refused
@@ -56,6 +57,9 @@ from coordinator_client._shared.subtrees.items import NO_ZNODE, Item, ZnodeDetai
 VERSIONS_SEARCHED = 16
 """How many changes of a znode are searched for the hashes that a file lacks."""
 
+TEXT_LEFT_OUT = (
+    "it is left out, as its policy, role or auth method has changed or is gone: use Consul's API"
+)
 _NO_ZNODE_HERE = "it has an ACL, or is a container or TTL node, and the new key would be no znode"
 _LOCK_IN_USE = "it stays, as it is the znode of a lock that is in use"
 _OLD_VERSION = (
@@ -312,6 +316,9 @@ class Plan:
         if self._store.has_contenders(now.key):
             self._note(_LOCK_IN_USE)
             return Outcome.SAME
+        if self._store.leaves_new_acl(now):
+            # `undo` reports a note as a failure.
+            self._note("the znode has children, so it keeps its ACL: change that with setACL")
         self._compare(now.key, now)
         self.ops.append(DeleteRange(Selector(now.key)))
         return Outcome.DELETED
@@ -349,6 +356,11 @@ class Plan:
             and self._keeps_owner(now, owner)
             and (now.value, now.session, had) == (item.value, session, flags)
         )
+        from_file = not item.revision and change.origin is None
+        if from_file and item.key.startswith(TEXTS) and not is_missing(self._store.state, item.key):
+            if not same:
+                self._note(TEXT_LEFT_OUT)
+            return Outcome.SAME
         if not same:
             if exact and change.expected != (0 if now is None else now.mod_revision):
                 return Outcome.STALE

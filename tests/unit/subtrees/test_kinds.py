@@ -25,6 +25,7 @@ ROOT = Path(__file__).parents[3]
 ALIASED = b'{"address": "a", "port": 1, "checks": {"c": {"kind": "\\u0061lias", "id": "x"}}}'
 INSTANCE, WEBHOOK = b"/services/a/instances/1", b"/system/webhooks/definitions/1"
 MACHINE = b"/services/consul-nodes/instances/m"
+POLICY, TEXT = "consul-policy:p", b"/system/consul/acl/consul-policy:p"
 
 
 def read(place, key):
@@ -111,7 +112,11 @@ def test_a_definition_is_decoded(value, acts):
 EXAMPLES = {
     Kind.DATA: [c.Put(b"/locks/readme", b"v")],
     Kind.OWNED: [c.Put(INSTANCE, ALIASED)],
-    Kind.SESSION: [c.Put(b"/services/a/instances/9", b"{}", 9)],
+    Kind.SESSION: [c.Put(b"/services/a/9", b"{}", 9)],
+    Kind.INSTANCE: [
+        c.Put(b"/services/a/%s/9" % each, b"{}", 9) for each in (b"instances", b"state")
+    ],
+    Kind.ACL_TEXT: [c.Put(TEXT, b"{}")],
     Kind.LOCK: [
         c.Put(b"/locks/a/write-1", b"v", 9),
         c.Put(b"/queues/a/claims/0000000001", b"v", 9),
@@ -129,7 +134,9 @@ EXAMPLES = {
 @pytest.mark.parametrize("kind", Kind)
 async def test_the_server_follows_the_table(here, kind):
     await lock_for_consul(here)
-    await here.do(c.SessionOpen(9, 600_000), c.MountZnodes(b"/zk"))
+    await here.do(
+        c.SessionOpen(9, 600_000), c.MountZnodes(b"/zk"), c.ChangeAccounts(c.AddRole(POLICY))
+    )
     row = TABLE[kind]
     for put in EXAMPLES[kind]:
         key, name, reset = put.key, put.key.decode(), c.Write(put, author=SYSTEM)
@@ -152,7 +159,9 @@ async def test_the_server_follows_the_table(here, kind):
             assert (here.state.get(key) is None) == row.removed
         await here.delete(name)
         assert (await set_back(here, item) is Outcome.CREATED) == row.returns
-        assert (key in here.state.session_keys(put.session)) == (kind is Kind.SESSION)
+        assert (key in here.state.session_keys(put.session)) == (
+            kind in (Kind.SESSION, Kind.INSTANCE)
+        )
 
 
 async def test_consuls_lock_is_neither_given_back_nor_taken_away(here):
@@ -382,3 +391,58 @@ async def test_a_dry_run_meets_the_quota_of_the_write(here):
     await here.ctl("mv", "/b/0", "/b/1")
     with pytest.raises(RequestError, match="quota"):
         await write(here, Change(Item(b"/b/2", b"")))
+
+
+async def test_a_live_instance_is_not_moved(here):
+    await here.do(c.SessionOpen(9, 600_000))
+    await here.put(name := INSTANCE.decode(), value=b"{}", session=9)
+    assert "live instance" in (await here.ctl("mv", name, name + "0", code=1)).stderr
+    await here.http("/copy", {"from": name, "to": name + "0", "move": True}, status=412)
+    assert [*here.keys()] == [name]
+
+
+async def test_undo_does_not_pretend_to_take_back_the_acl_of_an_implied_znode(here):
+    await here.put("/zk/a/child")
+    await here.znodes(c.SetZnodeAcl(b"/a", ANNS))
+    assert "setACL" in (await here.ctl("undo", here.state.revision, code=1)).stderr
+    await here.znodes(c.SetZnodeAcl(b"/a", BOBS))
+    assert await write(here, Change(Item(b"/zk/a", b""), delete=True)) is Outcome.DELETED
+    await here.put("/zk/a")
+    await here.ctl("undo", here.state.revision)
+
+
+async def set_policy(place, text, new=False):
+    await place.do(c.ChangeAccounts(c.SetPermissions(POLICY, (), new, (TEXT, text))))
+
+
+async def test_undo_takes_back_no_change_of_a_policy_but_the_loss_of_its_text(here):
+    await set_policy(here, b"old", new=True)
+    await set_policy(here, b"new")
+    assert "Consul's API" in (await here.ctl("undo", here.state.revision, code=1)).stderr
+    await here.delete("/")
+    await here.ctl("undo", here.state.revision)
+    assert here.state.get(TEXT).value == b"new"
+    await here.do(c.ChangeAccounts(c.DeleteRole(POLICY)))
+    await here.delete("/")
+    assert "Consul's API" in (await here.ctl("undo", here.state.revision, code=1)).stderr
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("backup", [False, True])
+async def test_an_import_writes_only_a_missing_text_of_a_policy(here, there, backup, tmp_path):
+    await set_policy(here, b"old", new=True)
+    (file := tmp_path / "keys").write_bytes(exported := await here.http("/export"))
+    command = "import", here.save(file) if backup else file, "--prefix", "/"
+    await here.delete("/")
+    await here.ctl(*command)
+    assert here.state.get(TEXT).value == b"old"
+    await set_policy(here, b"new")
+    for place in here, there:
+        assert "left out" in (await place.ctl(*command)).stderr
+        counts = json.loads(await place.http("/import", exported))
+        assert (counts["written"], counts["left_out"]) == (0, 1)
+    assert here.state.get(TEXT).value == b"new" and not there.keys()
+    await there.put("/a")
+    await there.ctl(
+        "mv", "/a", TEXT.decode(), "--overwrite", "--to-endpoints", here.endpoint, code=1
+    )

@@ -19,9 +19,11 @@ class Kind(enum.Enum):
     DATA = "plain data"
     OWNED = "a definition that acts for its owner"
     SESSION = "a key of a session"
+    INSTANCE = "a key of a live instance"
     LOCK = "a part of a lock"
     LOCKED = "a value that is locked through Consul's API"
     RECORD = "one of the cluster's own records"
+    ACL_TEXT = "the text of a policy, role or auth method of Consul"
     REVOCATION = "the revocation of a certificate"
 
 
@@ -44,9 +46,11 @@ TABLE = {
     Kind.DATA: Row(copied=True, replaced=True, pruned=True, removed=True, returns=True),
     Kind.OWNED: Row(copied=True, replaced=True, pruned=True, removed=True, returns=True),
     Kind.SESSION: Row(copied=False, replaced=False, pruned=False, removed=True, returns=True),
+    Kind.INSTANCE: Row(copied=False, replaced=False, pruned=False, removed=False, returns=True),
     Kind.LOCK: Row(copied=False, replaced=False, pruned=False, removed=False, returns=False),
     Kind.LOCKED: Row(copied=True, replaced=False, pruned=False, removed=False, returns=True),
     Kind.RECORD: Row(copied=False, replaced=False, pruned=False, removed=False, returns=True),
+    Kind.ACL_TEXT: Row(copied=True, replaced=False, pruned=False, removed=False, returns=True),
     Kind.REVOCATION: Row(copied=True, replaced=True, pruned=False, removed=False, returns=True),
 }
 
@@ -58,7 +62,7 @@ RESERVED = {
     b"/system/checks/": Kind.RECORD,
     b"/system/config/faults/": Kind.RECORD,
     b"/system/config/programs/": Kind.RECORD,
-    b"/system/consul/acl/": Kind.RECORD,
+    b"/system/consul/acl/": Kind.ACL_TEXT,
     b"/system/consul/autopilot": Kind.DATA,
     b"/system/consul/coordinates/": Kind.DATA,
     b"/system/consul/events/": Kind.RECORD,
@@ -80,6 +84,7 @@ RESERVED = {
 
 _PREFIXES = tuple(RESERVED)
 _INSTANCE = re.compile(rb"/services/[^/]+/instances/")
+_OF_INSTANCE = re.compile(rb"/services/[^/]+/(instances|state|checks)/")
 _RECIPE = re.compile(
     rb"/(locks|elections|semaphores|double-barriers|(priority-)?queues/[^/]+/claims)/"
 )
@@ -105,12 +110,14 @@ def kind_of(item: Item) -> Kind:
     name = key.rpartition(b"/")[2]
     contends = (
         details.lock_index
-        or reserved is Kind.RECORD
+        or reserved in (Kind.RECORD, Kind.ACL_TEXT)
         or _RECIPE.match(key)
         or (name == b"%x" % item.session and not key.startswith(b"/services/"))  # As in etcd.
         or (details.znode is not None and _ZNODE_CONTENDER.fullmatch(name))
     )
-    return Kind.LOCK if contends else Kind.SESSION
+    if contends:
+        return Kind.LOCK
+    return Kind.INSTANCE if _OF_INSTANCE.match(key) else Kind.SESSION
 
 
 def row_of(item: Item) -> Row:
