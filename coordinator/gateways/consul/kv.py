@@ -129,8 +129,7 @@ class _Listing:
             404 if document is None else 200,
             Holders(map(_session, kvs), delayed=False),
         )
-        view = hash(tuple([kv.key for kv in kvs]))
-        return Answer(document, index=index, keys=parts, status=status, holders=holders, view=view)
+        return Answer(document, index=index, keys=parts, status=status, holders=holders)
 
 
 def _too_many() -> ConsulError:

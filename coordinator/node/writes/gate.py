@@ -55,26 +55,6 @@ class WriteGate:
         denied: Callable[[], RequestError] | None,
     ) -> asyncio.Future[Outcome]:
         """Passes a command on to `Proposals.offer`, or raises RequestError."""
-        described = self._checked(command)
-        if (why := self._no_space()) and self._grows(described):
-            if not self._kill_switches.admit(described):
-                raise refusal(why)
-            return proposals.offer(command, deadline, denied)
-        reservation = self._admission.admit(described)
-        outcome = proposals.offer(command, deadline, denied)
-        if reservation:
-            self._admission.reserve(reservation, outcome)
-        return outcome
-
-    def rehearse(self, command: Command) -> None:
-        """Raises RequestError as `offer` would, but takes nothing from a quota."""
-        described = self._checked(command)
-        if not ((why := self._no_space()) and self._grows(described)):
-            self._admission.rehearse(described)
-        elif not self._kill_switches.admit(described):
-            raise refusal(why)
-
-    def _checked(self, command: Command) -> Description:
         described = self._state.describe(command)
         if described is None:
             raise unknown_command()
@@ -84,7 +64,15 @@ class WriteGate:
             self._alarms.require_intact()
         if self._state.version < VERSION:
             self._check_version(described)
-        return described
+        if (why := self._no_space()) and self._grows(described):
+            if not self._kill_switches.admit(described):
+                raise refusal(why)
+            return proposals.offer(command, deadline, denied)
+        reservation = self._admission.admit(described)
+        outcome = proposals.offer(command, deadline, denied)
+        if reservation:
+            self._admission.reserve(reservation, outcome)
+        return outcome
 
     def needs_space(self, encoded: bytes) -> bool:
         """Returns whether the leader refuses the command of another member while there is no space."""
