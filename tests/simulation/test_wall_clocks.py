@@ -183,3 +183,15 @@ def test_a_restored_cluster_does_not_wait_for_a_third_clock_for_ever():
         await world.until(lambda: world.scenario.oracle.machine.cluster_id > 0, CLOCKS_WAIT_S + 2)
 
     run(8, 3, work)
+
+
+def test_the_time_of_an_idle_cluster_is_set_back():
+    async def work(world: World) -> None:
+        set_clocks(world, YEAR_S)
+        assert await error_of_stamp_s(world, await world.start()) > YEAR_S / 2
+        await asyncio.sleep(3)
+        set_clocks(world, 0)
+        machine = world.scenario.oracle.machine
+        await world.until(lambda: machine.time.time_ms / 1000 < EPOCH_S + HOUR_S, 7)
+
+    run(9, 1, work)
