@@ -45,7 +45,9 @@ HOSTED = {"gateways", "features", "checks"}
 
 PACKAGES = {
     "state": allow(
-        "errors", "msgspec sortedcontainers xxhash", "time random os logging asyncio uuid secrets"
+        "errors",
+        "msgspec sortedcontainers xxhash coordinator_client._shared.snapshot_format",
+        "time random os logging asyncio uuid secrets",
     ),
     "consensus.engine": allow(
         "errors thresholds settings.core consensus metrics.measures work.freed_memory",
@@ -54,7 +56,7 @@ PACKAGES = {
     "consensus": allow(
         "errors settings.core certificates.files certificates.names certificates.revocation "
         "certificates.revoked_by_cluster certificates.validity",
-        "msgspec zstandard structlog xxhash",
+        "msgspec zstandard structlog xxhash coordinator_client._shared.snapshot_format",
     ),
     "node": allow(
         "errors thresholds settings.core metrics.measures net.naming shares state consensus.disk "
@@ -65,7 +67,9 @@ PACKAGES = {
     "node.serving.refusals": allow("errors state", "coordinator_client._shared.purposes"),
     # An edit of the client library, or of any other module, must not change what members send to each other.
     "node.messages": allow("", "msgspec"),
-    "shares": allow("errors settings.core state", "msgspec structlog"),
+    "shares": allow(
+        "errors settings.core state", "msgspec structlog coordinator_client._shared.quota_keys"
+    ),
     "work": allow("errors thresholds metrics.measures", "msgspec structlog"),
     "schemas": allow(
         "errors state.accounts state.commands state.schemas work",
@@ -80,6 +84,7 @@ PACKAGES = {
         "shares.quotas state.consul.sessions state.describing state.description state.view work "
         f"{NODE}",
         "argon2 msgspec coordinator_client._shared.diagnosis.facts coordinator_client._shared.printing "
+        "coordinator_client._shared.quota_keys "
         "coordinator_client._shared.revoked",
     ),
     "catalog": allow(
@@ -115,7 +120,7 @@ PACKAGES = {
     ),
     "gateways.consul.acl": allow(
         "access.account_changes access.api_tokens access.identity access.tokens audit.entries gateways.consul "
-        f"state.consul.sessions {GATEWAY}",
+        f"access.replacements state.consul.sessions {GATEWAY}",
         "aiohttp cryptography jwt msgspec structlog coordinator_client._shared.purposes coordinator_client.errors",
     ),
     "gateways.consul.saved_state": allow(
@@ -156,7 +161,8 @@ PACKAGES = {
         "msgspec prometheus_client structlog",
     ),
     "gateways.subtrees": allow(
-        f"api.convert api.render gateways.consul.settings gateways.zookeeper.settings state.consul.sessions {GATEWAY}",
+        f"api.convert api.render gateways.consul.settings gateways.zookeeper.settings "
+        f"gateways.consul.account_texts state.consul.sessions {GATEWAY}",
         "msgspec coordinator_client._shared.printing coordinator_client._shared.subtrees coordinator_client.pb",
     ),
     "gateways.rest": allow(
@@ -181,7 +187,8 @@ PACKAGES = {
         f"consensus.disk consensus.snapshots metrics.measures state.machine {GATEWAY}", "structlog"
     ),
     "features.quotas": allow(
-        f"metrics.families shares.quotas {GATEWAY}", "msgspec prometheus_client"
+        f"metrics.families shares.quotas {GATEWAY}",
+        "msgspec prometheus_client coordinator_client._shared.quota_keys",
     ),
     "features.webhooks": allow(
         f"metrics net.outbound net.rpc access api.render audit.entries checks gateways.rest.watch {GATEWAY}",
@@ -325,6 +332,8 @@ LIMIT_LOG = "limit_log"
 CLIENT_PACKAGES = {
     "cli": allow("coordinator_client", "click google.protobuf msgspec rich zstandard"),
     "_shared": allow(SHARED, "grpc msgspec"),
+    # It is part of the state machine.
+    "_shared.snapshot_format": allow("", "msgspec"),
     "_shared.configuration": allow(SHARED, "dotenv javaproperties jsonschema_rs msgspec yaml"),
     "_shared.diagnosis": allow("coordinator_client._shared.diagnosis", "msgspec"),
     "_shared.diagnosis.replies": allow(SHARED, "google.protobuf msgspec"),

@@ -24,9 +24,12 @@ from coordinator.state.commands import (
     GrantPermission,
     GrantRole,
     MountZnodes,
+    ReplaceToken,
     RevokePermission,
     RevokeRole,
     SetAlarm,
+    SetPermissions,
+    SetRoles,
     unhandled,
 )
 from coordinator.state.model import Access, signed_id
@@ -100,6 +103,12 @@ def _describe_accounts(command: ChangeAccounts) -> Event:
             )
         case RevokePermission(role=role, key=key, end=end):
             return change_of_keys("revoke permission", key, end, role=role)
+        case SetPermissions(role=role):
+            return change("set permissions", role=role)
+        case SetRoles(user=user):
+            return change("set roles", user=user)
+        case ReplaceToken(user=user, token=token):
+            return change("change token", user=user, token=token.id[:8])
         case EnableAuth():
             return change("enable authentication")
         case DisableAuth():

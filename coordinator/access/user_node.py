@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import hmac
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from functools import partial
 from types import TracebackType
 from typing import Any, TypeVar
@@ -30,6 +30,7 @@ from coordinator.access.changes import (
 from coordinator.access.channels import need_of, need_of_pattern, visible
 from coordinator.access.examination import fullest, without_details
 from coordinator.access.opened import Opened, user_changed
+from coordinator.access.replacements import steps_of
 from coordinator.access.user_quotas import UserQuotas
 from coordinator.audit.entries import Event, host_of
 from coordinator.audit.log import Record
@@ -59,6 +60,7 @@ from coordinator.settings.core import Limits, Timing
 from coordinator.shares.fairness import Pool
 from coordinator.state.accounts import Accounts, Concerned, Need, Rights, may_use
 from coordinator.state.commands import (
+    ChangeAccounts,
     ClientCommand,
     Command,
     DisableAuth,
@@ -67,6 +69,8 @@ from coordinator.state.commands import (
     Range,
     RequestId,
     Selector,
+    SetPermissions,
+    SetRoles,
     Txn,
     Write,
 )
@@ -252,6 +256,14 @@ class UserNode:
 
         return UserNode(self._node, SYSTEM, record, login_required=self._login_required)
 
+    def writing_for(self, owner: str, keys: Sequence[bytes]) -> _Recorded:
+        """Requires root, and records a write in another's name, as history won't show this user. `keys`: ascending."""
+        self.require_root()
+        name, end = SYSTEM_NAME if owner == SYSTEM else owner, keys[-1] + b"\0"
+        return self._recorded(
+            change_of_keys("write for owner", keys[0], end, owner=name, keys=str(len(keys)))
+        )
+
     def require_user(self) -> None:
         """Raises RequestError if authentication is on and the caller is not one of the users."""
         if not self.rights.root and self._node.state.accounts.user(self._user) is None:
@@ -349,11 +361,22 @@ class UserNode:
             raise _always_on()
         return asyncio.ensure_future(self._administer(command, describe_command(command), deadline))
 
+    async def rehearse(self, write: Write) -> None:
+        self._authorise(write)
+        await self._node.rehearse(msgspec.structs.replace(write, author=self._user))
+
     async def _administer(self, command: ClientCommand, event: Event, deadline: float) -> Outcome:
-        with self._recorded(event) as recorded:
+        events = [event]
+        if isinstance(whole := getattr(command, "change", None), SetPermissions | SetRoles):
+            # Operators search the audit log for who has granted a key or a role.
+            giving, taking = steps_of(self._node.state.accounts, whole)
+            events += [describe_command(ChangeAccounts(each)) for each in giving + taking]
+        with ExitStack() as stack:
+            records = [stack.enter_context(self._recorded(each)) for each in reversed(events)]
             outcome = await self._node.propose(command, deadline)
             if isinstance(outcome.result, Failure):
-                recorded.failed(outcome.result.code.name)
+                for recorded in records:
+                    recorded.failed(outcome.result.code.name)
         return outcome
 
     def before_znode_write(

@@ -18,11 +18,12 @@ from coordinator.node.interface import UncheckedNode
 from coordinator.node.serving.failures import error_of
 from coordinator.node.serving.requests import check_key_size
 from coordinator.shares import quotas
-from coordinator.shares.quotas import PrefixQuota, UserQuota
 from coordinator.state.commands import DeleteRange, Put, Range, Selector, Write
 from coordinator.state.model import DELETED, SYSTEM
 from coordinator.state.results import DeleteResult, Failure, Outcome
 from coordinator.state.view import with_prefix
+from coordinator_client._shared import quota_keys
+from coordinator_client._shared.quota_keys import PrefixQuota, UserQuota
 
 if TYPE_CHECKING:
     from coordinator.access.user_node import UserNode
@@ -93,16 +94,19 @@ class UserQuotas:
         if self._user.rights.root:
             names = {*held, *shares.writes, *state.key_holdings.by_author}
             names = names.union(state.session_holdings.by_author) - {SYSTEM, DELETED}
-        return [
-            Usage(
-                name,
+        stored = {
+            name: (
                 state.key_holdings.of(name).count,
                 state.session_holdings.of(name).count,
                 state.space_of(name),
-                shares.writes[name],
-                **held[name],
             )
-            for name in nlargest(USERS_MAX, sorted(names), state.space_of)
+            for name in names
+        }
+        if self._user.rights.root and any(rest := state.held_by_nobody()):
+            stored[""] = rest
+        return [
+            Usage(name, *stored[name], shares.writes[name], **held[name])
+            for name in nlargest(USERS_MAX, sorted(stored), lambda name: stored[name][2])
         ]
 
     def refusals(self) -> tuple[Mapping[tuple[str, str], int], Mapping[str, int]]:
@@ -156,7 +160,7 @@ class UserQuotas:
         self._user.require_root()
         if bool(prefix) == bool(user):
             raise invalid("prefix", "either it or user must be given, and not be empty")
-        key = quotas.PREFIXES + prefix if prefix else quotas.USERS + user.encode()
+        key = quota_keys.PREFIXES + prefix if prefix else quota_keys.USERS + user.encode()
         check_key_size(self._user.limits, "prefix" if prefix else "user", key)
         return key
 

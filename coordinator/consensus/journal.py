@@ -57,13 +57,14 @@ MEMBERS: Final = b"\x02"
 REGULAR_2: Final = b"\x03"
 REGULAR_3: Final = b"\x04"
 REGULAR_4: Final = b"\x05"
+REGULAR_5: Final = b"\x06"
 """First byte of an entry's content: an entry of the application, a leader's no-op, or a member set.
 
-REGULAR_2 to REGULAR_4 are entries of the application, too. A member stops when it receives an entry of a kind that its
+REGULAR_2 to REGULAR_5 are entries of the application, too. A member stops when it receives an entry of a kind that its
 program does not know, so programs that don't know that version of the application can't ignore the entry and diverge.
 """
-KINDS: Final = (REGULAR, NO_OP, MEMBERS, REGULAR_2, REGULAR_3, REGULAR_4)
-APPLICATION_KINDS: Final = (REGULAR, REGULAR_2, REGULAR_3, REGULAR_4)
+KINDS: Final = (REGULAR, NO_OP, MEMBERS, REGULAR_2, REGULAR_3, REGULAR_4, REGULAR_5)
+APPLICATION_KINDS: Final = (REGULAR, REGULAR_2, REGULAR_3, REGULAR_4, REGULAR_5)
 """By the version of the application, from 1 on."""
 _FORMATS: Final = dict(zip(APPLICATION_KINDS, FORMAT_VERSIONS, strict=True))
 """The format of the files that may contain an entry of each kind."""

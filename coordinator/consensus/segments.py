@@ -7,7 +7,7 @@ after a torn one takes time in proportion to the size of the file.
 
 Zeros may follow the last frame: space that was reserved for more of them (`disk.py`).
 
-Formats 3 to 5 are the same, and may also contain entries of the kinds REGULAR_2 to REGULAR_4 (`journal.py`). Programs
+Formats 3 to 6 are the same, and may also contain entries of the kinds REGULAR_2 to REGULAR_5 (`journal.py`). Programs
 that don't know such entries don't know their format either, and refuse the file.
 """
 
@@ -21,7 +21,7 @@ from typing import Protocol
 from coordinator.consensus.disk import Disk
 from coordinator.errors import DamageError, NewerFormat
 
-FORMAT_VERSIONS = (2, 3, 4, 5)
+FORMAT_VERSIONS = (2, 3, 4, 5, 6)
 PREFIX = "journal-"
 UNFINISHED = "journal.new"
 """Name of a new file until its first frame is on disk."""

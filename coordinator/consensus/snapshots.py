@@ -8,9 +8,7 @@ is used.
 
 from __future__ import annotations
 
-import hashlib
 import io
-import struct
 from collections.abc import Container, Iterable, Iterator
 
 import msgspec
@@ -23,13 +21,16 @@ from coordinator.consensus.member_set import MemberSet
 from coordinator.errors import DamageError, NewerFormat
 from coordinator.settings.core import KIB, MIB
 from coordinator_client._shared.sizes import size_text
+from coordinator_client._shared.snapshot_format import (
+    FILE_MAGIC,
+    FORMAT_VERSION,
+    HEADER,
+    SLICE,
+    TRAILER,
+    TRAILER_MAGIC,
+    new_digest,
+)
 
-FORMAT_VERSION = 2
-_MAGIC = b"CRDSNAP\n"
-_HEADER = struct.Struct("<8sHI")
-_TRAILER = struct.Struct("<4s16s")
-_TRAILER_MAGIC = b"\xc0End"
-_SLICE = struct.Struct("<I")
 _SLICE_SIZE_BYTES_MAX = 64 * MIB
 _DESCRIPTION_SIZE_BYTES_MAX = 1 * MIB
 _BLOCK = 256 * KIB
@@ -111,7 +112,7 @@ class SnapshotStore:
 
     def unchecked_slices(self, name: str) -> Iterator[bytes]:
         """Like `slices`, for a file that has failed the `check`. Their content may be wrong."""
-        if (size := self._disk.size(name)) < _HEADER.size + _TRAILER.size:
+        if (size := self._disk.size(name)) < HEADER.size + TRAILER.size:
             raise _damage(name, "it ends early")
         return self._slices(name, size)
 
@@ -119,8 +120,8 @@ class SnapshotStore:
         source = zstandard.ZstdDecompressor().stream_reader(
             io.BufferedReader(_FileReader(self._disk, name, file_size), _BLOCK)
         )
-        while header := _read_exactly(source, _SLICE.size, name, may_end=True):
-            (size,) = _SLICE.unpack(header)
+        while header := _read_exactly(source, SLICE.size, name, may_end=True):
+            (size,) = SLICE.unpack(header)
             if size > _SLICE_SIZE_BYTES_MAX:
                 raise _damage(name, f"a slice of {size_text(size)} is too large")
             yield _read_exactly(source, size, name)
@@ -183,19 +184,19 @@ class SnapshotStore:
     def check(self, name: str) -> Snapshot:
         """Reads a snapshot file to its end and checks all of it. Raises DamageError or OSError."""
         size = self._disk.size(name)
-        body = size - _TRAILER.size
-        digest = hashlib.blake2b(digest_size=16)
+        body = size - TRAILER.size
+        digest = new_digest()
         for offset in range(0, max(0, body), _BLOCK):
             digest.update(self._disk.read(name, offset, min(_BLOCK, body - offset)))
         trailer = self._disk.read(name, body) if body > 0 else b""
-        if trailer != _TRAILER.pack(_TRAILER_MAGIC, digest.digest()):
+        if trailer != TRAILER.pack(TRAILER_MAGIC, digest.digest()):
             raise _damage(name, "its checksum is wrong")
-        magic, version, about_size = _HEADER.unpack(self._disk.read(name, 0, _HEADER.size))
-        if magic != _MAGIC or about_size > min(_DESCRIPTION_SIZE_BYTES_MAX, body - _HEADER.size):
+        magic, version, about_size = HEADER.unpack(self._disk.read(name, 0, HEADER.size))
+        if magic != FILE_MAGIC or about_size > min(_DESCRIPTION_SIZE_BYTES_MAX, body - HEADER.size):
             raise _damage(name, "it does not begin like a snapshot")
         if version != FORMAT_VERSION:
             raise NewerFormat(name, version, FORMAT_VERSION)
-        about = self._disk.read(name, _HEADER.size, about_size)
+        about = self._disk.read(name, HEADER.size, about_size)
         try:
             description = msgspec.msgpack.decode(about, type=Description)
         except (ValueError, RecursionError) as error:
@@ -207,17 +208,17 @@ class _Encoder:
     """Returns the parts of a file: the header, the slices, and the end."""
 
     def __init__(self, description: Description) -> None:
-        self._digest = hashlib.blake2b(digest_size=16)
+        self._digest = new_digest()
         self._compressor = zstandard.ZstdCompressor(level=1).compressobj()
         about = msgspec.msgpack.encode(description)
-        self.header = self._hashed(_HEADER.pack(_MAGIC, FORMAT_VERSION, len(about)) + about)
+        self.header = self._hashed(HEADER.pack(FILE_MAGIC, FORMAT_VERSION, len(about)) + about)
 
     def add(self, piece: bytes) -> bytes:
-        return self._hashed(self._compressor.compress(_SLICE.pack(len(piece)) + piece))
+        return self._hashed(self._compressor.compress(SLICE.pack(len(piece)) + piece))
 
     def end(self) -> bytes:
         rest = self._hashed(self._compressor.flush())
-        return rest + _TRAILER.pack(_TRAILER_MAGIC, self._digest.digest())
+        return rest + TRAILER.pack(TRAILER_MAGIC, self._digest.digest())
 
     def _hashed(self, content: bytes) -> bytes:
         self._digest.update(content)
@@ -281,9 +282,9 @@ class _FileReader(io.RawIOBase):
     def __init__(self, disk: Disk, name: str, size: int) -> None:
         self._disk = disk
         self._name = name
-        _, _, about_size = _HEADER.unpack(disk.read(name, 0, _HEADER.size))
-        self._end = size - _TRAILER.size
-        self._offset = min(_HEADER.size + about_size, self._end)
+        _, _, about_size = HEADER.unpack(disk.read(name, 0, HEADER.size))
+        self._end = size - TRAILER.size
+        self._offset = min(HEADER.size + about_size, self._end)
 
     def readable(self) -> bool:
         return True

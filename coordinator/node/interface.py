@@ -30,7 +30,7 @@ from coordinator.node.reads.watches import Allows, Filter, Watcher, WatchStream
 from coordinator.settings.core import Limits, Timing
 from coordinator.shares.fairness import Pool, Shares
 from coordinator.state.accounts import Accounts, Concerned
-from coordinator.state.commands import ClientCommand, Range, RequestId, Selector, Txn
+from coordinator.state.commands import ClientCommand, Range, RequestId, Selector, Txn, Write
 from coordinator.state.model import SYSTEM, Batch, Cause, KeyValue, Session
 from coordinator.state.past import Change
 from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, TxnResult
@@ -302,6 +302,10 @@ class Node(Protocol):
 
         A caller that stops waiting should cancel the future, so that a proposal that was not sent yet is dropped.
         """
+        ...
+
+    async def rehearse(self, write: Write) -> None:
+        """Raises RequestError if rights, limits, quotas or schemas would refuse a write now. Proposes nothing."""
         ...
 
     def before_znode_write(

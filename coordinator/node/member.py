@@ -577,6 +577,12 @@ class MemberNode:
             self.measures.proposals_failed[error.reason] += 1
             raise
 
+    async def rehearse(self, write: Write) -> None:
+        state = self.state
+        self._gate.rehearse(write)
+        while self._prove and not schemas.would_be_proven(write, state.get, state.revision + 1):
+            write = await self._prove(write, state.get, state.accounts.rights(write.author))
+
     def before_znode_write(
         self, session: int, sequence: int, read: Callable[[], None] | None
     ) -> None:

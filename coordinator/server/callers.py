@@ -10,6 +10,7 @@ from typing import Any
 
 from coordinator.access.control import AccessControl
 from coordinator.access.opened import Opened
+from coordinator.access.tokens import hash_of_secret
 from coordinator.access.user_catalog import UserCatalog
 from coordinator.access.user_node import UserNode, login_required
 from coordinator.errors import RequestError
@@ -92,6 +93,15 @@ class Client:
 
     def check(self) -> None:
         self.user_of(self)
+
+    def token_left_user(self) -> bool:
+        """Returns whether the client's token has got another user since it was identified, or its user is deleted."""
+        node = self._node
+        if node is None or not (self._token and node.user and node.state.accounts.enabled):
+            return False
+        accounts = node.state.accounts
+        found = accounts.token_with(hash_of_secret(self._token))
+        return accounts.user(node.user) is None if found is None else found[0] != node.user
 
     def identify(self) -> UserNode:
         """Finds out who the client is now. Raises RequestError if it is refused, or has lost its user."""

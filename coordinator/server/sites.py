@@ -13,6 +13,7 @@ from aiohttp import BasicAuth, hdrs, web
 
 from coordinator.access.browsers import HEADERS, check_name, check_page
 from coordinator.access.control import AccessControl
+from coordinator.access.identity import invalid_token
 from coordinator.errors import RequestError, Status, invalid, too_many_bytes
 from coordinator.gateways.interface import ANONYMOUS_SIZE_BYTES_MAX, STALE, Caller
 from coordinator.net.http.listener import REFUSAL, HttpListener, Route, Stopping
@@ -116,14 +117,30 @@ class HttpSite:
                 await caller.node.read(local=False, min_revision=0, deadline=deadline)
             return _protected(await handler(request, caller))
 
-        self.open_route(method, path, answer)
+        self.open_route(method, path, answer, repeats_writes=True)
 
-    def open_route(self, method: str, path: str, handler: Route) -> None:
+    def open_route(
+        self, method: str, path: str, handler: Route, *, repeats_writes: bool = False
+    ) -> None:
+        async def as_one_user(request: web.Request) -> web.StreamResponse:
+            """Serves a request again if its token has left its user: a deleted user finds only empty lists."""
+            reads, node = request.method == hdrs.METH_GET, self._server.node
+            while True:
+                _IDENTIFIED.set(None)
+                revision = node.state.accounts.revision
+                try:
+                    response = await handler(request)
+                    if response.prepared or not (reads and self._token_left_user(revision)):
+                        return response
+                except RequestError as error:
+                    refused = repeats_writes and error.status is Status.PERMISSION_DENIED
+                    if not ((reads or refused) and self._token_left_user(revision)):
+                        raise
+
         async def answer(request: web.Request) -> web.StreamResponse:
             CLIENT.set(request.remote or "")
-            _IDENTIFIED.set(None)
             try:
-                response = await handler(request)
+                response = await as_one_user(request)
             except Stopping:
                 return _protected(self._errors(stopping(), request))
             except RequestError as error:
@@ -137,6 +154,10 @@ class HttpSite:
             return response
 
         self._server.listener.route(method, path, answer)
+
+    def _token_left_user(self, accounts_revision: int) -> bool:
+        changed = self._server.node.state.accounts.revision != accounts_revision
+        return changed and (client := _IDENTIFIED.get()) is not None and client.token_left_user()
 
     async def caller_of(
         self,
@@ -160,9 +181,9 @@ class HttpSite:
         if request.body_exists and not client.known:
             # No share limits these, so a burst of log-ins would run in one iteration of the loop.
             await Pace("").pause()
+        _IDENTIFIED.set(client)
         if request.body_exists and not public:
             client.node.require_user()
-        _IDENTIFIED.set(client)
         return client
 
     async def _identify(self, request: web.Request, user: Callable[[], str] | None) -> Client:
@@ -240,6 +261,8 @@ class HttpSite:
     ) -> Iterator[None]:
         assert isinstance(caller, Client)
         server = self._server
+        if caller.token_left_user():
+            raise invalid_token()
         if server.waiting.full:
             raise RequestError(
                 Status.RESOURCE_EXHAUSTED,

@@ -28,6 +28,7 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM, Access
 from coordinator.state.results import Outcome
 from coordinator.state.sessions import RESULTS_SIZE_BYTES_MAX, returns_keys
+from coordinator_client._shared import quota_keys
 
 SESSIONS = "sessions"
 
@@ -77,9 +78,16 @@ class Admission:
             if command.request is not None and self._state.has_result(command.request):
                 return None
             raise
-        if author:
-            self._shares.writes[author] += 1
+        self._shares.writes[author] += 1
         return reservation
+
+    def rehearse(self, command: Description) -> None:
+        """Raises RequestError if a command would be refused even after a pause. It does not count as a write."""
+        if command.author is not None and command.author != SYSTEM:
+            self._check_room(command, command.author)
+            quota = self._quotas.users.get(command.author)
+            if quota is not None and quota.writes_per_s == 0 and not _changes_quotas(command):
+                raise self._quotas.refusal("user", command.author, "writes_per_s", 0)
 
     def reserve(self, reservation: Reservation, outcome: asyncio.Future[Outcome]) -> None:
         """Counts what a command may take until it has an outcome."""
@@ -98,15 +106,17 @@ class Admission:
             self._check_sessions(author)
             if author:
                 reservation = {(author, SESSIONS): 1, SESSIONS: 1}
-        self._check_counters(command.counted_keys, author)
-        if self._contested and self._shares.competes(author):
-            self._check_space(command, author)
-        if self._quotas.prefixes:
-            reservation.update(self._check_prefixes(command))
+        reservation.update(self._check_room(command, author))
         quota = self._quotas.users.get(author)
         if quota is not None and quota.writes_per_s is not None and not _changes_quotas(command):
             self._check_rate(author, quota.writes_per_s)
         return reservation
+
+    def _check_room(self, command: Description, author: str) -> Reservation:
+        self._check_counters(command.counted_keys, author)
+        if self._contested and self._shares.competes(author):
+            self._check_space(command, author)
+        return self._check_prefixes(command) if self._quotas.prefixes else {}
 
     def _check_sessions(self, author: str) -> None:
         state, limit = self._state, self._limits.sessions_max
@@ -166,7 +176,7 @@ class Admission:
         for changes in changes_of(command.effect, self._state):
             growth: dict[LimitedPrefix, tuple[int, int]] = {}
             for key, count, size in changes:
-                if not key.startswith(quotas.ROOT):
+                if not key.startswith(quota_keys.ROOT):
                     for limited in table.covering(key):
                         before = growth.get(limited, (0, 0))
                         growth[limited] = before[0] + count, before[1] + size
@@ -200,5 +210,5 @@ def _changes_quotas(command: Description) -> bool:
     """Returns whether a command writes or deletes one quota, and does nothing else."""
     op = command.effect
     if isinstance(op, DeleteRange):
-        return op.selector.end is None and op.selector.key.startswith(quotas.ROOT)
-    return isinstance(op, Put) and op.key.startswith(quotas.ROOT)
+        return op.selector.end is None and op.selector.key.startswith(quota_keys.ROOT)
+    return isinstance(op, Put) and op.key.startswith(quota_keys.ROOT)

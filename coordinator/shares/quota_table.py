@@ -9,12 +9,13 @@ import structlog
 
 from coordinator.errors import RequestError
 from coordinator.shares import quotas
-from coordinator.shares.quotas import PrefixQuota, QuotaT, UserQuota
 from coordinator.state.commands import Range
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Batch, KeyValue
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
+from coordinator_client._shared import quota_keys
+from coordinator_client._shared.quota_keys import PrefixQuota, QuotaT, UserQuota
 
 PAGE_KEYS = 5_000
 """Keys that are measured at once, in about two milliseconds."""
@@ -78,7 +79,7 @@ class QuotaTable:
                     for limited in self.covering(key):
                         if limited.measured_to is None or key <= limited.measured_to:
                             limited.size_bytes += size_of(event.kv) - size_of(event.prev)
-                if key.startswith(quotas.ROOT):
+                if key.startswith(quota_keys.ROOT):
                     self._define(key, event.kv)
                     changed = True
         if changed:
@@ -90,7 +91,7 @@ class QuotaTable:
         self.prefixes.clear()
         self._lengths.clear()
         self._unmeasured.clear()
-        for root in (quotas.PREFIXES, quotas.USERS):
+        for root in (quota_keys.PREFIXES, quota_keys.USERS):
             for kv in self._read(Range(with_prefix(root), limit=quotas.QUOTAS_MAX)).kvs:
                 self._define(kv.key, kv)
         self.measure()
@@ -120,10 +121,10 @@ class QuotaTable:
         return found
 
     def _define(self, key: bytes, kv: KeyValue | None) -> None:
-        if key.startswith(quotas.PREFIXES):
-            self._limit_prefix(key.removeprefix(quotas.PREFIXES), _quota_in(kv, PrefixQuota))
-        elif key.startswith(quotas.USERS):
-            user = key.removeprefix(quotas.USERS).decode(errors="replace")
+        if key.startswith(quota_keys.PREFIXES):
+            self._limit_prefix(key.removeprefix(quota_keys.PREFIXES), _quota_in(kv, PrefixQuota))
+        elif key.startswith(quota_keys.USERS):
+            user = key.removeprefix(quota_keys.USERS).decode(errors="replace")
             self.users.pop(user, None)
             quota = _quota_in(kv, UserQuota)
             if user and quota is not None and len(self.users) < quotas.QUOTAS_MAX:
@@ -145,7 +146,7 @@ class QuotaTable:
 def _quota_in(kv: KeyValue | None, kind: type[QuotaT]) -> QuotaT | None:
     if kv is None:
         return None
-    quota = quotas.read_quota(kv.value, kind)
+    quota = quota_keys.read_quota(kv.value, kind)
     if quota is None:
         log.warning("a quota is not valid, and is ignored", key=quotas.text_of(kv.key[:200]))
     return quota

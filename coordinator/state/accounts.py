@@ -33,9 +33,12 @@ from coordinator.state.commands import (
     Op,
     Put,
     Range,
+    ReplaceToken,
     RevokePermission,
     RevokeRole,
     Selector,
+    SetPermissions,
+    SetRoles,
 )
 from coordinator.state.copy_on_write import CopyOnWriteMap, FrozenMap
 from coordinator.state.digest import RECORD_OVERHEAD_BYTES, encode, hash_of
@@ -462,6 +465,8 @@ class Accounts:
         """Makes a change, unless it can't be made. `store_revision`: see `User.created_revision`."""
         if isinstance(change, AddUser):
             return self._add_user(change, store_revision) or Done()
+        if isinstance(change, SetRoles):
+            return self._replace_roles(change, store_revision) or Done()
         return _CHANGES[type(change)](self, change) or Done()
 
     def take_concerned(self) -> Concerned:
@@ -601,6 +606,21 @@ class Accounts:
         self._set_roles(user, [name for name in user.roles if name != change.role])
         return None
 
+    def _replace_roles(self, change: SetRoles, store_revision: int) -> Failure | None:
+        if self.enabled and change.user == ROOT and ROOT not in change.roles:
+            return _PROTECTED
+        if len(change.roles) > ROLES_PER_USER_MAX:
+            return _full("roles of one user", ROLES_PER_USER_MAX)
+        if any(role != ROOT and role not in self._roles for role in change.roles):
+            return _NO_ROLE
+        if change.new and (refused := self._add_user(AddUser(change.user), store_revision)):
+            return refused
+        if (user := self._users.get(change.user)) is None:
+            return _NO_USER
+        self._changed(user=user.name)
+        self._set_roles(user, sorted(set(change.roles)))
+        return None
+
     def _set_roles(self, user: User, roles: list[str]) -> None:
         self._set(self._users, user.name, msgspec.structs.replace(user, roles=tuple(roles)))
 
@@ -619,10 +639,18 @@ class Accounts:
         found = self._tokens.get(change.id)
         user = None if found is None else self._users.get(found[0])
         if found is None or user is None:
-            return Failure(Code.TOKEN_NOT_FOUND, "the token does not exist")
+            return _NO_TOKEN
         place = user.tokens.index(found[1])
         self._set_tokens(user, user.tokens[:place] + user.tokens[place + 1 :], found[1], -1)
         return None
+
+    def _replace_token(self, change: ReplaceToken) -> Failure | None:
+        user, token = change.user, change.token
+        if self._token_ids.get(token.hash) != token.id:
+            return _NO_TOKEN
+        if user not in self._users:
+            return _NO_USER
+        return self._delete_token(DeleteToken(token.id)) or self._add_token(AddToken(user, token))
 
     def _set_tokens(
         self, user: User, tokens: tuple[ApiToken, ...], token: ApiToken, sign: int
@@ -686,6 +714,19 @@ class Accounts:
         self._set(self._roles, role.name, Role(role.name, left))
         return None
 
+    def _replace_permissions(self, change: SetPermissions) -> Failure | None:
+        by_keys = {_place(each): each for each in change.permissions}
+        if len(by_keys) > PERMISSIONS_PER_ROLE_MAX:
+            return _full("permissions of one role", PERMISSIONS_PER_ROLE_MAX)
+        if change.new and (refused := self._add_role(AddRole(change.role))):
+            return refused
+        if change.role not in self._roles:
+            return _NO_ROLE
+        self._changed(role=change.role)
+        permissions = tuple(by_keys[place] for place in sorted(by_keys))
+        self._set(self._roles, change.role, Role(change.role, permissions))
+        return None
+
     def _enable(self, change: EnableAuth) -> Failure | None:
         if self.enabled:
             return None
@@ -730,12 +771,15 @@ _CHANGES: dict[type, Callable[[Accounts, Any], Failure | None]] = {
     DeleteRole: Accounts._delete_role,
     GrantPermission: Accounts._grant_permission,
     RevokePermission: Accounts._revoke_permission,
+    SetPermissions: Accounts._replace_permissions,
+    ReplaceToken: Accounts._replace_token,
     EnableAuth: Accounts._enable,
     DisableAuth: Accounts._disable,
 }
 
 _NO_USER = Failure(Code.USER_NOT_FOUND, "the user does not exist")
 _NO_ROLE = Failure(Code.ROLE_NOT_FOUND, "the role does not exist")
+_NO_TOKEN = Failure(Code.TOKEN_NOT_FOUND, "the token does not exist")
 _INVALID_NAME = Failure(Code.INVALID_NAME, "a name must not be empty or contain the character NUL")
 _PROTECTED = Failure(
     Code.ROOT_PROTECTED,

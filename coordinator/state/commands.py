@@ -547,6 +547,35 @@ class DisableAuth(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="a
     """Turns authentication off."""
 
 
+class SetPermissions(msgspec.Struct, frozen=True, array_like=True, tag="rs"):
+    """Replaces all permissions of a role. With `new`, it adds the role, which must not exist."""
+
+    role: str
+    permissions: tuple[Permission, ...]
+    new: bool = False
+    note: tuple[bytes, bytes] | None = None
+    """A key and a value that describe the account. They are written if the change is made."""
+
+
+class SetRoles(msgspec.Struct, frozen=True, array_like=True, tag="us"):
+    """Replaces all roles of a user. With `new`, it adds the user, who must not exist, without a password."""
+
+    user: str
+    roles: tuple[str, ...]
+    new: bool = False
+    note: tuple[bytes, bytes] | None = None
+    """As in `SetPermissions`."""
+
+
+class ReplaceToken(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="ks"):
+    """Replaces the API token that has the same id and hash, and gives it to this user."""
+
+    user: str
+    token: ApiToken
+
+
+Replacement = SetPermissions | SetRoles | ReplaceToken
+"""Each does at once what takes several of the other changes; see `access/replacements.py`."""
 AccountChange = (
     AddUser
     | DeleteUser
@@ -561,7 +590,14 @@ AccountChange = (
     | RevokePermission
     | EnableAuth
     | DisableAuth
+    | Replacement
 )
+
+
+def note_of(change: AccountChange) -> Put | None:
+    """Returns the write that belongs to a change."""
+    note = change.note if isinstance(change, SetPermissions | SetRoles) else None
+    return None if note is None else Put(*note)
 
 
 class ChangeAccounts(msgspec.Struct, frozen=True, array_like=True, tag="ac"):

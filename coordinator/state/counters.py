@@ -10,9 +10,7 @@ from collections.abc import Iterable
 
 from coordinator.state.keyspace import Keyspace
 from coordinator.state.view import prefix_end
-
-FLOOR = b"floor"
-"""The floor is stored as the counter with this name. No parent has it, as it does not end with a slash."""
+from coordinator_client._shared.snapshot_format import FLOOR as FLOOR
 
 
 def next_number(keyspace: Keyspace, parent: bytes) -> int:

@@ -89,6 +89,11 @@ def _close(command: c.SessionClose, _: bytes) -> Description:
 
 def _change_accounts(command: c.ChangeAccounts, _: bytes) -> Description:
     any_change = Description(Proposer.ROOT, command.author, repairs=True)
+    if (note := c.note_of(command.change)) is not None:
+        # It is not among the `puts`, as rights must be revocable while there is no space.
+        any_change = replace(any_change, effect=note)
+    if isinstance(command.change, c.Replacement):
+        return replace(any_change, version=model.REPLACEMENTS_VERSION)
     if isinstance(command.change, (c.AddToken, c.DeleteToken)):
         return replace(any_change, version=model.IDENTITY_VERSION)
     return replace(any_change, version=2, too_early=NEEDS_ACCOUNTS)

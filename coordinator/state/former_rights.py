@@ -18,6 +18,8 @@ from coordinator.state.commands import (
     GrantPermission,
     RevokePermission,
     RevokeRole,
+    SetPermissions,
+    SetRoles,
 )
 from coordinator.state.holdings import CATALOG
 from coordinator.state.model import Access, FormerRights, LostRight, Permission, User
@@ -69,15 +71,15 @@ def since(accounts: Accounts, author: str, revision: int) -> Rights:
 
 def _losing(accounts: Accounts, change: AccountChange, authors: Collection[str]) -> Iterator[User]:
     """Yields the authors whom a change may leave with fewer rights to the catalog."""
-    if isinstance(change, DeleteUser | RevokeRole):
+    if isinstance(change, DeleteUser | RevokeRole | SetRoles):
         name = change.name if isinstance(change, DeleteUser) else change.user
         if name in authors and (user := accounts.user(name)) is not None:
             yield user
-    elif isinstance(change, DeleteRole | GrantPermission | RevokePermission):
+    elif isinstance(change, DeleteRole | GrantPermission | RevokePermission | SetPermissions):
         name = change.name if isinstance(change, DeleteRole) else change.role
         if (role := accounts.role(name)) is None:
             return
-        if not isinstance(change, DeleteRole):
+        if isinstance(change, GrantPermission | RevokePermission):
             # A new permission replaces that for the same keys.
             keys = change.permission if isinstance(change, GrantPermission) else change
             old = (p for p in role.permissions if (p.key, p.end) == (keys.key, keys.end))

@@ -235,6 +235,16 @@ class StateMachine:
         """The size of the stored results of all numbered writes."""
         return self._sessions.results_size_bytes
 
+    def held_by_nobody(self) -> tuple[int, int, int]:
+        """Returns the number of keys and of sessions that are in no holding, and their size with that of counters."""
+        keys, sessions = self.key_holdings.by_author, self.session_holdings.by_author
+        size_bytes = self._keyspace.live_size_bytes + self._sessions.size_bytes
+        return (
+            self.key_count - sum(each.count for each in keys.values()),
+            self.session_count - sum(each.count for each in sessions.values()),
+            size_bytes - sum(map(self.space_of, {*keys, *sessions})),
+        )
+
     def space_of(self, author: str) -> int:
         """Returns how much of `size_bytes` an author's keys, sessions and stored results take."""
         sessions = self.session_holdings.of(author)
@@ -668,6 +678,8 @@ class StateMachine:
             result = former_rights.change_accounts(self.accounts, change, authors, self.revision)
         if isinstance(change, DeleteUser) and not isinstance(result, Failure):
             self._sessions.disown(change.name)
+        if (note := commands.note_of(change)) is not None and not isinstance(result, Failure):
+            return self._write(Write(note, author=command.author))
         return result
 
     def _use_version(self, command: UseVersion) -> Result:

@@ -3,18 +3,27 @@
 from __future__ import annotations
 
 import enum
-from typing import Annotated
 
 import msgspec
 
-VERSION = 4
+from coordinator_client._shared.snapshot_format import CONTAINER as CONTAINER
+from coordinator_client._shared.snapshot_format import SYSTEM as SYSTEM
+from coordinator_client._shared.snapshot_format import Acl as Acl
+from coordinator_client._shared.snapshot_format import DetailedKeyValue as DetailedKeyValue
+from coordinator_client._shared.snapshot_format import KeyValue as KeyValue
+from coordinator_client._shared.snapshot_format import Stamp as Stamp
+from coordinator_client._shared.snapshot_format import Znode as Znode
+from coordinator_client._shared.snapshot_format import ZnodeStep as ZnodeStep
+
+VERSION = 5
 """The newest version of the state that this program knows. It decides what commands and snapshots may contain:
 
 1. keys, sessions, results and counters;
 2. users and roles, who changed a key and when, alarms that operators raise, and schemas of documents;
 3. the archive of earlier versions of documents and flags, details of keys, and znodes;
 4. users deleted in steps, nonces of numbered writes, a time that can be set back, writes that restore keys with their
-   ACLs and counters, and the former rights of authors.
+   ACLs and counters, and the former rights of authors;
+5. commands that replace the permissions of a role, the roles of a user, or a token.
 
 A cluster uses a version when all its members know it. From then on, older programs can't take part: they stop when they
 receive an entry that requires the version (`Consensus.propose`), and refuse files with such entries.
@@ -35,11 +44,11 @@ FORMER_RIGHTS_VERSION = 4
 """The version of the state from which on there are `FormerRights`, and Consul's sessions outlast their token."""
 DELETION_STEPS_VERSION = 4
 """The version of the state from which on a user with many sessions is deleted in steps."""
+REPLACEMENTS_VERSION = 5
+"""The version of the state from which on there is `commands.Replacement`."""
 SET_BACK_VERSION = 4
 """The version from which on the time of the state can go back (`stamp_time.py`), and its jumps end no lock delay."""
 
-SYSTEM = "\0system"
-"""The author of what members write by themselves, such as results of health checks. No user can have this name."""
 DELETED = "\0deleted"
 """The author of the sessions of deleted users, so that they don't pass to a new user with the same name."""
 SYSTEM_NAME = "system"
@@ -67,15 +76,6 @@ class Cause(enum.IntEnum):
     DEREGISTERED = 6
 
 
-class Stamp(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """Who made a change, and when."""
-
-    author: str
-    """The name of a user or of a client's certificate; empty: not known. `SYSTEM`: a member of the cluster."""
-    time_ms: int
-    """Since 1970. Only less than that of an earlier change if the time was set back; see `stamp_time.py`."""
-
-
 def author_and_time(stamp: Stamp | None) -> tuple[str, int]:
     """Returns who made a change and when, as clients see it."""
     if stamp is None:
@@ -88,75 +88,6 @@ class Identity(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
     scheme: str
     id: str
-
-
-class Acl(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """One entry of the access control list of a znode: what an identity may do, as bits of `acls.Permit`."""
-
-    perms: int
-    scheme: str
-    id: str
-
-
-class Znode(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """What ZooKeeper knows of a key beyond its value and its session.
-
-    Its revisions and versions can differ from those of the key: a new ACL is no change of the data, and one revision
-    can change a znode several times.
-    """
-
-    czxid: int
-    ctime: int
-    mzxid: int
-    mtime: int
-    version: int = 0
-    aversion: int = 0
-    acl: tuple[Acl, ...] = ()
-    """Empty: everybody may do everything."""
-    null: bool = False
-    """Whether the data is null, and not just empty."""
-    ttl_ms: int = 0
-    """Of a TTL node; CONTAINER for a container; else 0."""
-
-
-CONTAINER = -1
-
-
-class KeyValue(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """One version of one key."""
-
-    key: bytes
-    value: bytes
-    create_revision: int
-    mod_revision: int
-    version: int
-    session: int
-    """The session that owns the key; 0: none. See `Session.id`."""
-    stamp: Stamp | None = None
-    """None for versions from before the cluster recorded authors."""
-
-    @property
-    def flags(self) -> int:
-        """A number from 0 to 2^64 - 1 that Consul's clients store beside the value."""
-        return 0
-
-    @property
-    def lock_index(self) -> int:
-        """How often the key was acquired as one of Consul's locks."""
-        return 0
-
-    @property
-    def znode(self) -> Znode | None:
-        """None unless the key was written as a znode."""
-        return None
-
-
-class DetailedKeyValue(KeyValue, frozen=True, gc=False, array_like=True):
-    """A version with at least one detail. Other versions pay nothing for these, in memory or encoded."""
-
-    flags: int = 0
-    lock_index: int = 0
-    znode: Znode | None = None
 
 
 def with_details(kv: KeyValue, flags: int, lock_index: int, znode: Znode | None) -> KeyValue:
@@ -194,16 +125,6 @@ class Batch(msgspec.Struct, frozen=True, gc=False, array_like=True):
     def znode_steps(self) -> tuple[ZnodeStep, ...] | None:
         """What happened to znodes, in order; None: one step for each event of a znode's key."""
         return None
-
-
-class ZnodeStep(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """A znode with this ACL was created (1), was deleted (2) or got new data (3)."""
-
-    type: Annotated[int, msgspec.Meta(ge=1, le=3)]
-    key: bytes
-    acl: tuple[Acl, ...] = ()
-    parent_acl: tuple[Acl, ...] = ()
-    """Empty after new data, of which the watchers of the parent are not told."""
 
 
 class ZnodeBatch(Batch, frozen=True, gc=False, array_like=True):

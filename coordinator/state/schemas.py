@@ -12,7 +12,7 @@ from collections.abc import Callable, Container, Iterable, Iterator
 
 import xxhash
 
-from coordinator.state.commands import Op, Put, puts_in
+from coordinator.state.commands import DeleteRange, Op, Put, Txn, Write, puts_in
 from coordinator.state.model import Event, KeyValue
 from coordinator.state.results import Code, Failure
 
@@ -76,6 +76,18 @@ def is_proven(events: Iterable[Event], get: Get, proofs: Container[bytes]) -> bo
         if proof_of(key, kv.value, schema.value) not in proofs:
             return False
     return True
+
+
+def would_be_proven(write: Write, get: Get, revision: int) -> bool:
+    """Like `is_proven`, before puts and deletes of single keys are applied at a revision."""
+    after: dict[bytes, KeyValue | None] = {}
+    for op in write.op.success if isinstance(write.op, Txn) else (write.op,):
+        if isinstance(op, DeleteRange):
+            after[op.selector.key] = None
+        elif isinstance(op, Put) and op.key.startswith(_CHECKED):
+            after[op.key] = KeyValue(op.key, op.value, revision, revision, 1, 0)
+    events = (Event(key, kv, get(key)) for key, kv in after.items())
+    return is_proven(events, lambda key: after.get(key, get(key)), write.proofs)
 
 
 def _documents_of(schema: bytes, get: Get) -> Iterator[tuple[bytes, bytes | None]]:

@@ -19,7 +19,6 @@ parts in which `Capture` reads them.
 from __future__ import annotations
 
 import contextlib
-import enum
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain, islice, starmap
@@ -53,8 +52,6 @@ from coordinator.state.model import (
     SetBackHead,
     Stamp,
     User,
-    Znode,
-    ZnodeStep,
     with_details,
 )
 from coordinator.state.results import Result
@@ -62,31 +59,13 @@ from coordinator.state.schemas import Get
 from coordinator.state.sessions import RESULTS_MAX, RequestResults, Sessions
 from coordinator.state.transaction import SEQUENCE_MAX
 from coordinator.state.znodes.tree import Folder
+from coordinator_client._shared.snapshot_format import STATE_MAGIC as MAGIC
+from coordinator_client._shared.snapshot_format import Change, CounterRecord, DetailedChange
+from coordinator_client._shared.snapshot_format import Section as Section
 
-MAGIC = b"CSTATE"
 FRAME_RECORDS_MAX = 1000
 FRAME_SIZE_BYTES = 64 * 1024
 """A frame closes at this size, or holds one larger record."""
-
-
-class Section(enum.IntEnum):
-    """The kind of the records in a frame."""
-
-    HEAD = 0
-    SESSIONS = 1
-    RESULTS = 2
-    COUNTERS = 3
-    KEYS = 4
-    CHANGES = 5
-    USERS = 7
-    ROLES = 8
-    ARCHIVE = 9
-    GAPS = 10
-    FOLDERS = 12
-    FORMER_RIGHTS = 13
-    DETAILED_KEYS = 11
-    """Takes the place of KEYS in frames in which a key has details, so that other frames are decoded quickly."""
-    END = 6
 
 
 class SessionRecord(msgspec.Struct, frozen=True, array_like=True):
@@ -109,32 +88,6 @@ class ResultWithNonce(ResultRecord, frozen=True, array_like=True):
     """Every result is decoded as this."""
 
     nonce: Annotated[int, msgspec.Meta(ge=0)] = 0
-
-
-class CounterRecord(msgspec.Struct, frozen=True, array_like=True):
-    """The next sequence number of a parent; in ascending order of the parent."""
-
-    parent: bytes
-    number: int
-
-
-class Change(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """An event: a put of `value`, with the owning session as `number`, or a delete (`value` None), with its cause."""
-
-    key: bytes
-    value: bytes | None
-    number: int
-    stamp: Stamp | None = None
-    """Only in the first change of a revision, for all of them."""
-
-
-class DetailedChange(Change, frozen=True, gc=False, array_like=True):
-    """A put of a version with details, or the first change of a `ZnodeBatch`. Every change is decoded as this."""
-
-    flags: int = 0
-    lock_index: int = 0
-    znode: Znode | None = None
-    znode_steps: tuple[ZnodeStep, ...] | None = None
 
 
 class PlainPut(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True):

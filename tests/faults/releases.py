@@ -13,8 +13,10 @@ SECOND = "12f9a23"
 """The second release. It supports version 2 of the state."""
 THIRD = "33f94af"
 """The first of the two releases that are called 0.2.0. It supports version 3 of the state."""
-LAST = "2aa2b15d"
-"""The newest release, also called 0.2.0."""
+FOURTH = "2aa2b15d"
+"""The second release that is called 0.2.0."""
+LAST = "d66f0abd"
+"""The newest release, 0.3.0. It supports version 4 of the state."""
 
 
 def unpack(commit: str, folder: Path) -> Path | None:

@@ -28,7 +28,12 @@ from tests.faults.upgrade import (
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(400)]
 
-OLD = "0.2.0"
+RELEASES = [
+    pytest.param(releases.THIRD, "0.2.0", 3, id="third"),
+    pytest.param(releases.FOURTH, "0.2.0", 3, id="fourth"),
+    pytest.param(releases.LAST, "0.3.0", 4, id="last"),
+]
+"""With the version that each reports, and its format."""
 
 
 async def wait_for_status(fleet: Fleet, versions: list[str], format_in_use: int) -> None:
@@ -40,8 +45,10 @@ async def wait_for_status(fleet: Fleet, versions: list[str], format_in_use: int)
     await fleet.wait_until(shown, TIMEOUT_S, f"the members don't report {wanted}")
 
 
-@pytest.mark.parametrize("release", [releases.THIRD, releases.LAST], ids=["third", "last"])
-async def test_an_upgrade_and_the_way_back(tmp_path: Path, release: str) -> None:
+@pytest.mark.parametrize(("release", "version", "held"), RELEASES)
+async def test_an_upgrade_and_the_way_back(
+    tmp_path: Path, release: str, version: str, held: int
+) -> None:
     old = releases.unpack(release, tmp_path / "old")
     if old is None:
         pytest.skip(f"the history does not contain {release}")
@@ -63,7 +70,7 @@ async def test_an_upgrade_and_the_way_back(tmp_path: Path, release: str) -> None
         async with client.session(ttl=600) as session:
             await client.put("/owned", "", session=session)
             await switch(fleet, 1, None)
-            await wait_for_status(fleet, [BUILD, OLD, OLD], 3)
+            await wait_for_status(fleet, [BUILD, version, version], held)
             # Each release takes a snapshot of the other.
             for leader, behind in ((1, 3), (2, 1)):
                 await lead(fleet, leader)
@@ -75,15 +82,15 @@ async def test_an_upgrade_and_the_way_back(tmp_path: Path, release: str) -> None
             ):
                 for number in (2, 3):
                     await switch(fleet, number, None)
-                await wait_for_status(fleet, [BUILD] * 3, 3)
+                await wait_for_status(fleet, [BUILD] * 3, held)
                 await client.put(DOCUMENT, "new")
                 for number in fleet.numbers:
                     await switch(fleet, number, old)
-                await wait_for_status(fleet, [OLD] * 3, 3)
+                await wait_for_status(fleet, [version] * 3, held)
                 await client.put(DOCUMENT, "back")
                 for number in fleet.numbers:
                     await switch(fleet, number, None)
-                await wait_for_status(fleet, [BUILD] * 3, 3)
+                await wait_for_status(fleet, [BUILD] * 3, held)
                 finalized = await coordctl(fleet, "upgrade", "finalize")
                 assert finalized == f"the cluster uses format {VERSION}\n"
                 await wait_for_status(fleet, [BUILD] * 3, VERSION)

@@ -394,11 +394,11 @@ async def hold_and_go_back(folder: Path, old: Path) -> None:
         await run("-m", "coordinator", "restore", folder / "held.backup", *place, source=old)
 
         await switch(fleet, 1, None)
-        assert await coordctl(fleet, "upgrade", "finalize") == "the cluster uses format 4\n"
+        assert await coordctl(fleet, "upgrade", "finalize") == "the cluster uses format 5\n"
         await client.set_quota(prefix="/team/", keys=1)
         await fleet.wait_digests_equal()
         for number in fleet.numbers:
-            assert re.search("format switched .*format=4", fleet.log_path(number).read_text())
+            assert re.search("format switched .*format=5", fleet.log_path(number).read_text())
         assert not fleet.ended
         await fleet.stop(3)
         fleet.sources[3] = old

@@ -12,7 +12,7 @@ import zstandard
 from coordinator.state.commands import CreateZnode, MountZnodes, Put, UseVersion, Write, WriteZnodes
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import VERSION, Acl
-from coordinator_client.cli.subtrees import backups
+from coordinator_client._shared.snapshot_format import FILE_MAGIC, FORMAT_VERSION
 from coordinator_client.cli.subtrees.sources import FileKeys, Selection
 from coordinator_client.errors import CoordinatorError
 from tests.fuzz.target import Target
@@ -24,13 +24,13 @@ def check(content: bytes) -> None:
     if content.startswith(b"CSTATE"):
         # With the right checksum, so that mutations reach the records.
         content = zstandard.compress(struct.pack("<I", len(content)) + content)
-        content = backups.MAGIC + struct.pack("<HI", backups.FORMAT_VERSION, 0) + content
+        content = FILE_MAGIC + struct.pack("<HI", FORMAT_VERSION, 0) + content
         content += b"\xc0End" + hashlib.blake2b(content, digest_size=16).digest()
     with tempfile.NamedTemporaryFile() as file, contextlib.ExitStack() as stack:
         file.write(content)
         file.flush()
         try:
-            keys = stack.enter_context(FileKeys(file.name, Selection(b"")))
+            keys = stack.enter_context(FileKeys(file.name, Selection(b""), lambda: b"/consul/"))
         except CoordinatorError:
             return
         places = [item.place for item in keys.items()]
@@ -50,7 +50,10 @@ def seeds() -> list[bytes]:
         b"".join(machine.capture().encode()),
         b'{"folder":"/a/","details":{"sequence":3}}\n{"key":"/a/b","value_base64":"/w==",'
         b'"details":{"flags":1,"znode":{"acl":[{"perms":1,"scheme":"ip","id":"::1"}]}}}\n{"total":1}',
-        'sep=;\nkey;value;folder;details\n;;/a/;"{""sequence"":1}"\n/a;"1\n";;'.encode("utf-16"),
+        b'[\n\t{"key": "a/b", "flags": 42, "value": "/w=="}\n]\n',
+        b'{"header":{},"kvs":[{"key":"L2E=","version":1,"value":"/w==","lease":7}],"count":1}',
+        b'{\n "total": 0,\n "prefix": "/a/"\n}\n',
+        'sep=;\nkey;value;folder;details\n;;/a/;"{""sequence"":1}"\n/a;"1\n";;\n'.encode("utf-16"),
     ]
 
 

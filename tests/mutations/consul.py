@@ -100,7 +100,7 @@ MUTATIONS = [
     of(
         "a-blocking-query-wakes-up",
         "gateways/consul/blocking",
-        "if version != query.version:",
+        "if answer.version != query.version:",
         "if False:",
         "blocking a_delete_raises_the_index",
     ),

@@ -197,7 +197,7 @@ SNAPSHOTS = [
     of_consensus(
         "checksum-of-snapshots",
         "snapshots",
-        "if trailer != _TRAILER.pack(_TRAILER_MAGIC, digest.digest()):",
+        "if trailer != TRAILER.pack(TRAILER_MAGIC, digest.digest()):",
         "if False:",
         "snapshots",
     ),

@@ -36,8 +36,8 @@ MUTATIONS = [
     Mutation(
         "a-copy-has-no-rights-of-another-author",
         WRITING,
-        "self._require_author(item)",
-        "pass",
+        "guards.authored(self._store, self._user, put, owner)",
+        "self._user.user, put",
         DETAILS,
     ),
     Mutation(

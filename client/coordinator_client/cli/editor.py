@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import contextlib
 import os
 import re
@@ -14,12 +15,24 @@ from pathlib import Path
 import click
 
 from coordinator_client import Client, Get, Key, KeyValue, Put, PutResult, errors
-from coordinator_client.cli import arguments, completion, output
+from coordinator_client._shared.configuration import review
+from coordinator_client._shared.configuration.keys import place_of, prefix_of
+from coordinator_client._shared.flags import table
+from coordinator_client._shared.flags.rollouts import stop_notice
+from coordinator_client._sync.flag_schedules import why_stopped
+from coordinator_client.cli import arguments, completion, output, value_checks
 from coordinator_client.cli.keys import show_put
-from coordinator_client.cli.options import EXIT_INTERRUPTED, options, print_error, shared_options
+from coordinator_client.cli.options import (
+    EXIT_INTERRUPTED,
+    options,
+    print_error,
+    shared_options,
+    warn,
+)
 from coordinator_client.cli.signals import left_to_child
 
 NAME_LENGTH_MAX = 64
+_LINE_END = re.compile(rb"\r?\n")
 
 
 @click.command()
@@ -28,9 +41,11 @@ NAME_LENGTH_MAX = 64
 def edit(key: bytes) -> None:
     """Opens the value of a key in $VISUAL, $EDITOR or vi, and writes it back unless others have changed the key.
 
-    The key keeps its session, its ACL and its flags. If the value did not end with a line break, the one that editors
-    add is removed. If your text can't be written, it stays in a file, which the error names.
+    The key keeps its session, its ACL, its flags and its line ends. If the value did not end with a line break, the one
+    that editors add is removed. Feature flags, documents and services are checked as by their own commands. If your
+    text can't be written, it stays in a file, which the error names.
     """
+    value_checks.require_editable(key)
     with options().connect() as client:
         found = client.range(key)
         if not found.kvs:
@@ -41,12 +56,17 @@ def edit(key: bytes) -> None:
         try:
             file.write_bytes(old.value)
             _run_editor(file)
-            if (value := _edited(file, old.value)) != old.value:
+            if (value := _edited(file.read_bytes(), old.value)) != old.value:
+                value_checks.check(key, value)
                 result = _write_back(client, old, value, found.cluster_id)
         except BaseException:
             _keep_if_changed(file, old.value)
             raise
         shutil.rmtree(file.parent, ignore_errors=True)
+        if result is not None:
+            # The write has succeeded, even if the user may not read the keys beside it.
+            with contextlib.suppress(errors.CoordinatorError):
+                _warn_of_effects(client, old, value, result.revision)
     printer = options().printer
     if printer.as_json:
         revision = old.mod_revision if result is None else result.revision
@@ -86,9 +106,27 @@ def _run_editor(file: Path) -> None:
         raise errors.CoordinatorError(f"the editor ({editor}) failed, so nothing was written")
 
 
-def _edited(file: Path, before: bytes) -> bytes:
-    text = file.read_bytes()
-    return text if before.endswith(b"\n") else text.removesuffix(b"\n")
+def _edited(text: bytes, before: bytes) -> bytes:
+    """Returns a saved file without what editors change unasked."""
+    if not before.startswith(codecs.BOM_UTF8):
+        text = text.removeprefix(codecs.BOM_UTF8)
+    binary = b"\0" in before
+    if not before.endswith(b"\n") and text.endswith(b"\n"):
+        text = text[:-1] if binary or before.endswith(b"\r") else text[:-1].removesuffix(b"\r")
+    ends = set(_LINE_END.findall(before))
+    return _LINE_END.sub(ends.pop(), text) if len(ends) == 1 and not binary else text
+
+
+def _warn_of_effects(client: Client, old: KeyValue, value: bytes, revision: int) -> None:
+    if old.key.startswith(table.PREFIX):
+        name = table.name_of(old.key)
+        if stopped := why_stopped(client, name, value, revision):
+            warn(stop_notice(name, stopped))
+    elif (place := place_of(old.key)) and place.format:
+        found = client.range_all(prefix_of(place.application), prefix=True)
+        entries = {kv.key: kv.value for kv in found} | {place.key.encode(): value}
+        for warning in review.warnings(place, old.value, entries):
+            warn(warning)
 
 
 def _write_back(client: Client, old: KeyValue, value: bytes, cluster_id: int) -> PutResult:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import BinaryIO
 
 import click
@@ -347,16 +347,25 @@ def delete_in_parts(
     except (KeyboardInterrupt, CoordinatorError) as error:
         if isinstance(error, KeyboardInterrupt):
             print_error(f"interrupted after {deleted:,} keys were deleted")
-        if revisions:
-            show_undo(revisions)
+        show_undo(revisions)
         raise
     return result, revisions
 
 
-def show_undo(revisions: list[int]) -> None:
-    """Prints the command that undoes revisions; to standard error, as scripts read the output."""
-    words = ["coordctl", "undo", *map(str, revisions), *connection_words()]
-    click.echo(visible(f"to undo this: {shlex.join(words)}"), err=True)
+def show_undo(
+    revisions: Sequence[int], others: Sequence[int] = (), elsewhere: Sequence[str] = ()
+) -> None:
+    """Prints the command that undoes revisions, if there are any; to standard error, as scripts read the output.
+
+    `others`: revisions of the cluster that the options `elsewhere` reach. Copies there go once the originals are back.
+    """
+    commands = [
+        shlex.join(["coordctl", "undo", *map(str, numbers), *words])
+        for numbers, words in ((revisions, connection_words()), (others, elsewhere))
+        if numbers
+    ]
+    if commands:
+        click.echo(visible(f"to undo this: {' && '.join(commands)}"), err=True)
 
 
 @click.command()

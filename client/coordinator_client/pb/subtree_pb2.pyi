@@ -75,7 +75,7 @@ class WriteSubtreeRequest(_message.Message):
     def __init__(self, changes: _Optional[_Iterable[_Union[SubtreeChange, _Mapping]]] = ..., overwrite: bool = ..., move: bool = ..., origin_revision: _Optional[int] = ..., dry_run: bool = ...) -> None: ...
 
 class WriteSubtreeResponse(_message.Message):
-    __slots__ = ("header", "outcomes", "notes")
+    __slots__ = ("header", "outcomes", "notes", "revisions")
     class Outcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         SAME: _ClassVar[WriteSubtreeResponse.Outcome]
@@ -102,10 +102,12 @@ class WriteSubtreeResponse(_message.Message):
     HEADER_FIELD_NUMBER: _ClassVar[int]
     OUTCOMES_FIELD_NUMBER: _ClassVar[int]
     NOTES_FIELD_NUMBER: _ClassVar[int]
+    REVISIONS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     outcomes: _containers.RepeatedScalarFieldContainer[WriteSubtreeResponse.Outcome]
     notes: _containers.ScalarMap[int, str]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., outcomes: _Optional[_Iterable[_Union[WriteSubtreeResponse.Outcome, str]]] = ..., notes: _Optional[_Mapping[int, str]] = ...) -> None: ...
+    revisions: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., outcomes: _Optional[_Iterable[_Union[WriteSubtreeResponse.Outcome, str]]] = ..., notes: _Optional[_Mapping[int, str]] = ..., revisions: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ListChangesRequest(_message.Message):
     __slots__ = ("revision", "prefix", "start")

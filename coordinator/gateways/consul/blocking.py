@@ -17,6 +17,7 @@ import msgspec
 from aiohttp import hdrs, web
 
 from coordinator.errors import RequestError
+from coordinator.gateways.consul.account_texts import edited_at
 from coordinator.gateways.consul.holders import Holders
 from coordinator.gateways.interface import User
 from coordinator.gateways.kit.bodies import PART_SIZE_BYTES, Body
@@ -91,6 +92,8 @@ class Answer:
         "keys",
         "size_bytes",
         "status",
+        "version",
+        "view",
     )
 
     def __init__(
@@ -105,12 +108,13 @@ class Answer:
         changed: int = 0,
         items: int = 0,
         holders: Holders | None = None,
+        view: int | None = None,
     ) -> None:
         """`document`: see `encoded`. `keys`: those whose changes can change the answer.
 
         `hash`: for endpoints that block by it instead of the index. `changed`: the revision after which the answer has
         stayed the same, if the index also rises with other changes. `items`: how many `Pieces` are made from.
-        `holders`: of the locks that it shows.
+        `holders`: of the locks that it shows. `view`: for a list that rights filter, a hash of the names in it.
         """
         self._before = b""
         """What comes before the next member."""
@@ -132,6 +136,9 @@ class Answer:
         # With an index of 0, clients would ask again without a pause.
         self.index = max(index, 1)
         self.changed = changed or self.index
+        self.view = view
+        self.version: Hashable = hash or (self.changed, view)
+        """Waiting requests are answered when this changes."""
         self.keys = keys
         self.status = status
         self.hash = hash
@@ -202,8 +209,8 @@ class Query:
         self.look = look
         self.answer: Answer | None = None
         """None: it was dropped to save memory."""
-        self.version: tuple[int, str] = (0, "")
-        """Index and hash of the last answer."""
+        self.version: Hashable = None
+        """That of the last answer."""
         self.outdated = False
         self.watchers: list[Watcher] = []
         self.waiters: dict[Turn[Answer | None], None] = {}
@@ -262,6 +269,16 @@ class Queries:
             del query.waiters[waiter]
             if not query.waiters and self._queries.get(identity) is query:
                 self._rest(query)
+
+    def since_last_edit(self, look: Look, user: str, catalog: bool) -> Answer:
+        """Calls `look`, and raises the index of a filtered list to the last edit of the user's policies."""
+        answer = look()
+        if answer.view is not None:
+            edited = edited_at(self._node.state, user)
+            # An index ahead of the catalog would hide the changes in between.
+            edited = min(edited, self._catalog.seen) if catalog else edited
+            answer.index, answer.changed = max(answer.index, edited), max(answer.changed, edited)
+        return answer
 
     def patience_s(self, answer: Answer) -> float:
         """Returns the staleness up to which a client that has this answer may wait for the next."""
@@ -349,9 +366,8 @@ class Queries:
         self._forget_body(query)
         query.answer, answer.grown = answer, partial(self._count, query)
         self._count(query, answer)
-        version = (0, answer.hash) if answer.hash else (answer.changed, "")
-        if version != query.version:
-            query.version = version
+        if answer.version != query.version:
+            query.version = answer.version
             for waiter in query.waiters:
                 self._give(query, waiter, answer)
 

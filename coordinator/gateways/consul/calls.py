@@ -7,6 +7,7 @@ import random
 from collections.abc import Awaitable, Callable, Hashable, Mapping
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple
 from urllib.parse import unquote, unquote_to_bytes
 
@@ -211,6 +212,7 @@ class Call:
         index, hash = self.number("index") if self.text("index") else 0, self.text("hash")
         wait_s = self._wait_s()
         answer: Answer | None = None
+        look = partial(self._frame.queries.since_last_edit, look, self.node.user, catalog)
 
         def patience_s() -> float:
             try:

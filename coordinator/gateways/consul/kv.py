@@ -129,7 +129,8 @@ class _Listing:
             404 if document is None else 200,
             Holders(map(_session, kvs), delayed=False),
         )
-        return Answer(document, index=index, keys=parts, status=status, holders=holders)
+        view = hash(tuple([kv.key for kv in kvs]))
+        return Answer(document, index=index, keys=parts, status=status, holders=holders, view=view)
 
 
 def _too_many() -> ConsulError:

@@ -42,6 +42,7 @@ from coordinator.state.commands import (
     Selector,
     Target,
     Txn,
+    unchanged,
 )
 from coordinator.state.model import SYSTEM, Cause
 from coordinator.state.results import RangeResult
@@ -157,6 +158,7 @@ class Restores:
         stored = {} if now is None else stored_keys(now, state.get)
         changed = {key: value for key, value in wanted.values.items() if stored.get(key) != value}
         definition = definition_key(wanted.service, wanted.id)
+        deletes = [DeleteRange(Selector(key)) for key in stored if key not in wanted.values]
         if definition in changed and state.accounts.enabled and wanted.author != SYSTEM:
             call.node.require_root()
             user = self._host.acting_as(wanted.author).node
@@ -164,9 +166,14 @@ class Restores:
                 user = call.node
             elif wanted.plain and user.rights.missing(Put(definition, b"")):
                 # The cluster's own writes leave a key with its last author, who did not write this.
-                await _write(call.node, [DeleteRange(Selector(definition))])
-                user, changed = self._host.acting_as(SYSTEM).node, wanted.values
-        deletes = [DeleteRange(Selector(key)) for key in stored if key not in wanted.values]
+                # Both are proposed in one turn, so that they share an entry of the log, and the instance stays.
+                puts = (Put(key, value) for key, value in wanted.values.items())
+                again = Txn((unchanged(definition, 0),), (*deletes, *puts))
+                await asyncio.gather(
+                    _write(call.node, [DeleteRange(Selector(definition))]),
+                    _write(self._host.acting_as(SYSTEM).node, [again]),
+                )
+                return True
         try:
             await _write(user, [*deletes, *(Put(key, value) for key, value in changed.items())])
         except RequestError as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -25,6 +26,8 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import KeyValue
 from coordinator.state.results import Failure, TxnResult
+
+OpT = TypeVar("OpT", bound=Put | DeleteRange)
 
 ATTEMPTS_MAX = 10
 """Attempts of a conditional write, if others change the key meanwhile."""
@@ -90,7 +93,7 @@ async def run(node: UserNode, txn: Txn) -> int | None:
     return outcome.revision if outcome.result.succeeded else None
 
 
-def keeping_session(node: UserNode, op: Put | DeleteRange) -> Put | DeleteRange:
+def keeping_session(node: UserNode, op: OpT) -> OpT:
     """Returns an operation with which an existing key stays in its session."""
     if isinstance(op, Put) and not op.session:
         readable = node.rights.missing(Range(Selector(op.key))) is None

@@ -12,7 +12,7 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
-from coordinator.errors import RequestError, Status, invalid, too_large
+from coordinator.errors import RequestError, Status, invalid, permission_denied, too_large
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
 from coordinator.gateways.kit.failures import key_not_found, revision_mismatch
@@ -27,7 +27,7 @@ from coordinator.gateways.kit.selection import Prefix, one_key
 from coordinator.gateways.kit.values import Base64Key, Revision, TextKey, bytes_of
 from coordinator.gateways.subtrees.reading import Reader
 from coordinator.gateways.subtrees.store import Store
-from coordinator.gateways.subtrees.writing import Change, Mode, Plan
+from coordinator.gateways.subtrees.writing import TEXT_LEFT_OUT, Change, Mode, Plan
 from coordinator.node.interface import Node
 from coordinator.state.commands import (
     Compare,
@@ -38,12 +38,13 @@ from coordinator.state.commands import (
     Target,
     unchanged,
 )
-from coordinator.state.model import Access, signed_id
+from coordinator.state.model import Access, KeyValue, signed_id
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
 from coordinator_client._shared.configuration.text import InvalidDocument, decode
 from coordinator_client._shared.subtrees.formats import ExportReader, ExportWriter
 from coordinator_client._shared.subtrees.items import Item
+from coordinator_client._shared.subtrees.kinds import TABLE, copy_of
 
 JSON_LINES, CSV = "application/jsonl", "text/csv"
 
@@ -130,10 +131,16 @@ class Imported(Struct, kw_only=True):
     revision: int
     written: int
     deleted: int
+    left_out: (
+        Annotated[int, Meta(description="Keys of sessions or leases, which are not written.")]
+        | UnsetType
+    ) = UNSET
 
 
 def _may_import(node: UserNode, query: ImportQuery) -> None:
     node.require_some(Access.WRITE, with_prefix(query.prefix or b""))
+    if query.replace and not query.prefix and node.rights.missing(Range(with_prefix(b""))):
+        raise permission_denied("without `prefix`, this would replace the keys of all users")
 
 
 class SubtreeApi:
@@ -157,6 +164,9 @@ class SubtreeApi:
         plan.require_all()
         return plan
 
+    def _is_pruned(self, kv: KeyValue) -> bool:
+        return TABLE[self._store.kind_of(kv)].pruned and not self._store.has_contenders(kv.key)
+
     async def _pages(
         self, call: HttpCall, selector: Selector, revision: int, *, reveal: bool = False
     ) -> AsyncGenerator[list[Item]]:
@@ -174,7 +184,9 @@ class SubtreeApi:
     async def copy(self, call: HttpCall, body: Copy) -> Copied:
         """Copies or renames a key, or all keys below a path, in one revision.
 
-        They keep their ACLs, flags and sequence counters. Keys of sessions are renamed, but not copied.
+        They keep their ACLs, flags and sequence counters. Keys of sessions are renamed, but not copied. Live
+        instances and locks in use are neither. If root copies definitions that act for other users, each of these
+        owners adds a revision.
         """
         node, limits = call.node, call.node.limits
         source = one_key(limits, bytes_of("from", body.source, body.from_base64))
@@ -194,17 +206,24 @@ class SubtreeApi:
                 raise _refused("SOURCE_CHANGED", f"the keys have changed since {body.revision}")
             if read_all(node, new):
                 raise _refused("TARGET_EXISTS", "there are keys at the target already")
-            ending = (kv for kv in found if kv.session and not self._store.outlives_session(kv))
-            left_out = 0 if body.move else sum(1 for _ in ending)
+            kinds = [self._store.kind_of(kv) for kv in found]
+            for kv, kind in zip(found, kinds, strict=True) if body.move else ():
+                if not TABLE[kind].removed or self._store.has_contenders(kv.key):
+                    why = (
+                        "live instances, locks in use and the cluster's own records can't be moved"
+                    )
+                    raise _refused("DETAILS_REFUSED", f"{kv.key.decode(errors='replace')}: {why}")
+            left_out = 0 if body.move else sum(not TABLE[kind].copied for kind in kinds)
             if left_out == len(found):
                 raise _refused(
-                    "SESSION_KEYS", "keys of sessions are not copied, as they end with them"
+                    "SESSION_KEYS",
+                    "keys of sessions are not copied, as they end with them; nor are the cluster's own records",
                 )
             changes = []
             async for items in self._pages(call, old, revision, reveal=True):
                 for item in items:
-                    if (kept := item if body.move else item.without_session()) is not None:
-                        changes.append(Change(kept.renamed(source, target)))
+                    if (kept := item if body.move else copy_of(item)) is not None:
+                        changes.append(Change(kept.renamed(source, target), origin=item.key))
                         one_key(limits, changes[-1].item.key)
             plan = await self._plan(node, changes)
             plan.compares = [
@@ -240,7 +259,7 @@ class SubtreeApi:
                 if not each.is_folder
             ]
         if body.replaces == (0 if now is None else now.mod_revision):
-            plan = await self._plan(node, [Change(item) for item in items])
+            plan = await self._plan(node, [Change(item, origin=item.key) for item in items])
             plan.compares = [unchanged(key, body.replaces)]
             if (written := await plan.run()) is not None:
                 return Restored(revision=written)
@@ -262,45 +281,62 @@ class SubtreeApi:
                 "Content-Disposition": f"attachment; filename=export.{query.format}",
             }
         )
-        await send_parts(call, response, self._export(call, selector, ExportWriter(as_csv=as_csv)))
+        await send_parts(
+            call, response, self._export(call, query.prefix or b"", ExportWriter(as_csv=as_csv))
+        )
         await response.write_eof()
         return response
 
     async def _export(
-        self, call: HttpCall, selector: Selector, writer: ExportWriter
+        self, call: HttpCall, prefix: bytes, writer: ExportWriter
     ) -> AsyncGenerator[bytes]:
         begin = writer.begin()
-        async for items in self._pages(call, selector, call.node.state.revision):
-            yield begin + writer.add(filter(None, map(Item.without_session, items)))
+        async for items in self._pages(call, with_prefix(prefix), call.node.state.revision):
+            yield begin + writer.add(filter(None, map(copy_of, items)))
             begin = b""
-        yield writer.end()
+        yield writer.end(prefix or None)
 
     async def import_keys(self, call: HttpCall, query: ImportQuery, body: bytes) -> Imported:
-        """Writes the keys of an export, JSON lines or CSV, in one revision. Any byte-order mark and line ends work."""
+        """Writes the keys of an export, JSON lines or CSV, in one revision. Any byte-order mark and line ends work.
+
+        It also reads the output of `consul kv export` and `etcdctl get -w json`. If root restores definitions that act
+        for other users, each of these owners adds a revision.
+        """
         node, selector = call.node, with_prefix(query.prefix or b"")
-        items = await _parse(node, body, query.prefix or b"", complete=query.replace)
+        items = await _parse(node, body, query, self._store.consul_prefix)
+        left_out = {item.key for item in items if copy_of(item) is None}
+        items = list(filter(None, map(copy_of, items)))
         keys = [item.key for item in items if not item.is_folder]
         for _ in range(ATTEMPTS_MAX):
             await call.read()
-            revision, imported = node.state.revision, set(keys)
+            revision, imported = node.state.revision, left_out.union(keys)
             present = read_all(node, selector) if query.replace else ()
-            missing = [kv.key for kv in present if not kv.session and kv.key not in imported]
+            missing = [kv.key for kv in present if kv.key not in imported and self._is_pruned(kv)]
             plan = await self._plan(node, [Change(item) for item in items])
             if query.replace:
                 plan.compares.append(nothing_new(selector, revision))
                 plan.ops[:0] = [DeleteRange(Selector(key)) for key in missing]
             if (written := await plan.run()) is not None:
-                return Imported(revision=written, written=len(keys), deleted=len(missing))
+                texts = [*plan.notes.values()].count(TEXT_LEFT_OUT)
+                return Imported(
+                    revision=written,
+                    written=len(keys) - texts,
+                    deleted=len(missing),
+                    left_out=len(left_out) + texts or UNSET,
+                )
         raise keys_changed()
 
 
-async def _parse(node: Node, content: bytes, prefix: bytes, *, complete: bool) -> list[Item]:
-    """Returns the items of an export, in order. Raises RequestError. `complete`: it must have its last line."""
+async def _parse(
+    node: Node, content: bytes, query: ImportQuery, consul_prefix: bytes
+) -> list[Item]:
+    """Returns the items of an export, in order. Raises RequestError."""
+    prefix = query.prefix or b""
     items, pace, limit = list[Item](), Pace(node.user), node.limits.import_keys_max
     try:
         if not (text := decode(content)).strip():
             raise invalid("the body", "is empty")
-        reader = ExportReader(io.StringIO(text))
+        reader = ExportReader(io.StringIO(text), lambda: consul_prefix)
         for item in reader.items():
             if pace.due:
                 await pace.pause()
@@ -309,12 +345,15 @@ async def _parse(node: Node, content: bytes, prefix: bytes, *, complete: bool) -
             try:
                 one_key(node.limits, item.key or b"/")
                 if not item.key.startswith(prefix):
-                    raise invalid("key", "does not begin with the prefix")
+                    shown = item.key.decode(errors="replace")
+                    raise invalid("key", f"does not begin with the prefix: {shown!r:.200}")
             except RequestError as error:
                 message = f"line {reader.number}: {error.message}"
                 raise RequestError(error.status, error.reason, message, error.details) from None
             items.append(item)
-        reader.check_total(required=complete)
+        reader.check_total(required=False)
+        if query.replace:
+            reader.check_covers(prefix)
     except InvalidDocument as error:
         field, _, reason = str(error).partition(": ")
         raise invalid(field, reason) from None

@@ -7,7 +7,7 @@ from itertools import pairwise
 from coordinator.access.user_node import UserNode
 from coordinator.api import render
 from coordinator.api.convert import Converter
-from coordinator.errors import invalid, too_large
+from coordinator.errors import RequestError, Status, invalid, too_large
 from coordinator.gateways.interface import Host
 from coordinator.gateways.kit.many_keys import ATTEMPTS_MAX, keys_changed
 from coordinator.gateways.subtrees.reading import Reader
@@ -99,16 +99,30 @@ class SubtreeService:
         if any(a.item.place >= b.item.place for a, b in pairwise(changes)):
             raise invalid("changes", "must be in ascending order")
         mode = Mode(request.overwrite, request.move, request.origin_revision)
+        revisions: list[int] = []
         for _ in range(ATTEMPTS_MAX):
             await self._confirm(call)
             plan = Plan(self._store, node, mode)
             await plan.add(changes)
-            revision = node.state.revision if request.dry_run else await plan.run()
+            revision = await (self._dry_run(plan) if request.dry_run else plan.run())
+            revisions += plan.revisions
             if revision is not None:
                 outcomes = [outcome.name for outcome in plan.outcomes]
                 header = render.header(node, revision)
-                return pb.WriteSubtreeResponse(header=header, outcomes=outcomes, notes=plan.notes)
+                return pb.WriteSubtreeResponse(
+                    header=header, outcomes=outcomes, notes=plan.notes, revisions=revisions
+                )
         raise keys_changed()
+
+    async def _dry_run(self, plan: Plan) -> int:
+        try:
+            await plan.check()
+        except RequestError as error:
+            # Earlier clients rehearse a move as a copy, which needs more room: an error would stop them.
+            if error.status is not Status.RESOURCE_EXHAUSTED or error.reason == "LIMIT_EXCEEDED":
+                raise
+            plan.refuse_writes(error.message)
+        return self._node.state.revision
 
     async def changes(self, call: Call, request: pb.ListChangesRequest) -> pb.ListChangesResponse:
         """Returns a page of the keys that a revision has changed."""

@@ -8,11 +8,10 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from coordinator.access.user_node import UserNode
-from coordinator.catalog.ownership import author_at
 from coordinator.gateways.subtrees.store import Store
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import Range, Selector
-from coordinator.state.model import CONTAINER, DELETED, SYSTEM, Acl, KeyValue, signed_id
+from coordinator.state.model import CONTAINER, Acl, KeyValue, signed_id
 from coordinator.state.results import Failure, RangeResult
 from coordinator.state.view import bounds, with_prefix
 from coordinator.state.znodes import acls
@@ -21,16 +20,16 @@ from coordinator.state.znodes.tree import znode_of
 from coordinator_client._shared.subtrees.items import (
     HIDDEN,
     NO_DETAILS,
-    UNKNOWN_AUTHOR,
     AclEntry,
     Details,
     Item,
     ZnodeDetails,
-    acts_for_author,
 )
 
 PAGE_ITEMS = 500
 PAGE_SIZE_BYTES = 512 * 1024
+UNREADABLE_ACL = (AclEntry(0, "digest", HIDDEN),)
+"""Stands for the ACL of a parent that the user may not read."""
 
 
 class Page(NamedTuple):
@@ -119,10 +118,7 @@ class Reader:
         flags = kv.flags or (0 if key.startswith(self._store.consul_prefix) else None)
         is_znode = state.znodes.prefix and self._store.path_of(key) is not None
         znode = self._znode(kv) if is_znode else None
-        author = ""
-        if acts_for_author(key, kv.value):
-            author = author_at(state, key, kv.mod_revision)
-            author = {SYSTEM: "", DELETED: UNKNOWN_AUTHOR}.get(author, author)
+        author = self._store.owner_of(kv) if self._store.acts_for_author(key, kv.value) else ""
         details, outlives = NO_DETAILS, self._store.outlives_session(kv, self._revision)
         if flags is not None or kv.lock_index or znode is not None or author:
             details = Details(flags, kv.lock_index, 0, znode, author, outlives)
@@ -161,7 +157,7 @@ class Reader:
         acl, sequence = self._znodes.acl(key, descendant), self._znodes.sequence(key)
         self._size += len(folder)
         if acl and not self._reveal and self._user.rights.missing(Range(Selector(key))):
-            return ZnodeDetails((AclEntry(0, "digest", HIDDEN),), sequence)
+            return ZnodeDetails(UNREADABLE_ACL, sequence)
         return ZnodeDetails(self._shown(acl), sequence) if acl or sequence else None
 
     def _shown(self, acl: tuple[Acl, ...]) -> tuple[AclEntry, ...]:

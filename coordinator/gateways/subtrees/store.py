@@ -3,25 +3,34 @@
 from __future__ import annotations
 
 from coordinator.access.user_node import UserNode
+from coordinator.catalog.ownership import author_at
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.interface import Host
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.node.interface import State
 from coordinator.node.serving.znode_writes import mount
 from coordinator.state.commands import Range, Selector
-from coordinator.state.consul.sessions import record_in, record_key
-from coordinator.state.model import RESTORING_VERSION, SYSTEM, KeyValue
+from coordinator.state.consul.sessions import record_in, record_key, session_of
+from coordinator.state.model import DELETED, RESTORING_VERSION, SYSTEM, KeyValue, signed_id
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.state.znodes.paths import is_path
+from coordinator_client._shared.subtrees.items import NO_ZNODE, UNKNOWN_AUTHOR, Details, Item
+from coordinator_client._shared.subtrees.kinds import Kind, acts_for_author, kind_of, named_owner
+
+CONTENDERS_SEARCHED = 16
+"""How many keys below a parent are looked at to see whether it is a lock."""
 
 
 class Store:
     """For `Host.shared`. It checks no rights: the parent of a user's keys may be none of them."""
 
     def __init__(self, host: Host) -> None:
+        self.acting_as = host.acting_as
         self._node = host.acting_as(SYSTEM).node
-        self._setting = host.settings.of(ZooKeeperSettings).zookeeper_prefix.encode()
+        zookeeper = host.settings.of(ZooKeeperSettings)
+        self._setting = zookeeper.zookeeper_prefix.encode()
+        self._curator = self._setting + f"{zookeeper.zookeeper_services_path or '/'}/".encode()
         self.consul_prefix = host.settings.of(ConsulSettings).consul_prefix.encode()
 
     @property
@@ -47,6 +56,11 @@ class Store:
         found = self.state.range(Range(with_prefix(key + b"/"), revision, 1), counted=False)
         return isinstance(found, RangeResult) and bool(found.kvs)
 
+    def leaves_new_acl(self, kv: KeyValue) -> bool:
+        """Returns whether `setACL` has given an implied znode this key, whose deletion would not take the ACL back."""
+        without_data = kv.znode and kv.znode.aversion and kv.znode.mzxid < kv.create_revision
+        return bool(without_data) and self.has_children(kv.key, 0)
+
     def outlives_session(self, kv: KeyValue, revision: int = 0) -> bool:
         """Returns whether a key was locked by a session of Consul that releases its keys. `revision` 0: now."""
         if not (kv.session and kv.lock_index):
@@ -54,6 +68,51 @@ class Store:
         found = self.state.range(Range(Selector(record_key(kv.session)), revision))
         records = found.kvs if isinstance(found, RangeResult) else ()
         return any(not record_in(each).deletes for each in records)
+
+    def session_of(self, kv: KeyValue, revision: int) -> int:
+        """Returns the session without which a key of that revision can't return; 0: there is none."""
+        return 0 if self.outlives_session(kv, revision) else kv.session or session_of(kv.key)
+
+    def kind_of(self, kv: KeyValue) -> Kind:
+        """Returns the kind of a present key."""
+        znode = NO_ZNODE if self.state.znodes.prefix and self.path_of(kv.key) else None
+        details = Details(kv.flags, kv.lock_index, 0, znode, "", self.outlives_session(kv))
+        return kind_of(Item(kv.key, kv.value, details, signed_id(kv.session)))
+
+    def has_contenders(self, key: bytes) -> bool:
+        """Returns whether a key is the znode of a lock that is in use. Its recipes expect that to stay."""
+        return self.path_of(key) is not None and self._is_contended(key)
+
+    def is_queue(self, parent: bytes) -> bool:
+        """Returns whether a lock of ours or of etcd is in use there. Any key below it would hold up its contenders."""
+        others = b"/system/", self.znode_prefix + b"/"
+        return not (parent + b"/").startswith(others) and self._is_contended(parent)
+
+    def _is_contended(self, parent: bytes) -> bool:
+        below = Range(with_prefix(parent + b"/"), 0, CONTENDERS_SEARCHED)
+        found = self.state.range(below, counted=False)
+        return isinstance(found, RangeResult) and any(
+            kv.key.rpartition(b"/")[0] == parent and self.kind_of(kv) is Kind.LOCK
+            for kv in found.kvs
+            if kv.session and not kv.lock_index
+            # A single key such as /locks/job is a lock without a queue.
+            if parent.count(b"/") > 1 or kv.key.endswith(b"/%x" % signed_id(kv.session))
+        )
+
+    def acts_for_author(self, key: bytes, value: bytes) -> bool:
+        """Applies `kinds.acts_for_author` with this node's settings."""
+        return acts_for_author(key, value, self._curator)
+
+    def owner_of(self, kv: KeyValue) -> str:
+        """Returns for whom a version of a key acts, as in `Details.author`."""
+        if kv.stamp and kv.stamp.author == SYSTEM and (named := named_owner(kv.key, kv.value)):
+            return named if self.state.accounts.owns(named, kv.create_revision) else UNKNOWN_AUTHOR
+        return self.author_at(kv.key, kv.mod_revision)
+
+    def author_at(self, key: bytes, revision: int) -> str:
+        """Returns the user who last wrote a key up to a revision, as in `Details.author`."""
+        author = author_at(self.state, key, revision)
+        return {SYSTEM: "", DELETED: UNKNOWN_AUTHOR}.get(author, author)
 
     async def mount(self, user: UserNode) -> None:
         """Mounts the tree, as the first client of ZooKeeper's protocol does. Raises RequestError."""

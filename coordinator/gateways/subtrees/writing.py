@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 import enum
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cache
+from itertools import islice
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status
+from coordinator.gateways.consul.account_texts import TEXTS, is_missing
 from coordinator.gateways.kit import many_keys
-from coordinator.gateways.subtrees.reading import Reader
+from coordinator.gateways.subtrees import guards
+from coordinator.gateways.subtrees.guards import Refused
+from coordinator.gateways.subtrees.reading import UNREADABLE_ACL, Reader
 from coordinator.gateways.subtrees.store import Store
 from coordinator.state.commands import (
     Compare,
@@ -25,25 +32,36 @@ from coordinator.state.commands import (
     SavedZnode,
     Selector,
     Txn,
+    Write,
+    puts_in,
     unchanged,
 )
 from coordinator.state.model import (
     CONTAINER,
     DETAILS_VERSION,
     RESTORING_VERSION,
+    Access,
     Acl,
     KeyValue,
     session_id,
 )
+from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 from coordinator.state.znodes import acls
 from coordinator.state.znodes.paths import BUILT_IN
 from coordinator.state.znodes.tree import ZnodeWithData
 from coordinator.work.steps import Pace
 from coordinator_client._shared.printing import spell_key
-from coordinator_client._shared.subtrees.items import NO_ZNODE, Item, ZnodeDetails, acts_for_author
+from coordinator_client._shared.subtrees.items import NO_ZNODE, Item, ZnodeDetails
 
+VERSIONS_SEARCHED = 16
+"""How many changes of a znode are searched for the hashes that a file lacks."""
+
+TEXT_LEFT_OUT = (
+    "it is left out, as its policy, role or auth method has changed or is gone: use Consul's API"
+)
 _NO_ZNODE_HERE = "it has an ACL, or is a container or TTL node, and the new key would be no znode"
+_LOCK_IN_USE = "it stays, as it is the znode of a lock that is in use"
 _OLD_VERSION = (
     "ACLs, kinds of znodes and sequence counters can be written when the upgrade is finalized: "
     "see `coordctl status`"
@@ -82,10 +100,6 @@ class Mode:
     """Put every key, whatever is there; it stays in its session. The right to write is enough for that."""
 
 
-class _Refused(Exception):
-    """An item can't be written whole; the message says why."""
-
-
 class Plan:
     """The transaction for some changes. Its conditions hold while all that it was decided by is unchanged."""
 
@@ -93,10 +107,15 @@ class Plan:
         self._store = store
         self._user = user
         self._mode = mode
+        self._is_queue = cache(store.is_queue)
         self.compares: list[Compare] = []
         self.ops: list[Put | DeleteRange] = []
         self.outcomes: list[Outcome] = []
         self.notes: dict[int, str] = {}
+        self.revisions: list[int] = []
+        """Those that `run` has made."""
+        self._owned: dict[str, list[tuple[Compare, Put]]] = {}
+        """The definitions that are written in the names of other users."""
         self._changes: list[Change] = []
         self._znodes: list[SavedZnode] = []
         self._folders: list[SavedFolder] = []
@@ -105,6 +124,8 @@ class Plan:
         """Of the keys that are written; None: that of a put."""
         self._closed: bytes | None = None
         """The last folder that was refused."""
+        self._next_key = b""
+        """The first key from the present change on."""
         self._acl_bytes = 0
         self._new_children: defaultdict[bytes, set[bytes]] = defaultdict(set)
         """By the key of their parent. Only while counters can't be written: each one advances that of its parent."""
@@ -117,11 +138,27 @@ class Plan:
                 await pace.pause()
             if not change.delete and not change.item.is_folder:
                 self._note_new_znodes(change.item.key)
+        keys = (change.item.key for change in changes if not change.item.is_folder)
         for change in changes:
             if pace.due:
                 await pace.pause()
+            if not self._changes or not self._changes[-1].item.is_folder:
+                self._next_key = next(keys, change.item.key)
             self.outcomes.append(self._decide(change))
             self._changes.append(change)
+        decided = zip(self._changes, self.outcomes, strict=True)
+        if any(outcome >= Outcome.EXISTS and not change.delete for change, outcome in decided):
+            self._refuse_deletes()
+
+    def _refuse_deletes(self) -> None:
+        """A key that is to be deleted may have the only copy of a value that could not be written."""
+        kept = set()
+        for place, outcome in enumerate(self.outcomes):
+            if outcome is Outcome.DELETED:
+                kept.add(self._changes[place].item.key)
+                self.outcomes[place] = Outcome.REFUSED
+                self.notes[place] = "it stays, as other keys can't be written"
+        self.ops = [op for op in self.ops if isinstance(op, Put) or op.selector.key not in kept]
 
     def _decide(self, change: Change) -> Outcome:
         item, closed = change.item, self._closed
@@ -130,7 +167,7 @@ class Plan:
             return Outcome.REFUSED
         try:
             return self._folder(change) if item.is_folder else self._key(change)
-        except _Refused as refused:
+        except Refused as refused:
             self._note(str(refused))
             if item.is_folder:
                 self._closed = item.key
@@ -145,22 +182,98 @@ class Plan:
                     Status.FAILED_PRECONDITION, "DETAILS_REFUSED", message, {"applied": "no"}
                 )
 
+    async def check(self) -> None:
+        """Raises the RequestError that `run` would meet now, and changes nothing."""
+        for user, txn in self._transactions():
+            await user.rehearse(Write(txn))
+
+    def refuse_writes(self, why: str) -> None:
+        """Marks all changes that need room as refused."""
+        for place, outcome in enumerate(self.outcomes):
+            if outcome in (Outcome.CREATED, Outcome.CHANGED):
+                self.outcomes[place], self.notes[place] = Outcome.REFUSED, why
+
     async def run(self) -> int | None:
-        """Returns the revision; None if keys have changed since they were looked at. Raises RequestError."""
+        """Returns the last revision; None if keys have changed since they were looked at. Raises RequestError."""
+        transactions, revision = self._transactions(), self._user.state.revision
+        if self._owned:
+            await self.check()
+        if transactions and (
+            self._znodes or any(each.acl or each.znode_sequence for each in self._folders)
+        ):
+            await self._store.mount(self._user)
+        for user, txn in transactions:
+            if (written := await self._run(user, txn)) is None:
+                return None
+            revision = written
+            if txn.success:
+                self.revisions.append(revision)
+        return revision
+
+    async def _run(self, author: UserNode, txn: Txn) -> int | None:
+        try:
+            if author is self._user:
+                return await many_keys.run(author, txn)
+            with self._user.writing_for(author.user, [put.key for put in puts_in(txn)]) as recorded:
+                if (revision := await many_keys.run(author, txn)) is None:
+                    recorded.failed("KEY_CHANGED")
+                return revision
+        except RequestError as error:
+            if self.revisions:
+                undo = " ".join(map(str, self.revisions))
+                error.details.pop("applied", None)
+                error.message += f"; a part is written: try again, or run `coordctl undo {undo}`"
+            raise
+
+    def _transactions(self) -> list[tuple[UserNode, Txn]]:
+        """A transaction has one author. So other owners get one each, and the deletes then come last."""
         user, compares, ops = self._user, tuple(self.compares), tuple(self.ops)
+        owned = [put for pairs in self._owned.values() for _, put in pairs]
         more = many_keys.OPERATION_OVERHEAD_BYTES * len(self._znodes) + self._acl_bytes
         more += sum(len(each.key) for each in self._znodes) + sum(
             len(each.key) for each in self._folders
         )
-        many_keys.check_size(user.limits, compares, ops, more)
-        if not ops and not self._folders_change:
-            return user.state.revision
-        if not self._znodes and not self._folders:
-            return await many_keys.run(user, Txn(compares, ops))
-        if self._znodes or any(each.acl or each.znode_sequence for each in self._folders):
-            await self._store.mount(user)
-        details = tuple(self._znodes), tuple(self._folders)
-        return await many_keys.run(user, RestoringTxn(compares, ops, (), False, *details))
+        many_keys.check_size(user.limits, compares, (*ops, *owned), more)
+        if not (ops or owned or self._folders_change):
+            return []
+        puts = tuple(op for op in ops if isinstance(op, Put))
+        znodes = [put for put in puts if self._store.path_of(put.key)] if owned else []
+        later = [self._of_owner(owner, znodes) for owner in self._owned]
+        if later:
+            written = {put.key for put in (*puts, *owned)}
+            deletes = [
+                (unchanged(kv.key, kv.mod_revision), DeleteRange(Selector(kv.key)))
+                for op in ops
+                if isinstance(op, DeleteRange)
+                for kv in many_keys.read_all(user, op.selector)
+                if kv.key not in written
+            ]
+            later += [(user, _conditional(deletes))] if deletes else []
+            ops = puts
+        return [(user, self._with_details(Txn(compares, ops), self._folders)), *later]
+
+    def _of_owner(self, owner: str, earlier: Sequence[Put]) -> tuple[UserNode, Txn]:
+        """`earlier`: the znodes of the first transaction, with which their folders have got their ACLs."""
+        user, pairs = self._store.acting_as(owner).node, self._owned[owner]
+        puts = [put for _, put in pairs]
+        # The znode of a folder may only come to exist with these keys.
+        folders = [
+            each
+            for each in self._folders
+            if _any_below(each.key, puts)
+            and (
+                (each.acl and not _any_below(each.key, earlier))
+                or not user.rights.missing(DeleteRange(with_prefix(each.key)))
+            )
+        ]
+        return user, self._with_details(_conditional(pairs), folders)
+
+    def _with_details(self, txn: Txn, folders: Sequence[SavedFolder]) -> Txn:
+        keys = {op.key for op in txn.success if isinstance(op, Put)}
+        znodes = tuple(each for each in self._znodes if each.key in keys)
+        if not znodes and not folders:
+            return txn
+        return RestoringTxn(txn.compares, txn.success, (), False, znodes, tuple(folders))
 
     def _note(self, text: str) -> None:
         self.notes[len(self.outcomes)] = text
@@ -185,6 +298,9 @@ class Plan:
                 return Outcome.SAME  # Moved by an earlier attempt, or deleted.
             if origin.mod_revision != item.revision or origin.key == item.key:
                 return Outcome.STALE
+            guards.require_removable(self._store, origin)
+            if self._store.has_contenders(origin.key):
+                raise Refused(_LOCK_IN_USE)
         outcome = self._put(change, now, held=origin is not None)
         if origin is not None and outcome <= Outcome.CHANGED:
             self._compare(origin.key, origin)
@@ -196,6 +312,13 @@ class Plan:
             return Outcome.SAME
         if change.expected not in (None, now.mod_revision):
             return Outcome.STALE
+        guards.require_removable(self._store, now)
+        if self._store.has_contenders(now.key):
+            self._note(_LOCK_IN_USE)
+            return Outcome.SAME
+        if self._store.leaves_new_acl(now):
+            # `undo` reports a note as a failure.
+            self._note("the znode has children, so it keeps its ACL: change that with setACL")
         self._compare(now.key, now)
         self.ops.append(DeleteRange(Selector(now.key)))
         return Outcome.DELETED
@@ -203,30 +326,41 @@ class Plan:
     def _put(self, change: Change, now: KeyValue | None, *, held: bool) -> Outcome:
         """`held`: the key must be as it was found even if nothing is written."""
         item, mode, exact = change.item, self._mode, change.expected is not None
-        assert item.value is not None
+        value = item.value
+        assert value is not None
         details, session = item.details, session_id(item.session)
-        if details.outlives_session and self._store.state.session(session) is None:
-            session = 0
+        locks = details.outlives_session or (details.lock_index and now is not None)
+        if session and locks and (now is None or now.session != session):
+            # The value returns without Consul's lock, which its holder may have given up.
+            item, session = replace(item, session=0), 0
         had = (0, 0) if now is None else (now.flags, now.lock_index)
         flags = (
             (details.flags or 0, details.lock_index) if exact or details.flags is not None else had
         )
+        flags = flags[0], max(flags[1], had[1])  # The lock index tells one holder from the next.
         if now is not None and now.session != session and not exact:
-            flags = flags[0], had[1]
+            flags = had if mode.blind and now.session and had[1] else (flags[0], had[1])
             if now.session and not mode.blind:
                 equal = not session and (now.value, had) == (item.value, flags)
                 if not (equal and self._store.outlives_session(now)):
                     if not mode.overwrite:
                         return Outcome.EXISTS
-                    raise _Refused("the existing key belongs to a session")
+                    raise Refused("the existing key belongs to a session")
                 session = now.session
         saved, same_znode = self._znode(change)
+        owner = self._owner_of(change)
         same = (
             now is not None
             and not (mode.blind and self._user.rights.missing(Range(Selector(item.key))))
             and same_znode
+            and self._keeps_owner(now, owner)
             and (now.value, now.session, had) == (item.value, session, flags)
         )
+        from_file = not item.revision and change.origin is None
+        if from_file and item.key.startswith(TEXTS) and not is_missing(self._store.state, item.key):
+            if not same:
+                self._note(TEXT_LEFT_OUT)
+            return Outcome.SAME
         if not same:
             if exact and change.expected != (0 if now is None else now.mod_revision):
                 return Outcome.STALE
@@ -236,35 +370,55 @@ class Plan:
             if held:
                 self._compare(item.key, now)
             return Outcome.SAME
-        if session and self._store.state.session(session) is None:
-            raise _Refused("its session has ended")
-        self._require_author(item)
-        put = Put(item.key, item.value, session)
+        returns = change.origin == item.key and (exact or mode.blind)
+        guards.require_writable(self._store, item, now, returns=returns)
+        put = Put(item.key, value, session)
         if flags != had:
             self._require_version(DETAILS_VERSION)
-            put = DetailedPut(item.key, item.value, session, flags=flags[0], lock_index=flags[1])
-        if not mode.blind or exact or (saved is not None and saved.acl is not None):
+            put = DetailedPut(item.key, value, session, flags=flags[0], lock_index=flags[1])
+        if mode.blind and not exact:
+            put = many_keys.keeping_session(self._user, put)
+        if now is not None:
+            guards.require_holder(self._store, put, now)
+        elif self._is_queue(item.key.rpartition(b"/")[0]):
+            raise Refused("it would stand in the queue of a lock that is in use")
+        if session and (now is None or now.session != session):
+            guards.require_closable(self._store, self._user, put, returns=returns)
+        author, put = guards.authored(self._store, self._user, put, owner)
+        lockable = had[1] and not self._user.rights.missing(Range(Selector(item.key)))
+        if not mode.blind or exact or lockable or (saved is not None and saved.acl is not None):
             self._compare(item.key, now)
-        self.ops.append(
-            put if exact or not mode.blind else many_keys.keeping_session(self._user, put)
-        )
+        if author == self._user.user:
+            self.ops.append(put)
+        else:
+            found = unchanged(item.key, 0 if now is None else now.mod_revision)
+            self._owned.setdefault(author, []).append((found, put))
         if saved is not None:
             self._znodes.append(saved)
             self._acl_bytes += acls.size_of(saved.acl or ())
         self._acls[item.key] = None if saved is None else saved.acl
         return Outcome.CREATED if now is None else Outcome.CHANGED
 
-    def _require_author(self, item: Item) -> None:
-        author, accounts = item.details.author, self._store.state.accounts
-        foreign = author and author != self._user.user and not accounts.rights(author).root
-        if foreign and acts_for_author(item.key, item.value or b""):
-            raise _Refused(
-                f"it acts with the rights of its author, {author}, and would get yours: write it as that user"
-            )
+    def _owner_of(self, change: Change) -> str:
+        """Returns for whom an item is to act; empty: for whoever writes it."""
+        item, origin = change.item, change.origin
+        if not self._store.acts_for_author(item.key, item.value or b""):
+            return ""
+        if item.details.author or origin is None or item.revision <= 0:
+            return item.details.author
+        # It was plain data where it came from.
+        self._user.require(Range(Selector(origin)))
+        return self._store.author_at(origin, item.revision)
+
+    def _keeps_owner(self, now: KeyValue, owner: str) -> bool:
+        """Returns False if the user can give a key back to its owner, who does not have it now."""
+        accounts = self._store.state.accounts
+        can = accounts.enabled and accounts.user(owner) is not None and self._user.rights.root
+        return not can or self._store.owner_of(now) == owner
 
     def _require_version(self, version: int) -> None:
         if self._store.state.version < version:
-            raise _Refused(_OLD_VERSION)
+            raise Refused(_OLD_VERSION)
 
     # --- znodes -----------------------------------------------------------------------------------
 
@@ -276,7 +430,7 @@ class Plan:
         ttl_ms = CONTAINER if wanted.container else wanted.ttl_ms
         if (path := self._store.path_of(key)) is None:
             if wanted.acl or ttl_ms:
-                raise _Refused(_NO_ZNODE_HERE)
+                raise Refused(_NO_ZNODE_HERE)
             return None, True
         if wanted.acl:
             # The result depends on the present ACL.
@@ -286,7 +440,7 @@ class Plan:
         had = (0, False) if entry is None else (entry.znode.ttl_ms, entry.znode.null)
         counts_on = wanted.sequence > self._sequence_of(key)
         if counts_on and self._user.rights.missing(DeleteRange(with_prefix(key + b"/"))):
-            raise _Refused("its sequence counter needs the right to write its children")
+            raise Refused("its sequence counter needs the right to write its children")
         kept = acl is None and ttl_ms == had[0] and not counts_on
         if self._store.state.version < RESTORING_VERSION and kept:
             return None, True
@@ -327,9 +481,9 @@ class Plan:
             self._note("it keeps its ACL, which allows less")
             return None
         if not acls.is_within(wanted, present):
-            raise _Refused("the existing znode has an ACL that would be widened: delete it first")
+            raise Refused("the existing znode has an ACL that would be widened: delete it first")
         if not self._may_change(present):
-            raise _Refused("the existing znode has another ACL, and only root may replace that")
+            raise Refused("the existing znode has another ACL, and only root may replace that")
         return wanted
 
     def _may_change(self, acl: tuple[Acl, ...]) -> bool:
@@ -338,32 +492,48 @@ class Plan:
     def _acl_of(self, change: Change, details: ZnodeDetails) -> tuple[Acl, ...]:
         """Returns the ACL of an item as it is stored."""
         if details.hidden:
-            details = self._revealed(change)
+            details = self._revealed(change, details)
         stored = acls.to_store(_as_stored(details), ()) if details.acl else ()
         if stored is None:
-            raise _Refused("its ACL is not valid")
+            raise Refused("its ACL is not valid")
         return stored
 
-    def _revealed(self, change: Change) -> ZnodeDetails:
-        if (origin := change.origin) is not None:
-            folder = change.item.is_folder
-            reader = Reader(self._store, self._user, self._mode.origin_revision, reveal=True)
-            for item in reader.page(
-                with_prefix(origin) if folder else Selector(origin), limit=1
-            ).items:
-                if item.place == (origin, folder):
-                    return item.details.znode or NO_ZNODE
-        raise _Refused("its ACL lacks the hashes of passwords, which only root can export")
+    def _revealed(self, change: Change, hidden: ZnodeDetails) -> ZnodeDetails:
+        """Takes the hashes from the origin; for a file, from the last version of the znode that looks the same."""
+        item, state = change.item, self._store.state
+        origin = item.key if change.origin is None else change.origin
+        selector = with_prefix(origin) if item.is_folder else Selector(origin)
+
+        def read(revision: int, *, reveal: bool) -> ZnodeDetails | None:
+            page = Reader(self._store, self._user, revision, reveal=reveal).page(selector, limit=1)
+            found = (each for each in page.items if each.place == (origin, item.is_folder))
+            return next((each.details.znode or NO_ZNODE for each in found), None)
+
+        if change.origin is not None:
+            if (znode := read(self._mode.origin_revision, reveal=True)) is not None:
+                return znode
+        else:
+            # A folder has no history, but its first key has.
+            changes = state.changes(Selector(self._next_key if item.is_folder else origin))
+            assert not isinstance(changes, Failure)
+            past = [kv.mod_revision - 1 for kv, _ in islice(changes, VERSIONS_SEARCHED) if kv]
+            for revision in (0, *(each for each in past if each >= state.compacted_revision)):
+                if (read(revision, reveal=False) or NO_ZNODE).acl == hidden.acl:
+                    return read(revision, reveal=True) or NO_ZNODE
+        raise Refused("its ACL lacks the hashes of passwords, which only root can export")
 
     # --- folders ----------------------------------------------------------------------------------
 
     def _folder(self, change: Change) -> Outcome:
         key, details, state = change.item.key, change.item.details, self._store.state
         if not self._mode.blind:
-            self._user.require(Range(with_prefix(key)))
+            self._user.require_some(Access.READ, with_prefix(key))
         wanted, znode = details.znode or NO_ZNODE, self._store.znode_of_folder(key)
         path = self._store.path_of(znode) if key.endswith(b"/") else None
         writable = self._user.rights.missing(DeleteRange(with_prefix(key))) is None
+        if wanted.acl and not writable:
+            # The outcome shows whether this is the present ACL.
+            self._user.require(Range(with_prefix(key)))
         acl = self._parent_acl(change, wanted, znode, path)
         counter = dict(state.sequence_counters(Selector(key), 1)).get(key, 0)
         sequence = 0 if path is None else wanted.sequence
@@ -376,7 +546,7 @@ class Plan:
             self._user.require(DeleteRange(with_prefix(key)))
             self._require_version(RESTORING_VERSION)
             if key[-1:] not in b"/":
-                raise _Refused("a sequence counter needs a name that ends with a slash")
+                raise Refused("a sequence counter needs a name that ends with a slash")
             self._folders_change = True
         if changes or (sequence and writable and state.version >= RESTORING_VERSION):
             self._folders.append(SavedFolder(key, details.sequence, sequence, acl))
@@ -390,7 +560,7 @@ class Plan:
         if not details.acl:
             return None
         if path is None:
-            raise _Refused(_NO_ZNODE_HERE)
+            raise Refused(_NO_ZNODE_HERE)
         entry = self._store.state.znodes.entry(path)
         if (present := self._acls.get(key)) is None:
             present = () if entry is None else entry.znode.acl
@@ -400,6 +570,8 @@ class Plan:
             and _as_stored(details) == acls.to_show(present, ())
         ):
             return None
+        if details.acl == UNREADABLE_ACL and change.origin is None and present:
+            return None  # The parent is above the keys of who exported it, and is still protected.
         wanted = self._acl_of(change, details)
         if acls.is_within(present, wanted):
             return None
@@ -408,9 +580,18 @@ class Plan:
             if self._user.rights.missing(Range(Selector(key))) is None:
                 self._compare(key, None)
             return wanted
-        raise _Refused(
+        raise Refused(
             f"the znode {spell_key(path)} allows more than the old parent of its children did: give it that ACL first"
         )
+
+
+def _any_below(folder: bytes, ascending: Sequence[Put]) -> bool:
+    place = bisect_left(ascending, folder, key=lambda put: put.key)
+    return place < len(ascending) and ascending[place].key.startswith(folder)
+
+
+def _conditional(pairs: Sequence[tuple[Compare, Put | DeleteRange]]) -> Txn:
+    return Txn(tuple(compare for compare, _ in pairs), tuple(op for _, op in pairs))
 
 
 def _as_stored(details: ZnodeDetails) -> tuple[Acl, ...]:

@@ -55,15 +55,7 @@ class WriteGate:
         denied: Callable[[], RequestError] | None,
     ) -> asyncio.Future[Outcome]:
         """Passes a command on to `Proposals.offer`, or raises RequestError."""
-        described = self._state.describe(command)
-        if described is None:
-            raise unknown_command()
-        if described.author != SYSTEM:  # The member's own records must fit any limit of clients.
-            self._check_sizes(described)
-        if self._state.alarms and not described.repairs:
-            self._alarms.require_intact()
-        if self._state.version < VERSION:
-            self._check_version(described)
+        described = self._checked(command)
         if (why := self._no_space()) and self._grows(described):
             if not self._kill_switches.admit(described):
                 raise refusal(why)
@@ -73,6 +65,26 @@ class WriteGate:
         if reservation:
             self._admission.reserve(reservation, outcome)
         return outcome
+
+    def rehearse(self, command: Command) -> None:
+        """Raises RequestError as `offer` would, but takes nothing from a quota."""
+        described = self._checked(command)
+        if not ((why := self._no_space()) and self._grows(described)):
+            self._admission.rehearse(described)
+        elif not self._kill_switches.admit(described):
+            raise refusal(why)
+
+    def _checked(self, command: Command) -> Description:
+        described = self._state.describe(command)
+        if described is None:
+            raise unknown_command()
+        if described.author != SYSTEM:  # The member's own records must fit any limit of clients.
+            self._check_sizes(described)
+        if self._state.alarms and not described.repairs:
+            self._alarms.require_intact()
+        if self._state.version < VERSION:
+            self._check_version(described)
+        return described
 
     def needs_space(self, encoded: bytes) -> bool:
         """Returns whether the leader refuses the command of another member while there is no space."""

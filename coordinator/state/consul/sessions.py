@@ -11,10 +11,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
-import msgspec
-
 from coordinator.state.accounts import Accounts
-from coordinator.state.commands import UNREADABLE, Heir
+from coordinator.state.commands import Heir
 from coordinator.state.keyspace import Keyspace
 from coordinator.state.model import (
     DELETED,
@@ -30,9 +28,12 @@ from coordinator.state.model import (
 )
 from coordinator.state.session_end import SessionEnd
 from coordinator.state.view import View
+from coordinator_client._shared.snapshot_format import CONSUL_SESSIONS
+from coordinator_client._shared.snapshot_format import Record as Record
+from coordinator_client._shared.snapshot_format import record_in as record_in
 
 ROOT = b"/system/consul/"
-RECORDS = ROOT + b"sessions/"
+RECORDS = CONSUL_SESSIONS
 DELAYS = ROOT + b"lock-delays/"
 TOKEN_USERS = "consul-token:"
 """What the names of the users begin with that each stand for one of Consul's tokens."""
@@ -44,23 +45,6 @@ _HEIR_BIT = 1 << 63
 _HEIR_METADATA = (("coordinator.lock-delay", ""),)
 
 
-class Record(msgspec.Struct, frozen=True, kw_only=True):
-    """What Consul's clients know of a session. It is stored as JSON."""
-
-    name: str = ""
-    node: str = ""
-    ttl: str = ""
-    """As the client wrote it."""
-    deletes: bool = False
-    """Whether its keys are deleted when it ends; otherwise they are released."""
-    lock_delay_ns: int = 0
-    node_checks: tuple[str, ...] = ()
-    service_checks: tuple[str, ...] = ()
-
-
-_decode = msgspec.json.Decoder(Record).decode
-
-
 def record_key(session: int) -> bytes:
     return RECORDS + b"%016x" % session
 
@@ -69,14 +53,6 @@ def session_of(key: bytes) -> int:
     """Returns the session of a record; 0 for another key below RECORDS."""
     found = _RECORD_KEY.fullmatch(key)
     return int(found[1], 16) if found else 0
-
-
-def record_in(kv: KeyValue) -> Record:
-    """Returns the record in a key; the default one if somebody has written something else there."""
-    try:
-        return _decode(kv.value)
-    except UNREADABLE:
-        return Record()
 
 
 def acting_in(

@@ -19,25 +19,13 @@ from coordinator.state.results import Stat
 from coordinator.state.view import View, prefix_end
 from coordinator.state.znodes.acls import READ_ONLY
 from coordinator.state.znodes.paths import BUILT_IN, CONFIG, is_path
+from coordinator_client._shared.snapshot_format import Folder as Folder
 
 INT_MAX = (1 << 31) - 1
 """Versions wrap around to 0 after this."""
 
 Age = Callable[[int, int], int]
 """Returns how many milliseconds ago a change happened, by its time and its revision."""
-
-
-class Folder(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """What is known of the children of a znode."""
-
-    key: bytes
-    created: int
-    """How many were ever created, which is the next sequence number."""
-    count: int
-    pzxid: int
-    """The revision at which the last one was created or deleted."""
-    implied: Znode | None = None
-    """The znode itself, while it has no key."""
 
 
 class ZnodeWithData(msgspec.Struct, frozen=True, gc=False):

@@ -21,10 +21,11 @@ from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.dns.messages import ServerInfo
 from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder
+from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.settings.core import Limits, Settings
 from coordinator.state import commands
-from coordinator.state.model import SYSTEM, Access, Permission
+from coordinator.state.model import SYSTEM, VERSION, Access, Permission
 from coordinator.state.view import prefix_end
 from coordinator_client._shared import purposes
 from coordinator_client.cli.permissions import needed_for
@@ -52,24 +53,28 @@ HASH = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash("se
 class Teams:
     """Both teams may register `consul-nodes` and find all services. `agent` owns the machine `db1`."""
 
-    def __init__(self, bus: Bus) -> None:
+    gateways, consul_prefix = GATEWAYS, "/"
+
+    def __init__(self, bus: Bus, more: tuple[str, ...] = ()) -> None:
         self.node = bus.nodes[0]
         self.node.member = replace(self.node.member, address="127.0.0.1:1")
-        self.consul_port, port = find_free_ports(2)
+        self.consul_port, self.redis_port, port = find_free_ports(3)
         config = Settings().having(
             ConsulSettings(
                 consul_address=f"127.0.0.1:{self.consul_port}",
                 consul_proxies=("127.0.0.1/32",),
-                consul_prefix="/",
+                consul_prefix=self.consul_prefix,
             ),
             ZooKeeperSettings(zookeeper_address=f"127.0.0.1:{port}"),
+            RedisSettings(redis_address=f"127.0.0.1:{self.redis_port}"),
             WebhookSettings(webhook_networks=("127.0.0.1/32",)),
         )
-        self.hosted = Hosted(self.node, *GATEWAYS, config=config)
+        self.hosted = Hosted(self.node, *self.gateways, *listed(*more), config=config)
         self.catalog = self.hosted.catalog
         self.services = (*native_services_for_users(self.hosted.access), *self.hosted.host.services)
         self.server = grpc_server(self.services, Limits())
-        self.channel = grpc.aio.insecure_channel(f"127.0.0.1:{self.server.bind('127.0.0.1:0')}")
+        self.endpoint = f"127.0.0.1:{self.server.bind('127.0.0.1:0')}"
+        self.channel = grpc.aio.insecure_channel(self.endpoint)
         self.zookeeper = Members(bus, [port], [self.hosted])
         self.client = aiohttp.ClientSession()
         own = stage.make_zone(self.catalog)
@@ -161,19 +166,27 @@ class Teams:
 
 
 @contextlib.asynccontextmanager
-async def sharing() -> AsyncIterator[Teams]:
-    async with Bus("a") as bus:
-        teams = Teams(bus)
-        async with teams.hosted, teams.client, teams.channel:
-            await teams.server.start()
-            await teams.server.set_serving(True)
-            try:
-                await teams.add_users()
-                yield teams
-            finally:
-                for talk in teams.zookeeper.talks:
-                    talk.writer.transport.abort()
-                await teams.server.stop(0)
+async def sharing(version: int = VERSION, *more: str) -> AsyncIterator[Teams]:
+    """`more`: the names of further gateways to run."""
+    async with (
+        Bus("a", version=version, holding="a" * (version < VERSION)) as bus,
+        running(Teams(bus, more)) as teams,
+    ):
+        yield teams
+
+
+@contextlib.asynccontextmanager
+async def running(teams: Teams) -> AsyncIterator[Teams]:
+    async with teams.hosted, teams.client, teams.channel:
+        await teams.server.start()
+        await teams.server.set_serving(True)
+        try:
+            await teams.add_users()
+            yield teams
+        finally:
+            for talk in teams.zookeeper.talks:
+                talk.writer.transport.abort()
+            await teams.server.stop(0)
 
 
 def eureka_instance(app: str, id: str, address: str, **more: Any) -> dict[str, Any]:

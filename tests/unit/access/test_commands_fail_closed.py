@@ -25,6 +25,7 @@ from coordinator.state.commands import (
     RemoveZnodes,
     SessionExpire,
     SessionOpen,
+    SetRoles,
     TrimArchive,
     UseVersion,
     Write,
@@ -122,7 +123,7 @@ async def test_the_gate_refuses_it(command):
 
 def test_every_change_of_accounts_can_be_applied():
     # `AddUser` also needs the revision of the store, so `Accounts` handles it before the table.
-    assert {*accounts._CHANGES, AddUser} == set(get_args(AccountChange))
+    assert {*accounts._CHANGES, AddUser, SetRoles} == set(get_args(AccountChange))
 
 
 def test_the_audit_log_refuses_what_it_cannot_describe():

@@ -91,3 +91,59 @@ def test_vi_is_not_started_without_a_terminal(live, folder):
     live.client.put("/a/app.json", "old")
     done = live.run("edit", "/a/app.json", env={"EDITOR": "", "PATH": ""}, code=2)
     assert "vi needs a terminal" in done.stderr and list(folder.iterdir()) == []
+
+
+def test_line_ends_stay_as_they_were():
+    for before, saved, after in (
+        (b"a\r\nb", b"a\r\nc\r\n", b"a\r\nc"),
+        (b"a", b"\xef\xbb\xbfc\r\n", b"c"),
+        (b"a\r\nb\r\n", b"a\nc\n", b"a\r\nc\r\n"),
+        (b"a\r\n", b"a\r\nc\n", b"a\r\nc\r\n"),
+        (b"a\nb", b"a\r\nc\r\n", b"a\nc"),
+        (b"a\r", b"c\r\n", b"c\r"),
+        (b"a\nb\r\n", b"a\nc\r\n", b"a\nc\r\n"),
+        (b"\0\n", b"\0\r\n", b"\0\r\n"),
+    ):
+        assert editor._edited(saved, before) == after
+        assert editor._edited(before, before) == before
+
+
+INSTANCE = '{"address": "a", "port": 80, "checks": {"c": {"kind": "tcp"}}}'
+FLAG = '{"variants": {"on": true, "off": false}, "defaultVariant": "off"}'
+MISTAKES = [
+    ("/flags/a", FLAG, '"off"}', '"of"}'),
+    ("/flags/a", FLAG, "{", '{"stat": "DISABLED", '),
+    ("/config/a/default.yaml", "a: [1]", "]", ""),
+    ("/config/a/default.yaml+next", '{"document": "a: [1]"}', "]", ""),
+    ("/config/a/default.yaml+next", '{"document": "", "percent": 50}', "50", "500"),
+    ("/services/a/instances/1", INSTANCE, "80", "80000"),
+    ("/services/a/instances/1", INSTANCE, "tcp", "tpc"),
+    ("/services/a/state/1", '{"state": "draining"}', "draining", "drain"),
+    ("/services/a/checks/1/c", '{"state": "passing"}', "passing", "pass"),
+    ("/services/a/settings", '{"proxies": [{"address": "a", "port": 80}]}', "port", "prot"),
+    ("/system/quotas/prefixes//a/", '{"keys": 5}', "keys", "key"),
+    ("/system/quotas/users/a", '{"sessions": 5}', "5", "-5"),
+]
+
+
+@pytest.mark.parametrize("cases", [MISTAKES[:1], pytest.param(MISTAKES, marks=pytest.mark.ci)])
+def test_values_are_checked_as_by_the_commands_of_their_features(live, monkeypatch, cases):
+    texts = []
+    monkeypatch.setattr(editor, "_run_editor", lambda file: file.write_text(texts.pop()))
+    for key, good, old, new in cases:
+        live.client.put(key, good + " ")
+        texts += good.replace(old, new, 1), good
+        live.run("edit", key)
+        assert "your text is in" in live.run("edit", key, code=2).stderr
+        assert live.client.get(key).text == good
+
+
+def test_an_emptied_document_gets_a_warning(live):
+    live.client.put("/config/a/default.yaml", "a: 1")
+    done = live.run("edit", "/config/a/default.yaml", env={"EDITOR": ": >"})
+    assert "an empty file replaces" in done.stderr
+
+
+def test_what_only_the_nodes_can_check_is_refused_before_the_editor_opens(live):
+    for key, way in (("webhooks/a", "coordctl webhook"), ("consul/sessions/1", "its feature")):
+        assert way in live.run("edit", f"/system/{key}", env={"EDITOR": "false"}, code=2).stderr

@@ -135,11 +135,11 @@ def test_a_healthy_cluster(patient: Patient) -> None:
     released = "NAME ENDPOINT ROLE TERM REVISION APPLIED KEYS SESSIONS DIGEST"
     assert " ".join(header) == f"{released} VERSION FORMAT" and len(others) == 2
     assert first[:3] == ["a", patient.stage.endpoints[0], "leader"]
-    assert first[-3:] == [patient.a.state.digest(), patient.a.vitals().version, "4"]
+    assert first[-3:] == [patient.a.state.digest(), patient.a.vitals().version, "5"]
     shown = patient.json("status")
     a, b, _ = shown["members"]
     assert shown["majority"] is True and a["cluster_id"] == str(patient.a.state.cluster_id)
-    assert (a["format"], a["format_max"], a["format_held"]) == (4, 4, False)
+    assert (a["format"], a["format_max"], a["format_held"]) == (5, 5, False)
     assert a["backup_time"] and b["backup_time"] is None and a["certificate_expiry"] is None
 
 

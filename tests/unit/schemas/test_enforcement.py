@@ -111,6 +111,18 @@ async def test_documents_must_fit(bus: Bus, prover: Counting) -> None:
 
 
 @pytest.mark.ci
+async def test_a_rehearsal_checks_documents_and_writes_nothing(bus: Bus) -> None:
+    node, unfit = bus.nodes[1], Put(KEY, b"port: 20")
+    await write(bus, Txn((), (Put(KEY, b"port: 1"), Put(SCHEMA, port_below(10)))))
+    revision = node.state.revision
+    with pytest.raises(RequestError, match="does not fit"):
+        await node.rehearse(Write(unfit))
+    for op in Put(SCHEMA, port_below(30)), DeleteRange(Selector(SCHEMA)):
+        await node.rehearse(Write(Txn((), (unfit, op))))
+    assert node.state.revision == revision
+
+
+@pytest.mark.ci
 async def test_next_versions_must_fit_too(bus: Bus) -> None:
     await write(bus, Put(SCHEMA, port_below(10)))
     key = KEY + NEXT

@@ -10,7 +10,7 @@ import pytest
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.node.reads.watches import Filter
-from coordinator.shares import quota_table, quotas
+from coordinator.shares import quota_table
 from coordinator.state.commands import (
     ConsulSessionOpen,
     CreateZnode,
@@ -33,6 +33,7 @@ from coordinator.state.commands import (
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Acl
 from coordinator.state.view import with_prefix
+from coordinator_client._shared import quota_keys
 from tests.bus import Bus
 from tests.unit.shares.conftest import opening, put, refused, run, teams, until_refused
 from tests.waiting import soon
@@ -217,8 +218,8 @@ async def test_a_faulty_value_is_no_quota(value):
     async with teams() as t:
         await t.limit(b"/a/", keys=0)
         await t.limit(b"/b/", keys=0)
-        await put(t.root, quotas.PREFIXES + b"/a/", value)
-        await put(t.root, quotas.USERS + b"\xff", value)
+        await put(t.root, quota_keys.PREFIXES + b"/a/", value)
+        await put(t.root, quota_keys.USERS + b"\xff", value)
         assert [each.prefix for each in t.root.quotas.visible() if each.limits] == [b"/b/"]
         await put(t.ann, b"/a/1")
 

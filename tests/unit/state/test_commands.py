@@ -28,6 +28,7 @@ from coordinator.state.commands import (
     Operator,
     Put,
     Range,
+    ReplaceToken,
     RequestId,
     RevokePermission,
     RevokeRole,
@@ -36,6 +37,8 @@ from coordinator.state.commands import (
     SessionExpire,
     SessionOpen,
     SetAlarm,
+    SetPermissions,
+    SetRoles,
     Target,
     Txn,
     UseVersion,
@@ -84,6 +87,9 @@ EVERYTHING: list[Command] = [
             RevokePermission("ops", b"a", b"b"),
             EnableAuth(b"secret"),
             DisableAuth(),
+            SetPermissions("ops", (Permission(b"a", None, Access.READ),), True, (b"k", b"v")),
+            SetRoles("ann", ("ops",)),
+            ReplaceToken("ann", ApiToken("id", b"hash")),
         )
     ),
 ]

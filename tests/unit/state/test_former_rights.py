@@ -10,7 +10,7 @@ from coordinator.state import commands as c
 from coordinator.state import former_rights, snapshot
 from coordinator.state.accounts import Need
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import FORMER_RIGHTS_VERSION, Access, Permission
+from coordinator.state.model import FORMER_RIGHTS_VERSION, VERSION, Access, Permission
 from coordinator.state.results import Failure
 from coordinator.state.view import prefix_end
 from tests.unit.state.test_deleted_users import change, run, with_ann
@@ -32,6 +32,7 @@ def some_change(chance: random.Random) -> c.AccountChange:
     permission = Permission(key, prefix_end(key), chance.choice([Access.READ, Access.READ_WRITE]))
     giving = c.AddUser(user), c.AddRole(role), c.GrantRole(user, held)
     taking = c.DeleteUser(user), c.DeleteRole(role), c.RevokeRole(user, held)
+    taking += c.SetRoles(user, (held,)), c.SetPermissions(role, (permission,))
     revoking = c.RevokePermission(role, key, permission.end)
     return chance.choice([*(*giving, c.GrantPermission(role, permission)) * 4, *taking, revoking])
 
@@ -39,7 +40,7 @@ def some_change(chance: random.Random) -> c.AccountChange:
 @pytest.mark.ci
 @pytest.mark.parametrize("seed", range(5))
 def test_an_entry_counts_by_exactly_the_rights_since_its_write(seed):
-    chance, machine = random.Random(seed), with_ann(FORMER_RIGHTS_VERSION)
+    chance, machine = random.Random(seed), with_ann(VERSION)
     restarted, had = reloaded(machine), {}
     for step in range(400):
         key = chance.choice(FOLDERS[1:3]) + b"%d" % chance.randrange(3)

@@ -245,8 +245,12 @@ async def test_a_webhook_does_not_get_the_rights_of_who_imports_it(here):
     await here.http("/import", exported, user="root")
     assert here.state.get(b"/system/webhooks/1").stamp.author == "eve"
     await here.delete("/system/")
-    assert b"its author, eve" in await here.http("/import", exported, status=412, user="root")
-    await here.http("/import", exported, user="eve")
+    await here.add_user("bob", "/")
+    assert b"its author, eve" in await here.http("/import", exported, status=412, user="bob")
+    for user in ("root", "eve"):
+        await here.http("/import", exported, user=user)
+        assert here.state.get(b"/system/webhooks/1").stamp.author == "eve"
+        await here.delete("/system/")
 
 
 async def test_before_the_upgrade_is_finalized_details_are_carried_or_refused():
@@ -351,7 +355,7 @@ async def test_an_import_tells_nothing_to_a_user_who_may_only_write(here):
 
 @pytest.mark.parametrize(
     ("text", "advice"),
-    [(b'[\n\t{"key": "a"}\n]', "consul kv import"), (b"My keys\nkey,value\n", "CSV must begin")],
+    [(b'[\n\t{"key": "a"}\n]', "consul kv export"), (b"My keys\nkey,value\n", "CSV must begin")],
 )
 async def test_files_of_other_forms_get_advice(here, text, advice):
     assert advice in (await here.ctl("import", "-", stdin=text, code=2)).stderr

@@ -76,6 +76,8 @@ async def test_keys_that_were_changed_again_stay_and_are_named(here):
 
 async def test_revisions_that_cancel_each_other_are_not_reported_as_undone(here):
     both = await write(here, a=b""), await write(here, a=None)
+    assert (await here.ctl("undo", *both)).stdout == "1 unchanged\n" and not here.keys()
+    await write(here, a=b"")
     assert " a: it was changed again" in (await here.ctl("undo", *both, code=1)).stderr
 
 
@@ -110,9 +112,10 @@ async def test_it_needs_no_history_once_it_writes(here, monkeypatch):
 
 async def test_moved_keys_are_back_before_their_copies_go(here, monkeypatch):
     monkeypatch.setattr(mover, "PAGE_ITEMS", 1)
-    await write(here, z=b"1")
-    await here.ctl("undo", revision := await write(here, a=b"1", z=None))
-    assert here.keys() == {"z": b"1"} and here.state.get(b"z").mod_revision == revision + 1
+    await write(here, y=b"1", z=b"2")
+    await here.ctl("undo", revision := await write(here, a=b"1", b=b"2", y=None, z=None))
+    assert here.keys() == {"y": b"1", "z": b"2"}
+    assert [here.state.get(key).mod_revision - revision for key in (b"y", b"z")] == [1, 2]
 
 
 async def test_revisions_that_history_does_not_have(here):
@@ -155,3 +158,32 @@ async def test_a_user_gets_acls_back_but_cannot_replace_one(here):
     await here.znodes(c.SetZnodeAcl(b"/a/null", BOBS))
     await here.ctl("undo", here.state.revision, user="ann", code=1)
     assert here.acl("/a/null") == BOBS
+
+
+async def test_a_prefix_needs_keys_in_only_one_of_the_revisions(here):
+    all_three = [await write(here, **{name: b"1"}) for name in "abc"]
+    await here.ctl("undo", *all_three, "--prefix", "d", code=3)
+    await here.ctl("undo", *all_three, "--prefix", "b")
+    assert [*here.keys()] == ["a", "c"]
+
+
+async def test_a_conflict_names_the_revisions_to_add(here):
+    await write(here, a=b"A", b=b"B")
+    first, second = await write(here, a=None, b=b"A"), await write(here, b=None, c=b"A")
+    await here.ctl("undo", second)
+    done = await here.ctl("undo", first, code=1)
+    assert f"changed b, add them to the command: {second} {second + 1}\n" in done.stderr
+    done = await here.ctl("undo", first, second + 1, "--dry-run", code=1)
+    assert f"changed b, add them to the command: {second}\n" in done.stderr
+    await here.ctl("undo", first, second, second + 1)
+    assert here.keys() == {"a": b"A", "b": b"B"}
+
+
+async def test_a_team_keeps_a_value_that_was_moved_from_a_hidden_key(here):
+    imported = await write(here, hidden=b"1", mine1=b"1")
+    moved = await write(here, hidden=None, mine2=b"1")
+    await here.add_user("ann", "mine")
+    done = await here.ctl("undo", moved, "--prefix", "mine", user="ann", code=1)
+    assert "may have been moved" in done.stderr and "hidden" not in done.output
+    await here.ctl("undo", imported, "--prefix", "mine", user="ann")
+    assert here.keys() == {"mine2": b"1"}

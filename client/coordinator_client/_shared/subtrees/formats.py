@@ -6,13 +6,14 @@ import base64
 import csv
 import io
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 
 import msgspec
 from msgspec import UNSET, Raw, Struct, UnsetType
 
 from coordinator_client._shared.configuration.text import InvalidDocument
+from coordinator_client._shared.subtrees import foreign
 from coordinator_client._shared.subtrees.items import Item, decode_details, encode_details
 
 COLUMNS = ("key", "key_base64", "value", "value_base64", "folder", "folder_base64", "details")
@@ -24,11 +25,12 @@ _FRAGILE = re.compile("[\r\0]")
 """What does not survive in a text file whose line ends may be converted."""
 _SEPARATOR = re.compile(r"\s*sep=.\n", re.IGNORECASE)
 _HEADER = re.compile(r"""\s*"?(?:key|value)(?:_base64)?"? *([,;\t])""", re.IGNORECASE)
+_ETCD = re.compile(r'\s*\{\s*"(?:header|kvs|count)"')
 
 _Text = str | UnsetType
 
 
-class _Line(Struct, kw_only=True, gc=False):
+class _Line(Struct, kw_only=True, gc=False, forbid_unknown_fields=True):
     key: _Text = UNSET
     key_base64: _Text = UNSET
     value: _Text = UNSET
@@ -38,9 +40,13 @@ class _Line(Struct, kw_only=True, gc=False):
     details: Raw = UNSET  # type: ignore[assignment]  # msgspec has no unions with Raw
     total: int | UnsetType = UNSET
     """The number of keys: only in the last line, which has no key. So an export that broke off is noticed."""
+    prefix: _Text = UNSET
+    """Beside the total: what was exported. Exports of all keys over HTTP, and those of earlier releases, have none."""
+    prefix_base64: _Text = UNSET
 
 
 _decoder = msgspec.json.Decoder(_Line)
+_EMPTY = _Line()
 
 
 class ExportWriter:
@@ -62,8 +68,11 @@ class ExportWriter:
         csv.writer(text).writerows(map(_row, lines))
         return text.getvalue().encode()
 
-    def end(self) -> bytes:
-        return b"" if self._as_csv else b'{"total":%d}\n' % self.keys
+    def end(self, prefix: bytes | None) -> bytes:
+        line = _Line(total=self.keys)
+        if prefix is not None:
+            line.prefix, line.prefix_base64 = _text_of(prefix)
+        return b"" if self._as_csv else msgspec.json.encode(line) + b"\n"
 
 
 def _line_of_item(item: Item) -> _Line:
@@ -101,85 +110,139 @@ def _cells(text: _Text, encoded: _Text) -> list[str]:
 
 
 class ExportReader:
-    """Reads one export in either format. Methods raise InvalidDocument."""
+    """Reads one export in either format, or a file of Consul or etcd. Methods raise InvalidDocument."""
 
-    def __init__(self, lines: Iterable[str]) -> None:
-        """`lines`: each ends with `\\n`."""
+    def __init__(self, lines: Iterable[str], consul_prefix: Callable[[], bytes]) -> None:
+        """`lines`: with their `\\n`. `consul_prefix`: is only called for a file of Consul."""
         self._lines = iter(lines)
+        self._consul_prefix = consul_prefix
         self._total: int | None = None
+        self._prefix: bytes | None = None
+        self._common: bytes | None = None
+        """What all items begin with."""
+        self._is_foreign = False
         self.keys = 0
         self.is_csv = False
+        self.ends_in_row = False
+        """Whether CSV ends without a line break. It may be cut, but editors save whole files so, too."""
         self.number = 0
-        """Of the line at which the last item begins."""
+        """Of the line at which the last item begins, or the document that has it."""
 
     def items(self) -> Iterator[Item | None]:
         """Yields the items, and None for other lines, so that the caller can pause."""
-        for line in self._read():
-            if line is not None and self._total is not None:
-                raise InvalidDocument("total: must be in the last line", self.number)
-            if line is None or isinstance(line.total, int):
-                self._total = self._total if line is None else int(line.total or 0)
-                yield None
-                continue
-            try:
-                item = _item_of(line)
-            except ValueError as error:
-                raise InvalidDocument(str(error), self.number) from None
-            self.keys += not item.is_folder
-            yield item
+        try:
+            for item in self._read():
+                if item is not None:
+                    self.keys += not item.is_folder
+                    common = item.key if self._common is None else self._common
+                    while not item.key.startswith(common):
+                        common = common[:-1]
+                    self._common = common
+                yield item
+        except InvalidDocument:
+            raise
+        except (ValueError, csv.Error, msgspec.DecodeError, RecursionError) as error:
+            reason = str(error)
+            if type(error) in (msgspec.DecodeError, RecursionError):
+                reason = f"the body: is not valid JSON: {reason}"
+            elif "unknown field" in reason:
+                reason += "; a file of `consul kv export` or `etcdctl get -w json` must be as that tool wrote it"
+            raise InvalidDocument(reason, self.number) from None
+
+    @property
+    def covers(self) -> bytes | None:
+        """After the last item: the prefix of which the file has all keys; None if it does not show that."""
+        common = self._common
+        if self._is_foreign:
+            return common and common[: common.rfind(b"/") + 1]
+        renamed = common is not None and not common.startswith(self._prefix or b"")
+        return None if renamed else self._prefix
 
     def check_total(self, *, required: bool) -> None:
-        """To be called after the last item. `required`: the export must have its last line."""
+        """To be called after the last item. `required`: an export must have its last line."""
+        required = required and not self._is_foreign
         if self._total != self.keys and (required or self._total is not None):
             raise InvalidDocument(
                 f'the last line: should be {{"total": {self.keys}}}: is this a part of an export, or CSV?'
             )
 
-    def _read(self) -> Iterator[_Line | None]:
-        first = True
-        for text in self._lines:
-            self.number += 1
-            if not text.strip() or (first and _SEPARATOR.fullmatch(text)):
+    def check_covers(self, prefix: bytes) -> None:
+        """To be called before the keys with a prefix that the file lacks are deleted."""
+        self.check_total(required=True)
+        if self._is_foreign and not self.keys:
+            raise InvalidDocument("the file: has no keys, and does not show what was exported")
+        if not prefix.startswith(covered := self.covers or b""):
+            shown = covered.decode(errors="backslashreplace")
+            raise InvalidDocument(f"the file: covers only {shown!r}, so delete only within that")
+
+    def _read(self) -> Iterator[Item | None]:
+        first, numbered = True, enumerate(self._lines, 1)
+        for self.number, text in numbered:
+            bare = text.strip()
+            if not bare or (first and _SEPARATOR.fullmatch(text)):
                 yield None
             elif first and (header := _HEADER.match(text)):
                 self.is_csv = True
                 yield from self._read_csv(chain([text], self._lines), header[1])
-            elif first and text.lstrip().startswith("["):
-                raise InvalidDocument(
-                    "this is a JSON array, not JSON lines; `consul kv import` loads a file of `consul kv export`",
-                    self.number,
-                )
+            elif bare[0] not in "{[":
+                raise msgspec.DecodeError("CSV must begin with its header, and that with `key`")
             else:
+                parts = [text]
+                if bare == "{" or (bare[0] == "[" and bare[-1] != "]"):
+                    # An indented document ends with the bracket that is not indented.
+                    for _, more in numbered:
+                        parts.append(more)
+                        yield None
+                        if more[0] == ("}" if bare == "{" else "]"):
+                            break
+                yield from self._read_json("".join(parts).lstrip(), first=first)
                 first = False
-                try:
-                    yield _decoder.decode(text)
-                except msgspec.ValidationError as error:
-                    raise InvalidDocument(str(error), self.number) from None
-                except (msgspec.DecodeError, RecursionError) as error:
-                    reason = f"the body: is not valid JSON: {error}"
-                    if not text.lstrip().startswith("{"):
-                        reason += "; CSV must begin with its header, and that with `key`"
-                    raise InvalidDocument(reason, self.number) from None
 
-    def _read_csv(self, lines: Iterable[str], delimiter: str) -> Iterator[_Line | None]:
+    def _read_json(self, text: str, *, first: bool) -> Iterable[Item | None]:
+        if first:
+            self._is_foreign = text[0] == "[" or bool(_ETCD.match(text))
+            if text[0] == "[":
+                return foreign.of_consul(text, self._consul_prefix())
+            if self._is_foreign:
+                return foreign.of_etcd(text)
+        if self._is_foreign:
+            raise ValueError("a second document begins here: import each from a file of its own")
+        line = _decoder.decode(text)
+        if self._total is not None:
+            raise ValueError("total: must be in the last line")
+        end = _Line(total=line.total, prefix=line.prefix, prefix_base64=line.prefix_base64)
+        if end == _EMPTY:
+            return [_item_of(line)]
+        if line != end or isinstance(line.total, UnsetType):
+            raise ValueError("total: must have a line of its own, which alone may have a prefix")
+        self._total = line.total
+        if (line.prefix, line.prefix_base64) != (UNSET, UNSET):
+            self._prefix = _bytes_of("prefix", line.prefix, line.prefix_base64)
+        return [None]
+
+    def _read_csv(self, lines: Iterable[str], delimiter: str) -> Iterator[Item | None]:
         # The limit is one of the process, and by default less than a value may have.
         csv.field_size_limit(max(csv.field_size_limit(), CELL_LENGTH_MAX))
-        rows, first = csv.reader(lines, delimiter=delimiter, strict=True), self.number
-        try:
-            names = [name.strip().lower() for name in next(rows)]
-            while not names[-1]:
-                names.pop()
-            if len(set(names) & set(COLUMNS)) < len(names) or "value" not in names:
-                raise csv.Error(f"the columns are not {', '.join(COLUMNS)}")
+        rows = csv.reader(map(self._note_end, lines), delimiter=delimiter, strict=True)
+        first = self.number
+        names = [name.strip().lower() for name in next(rows)]
+        while not names[-1]:
+            names.pop()
+        if len(set(names) & set(COLUMNS)) < len(names) or "value" not in names:
+            raise csv.Error(f"the columns are not {', '.join(COLUMNS)}")
+        self.number = first + rows.line_num
+        for row in rows:
+            blank = not "".join(row).strip()
+            if not blank and (len(row) < len(names) or any(row[len(names) :])):
+                raise csv.Error(f"there are {len(row)} cells, not {len(names)}")
+            if self.ends_in_row and names[-1].endswith("_base64") and row[-1]:
+                raise csv.Error("the last row is cut short: if it is whole, add a line break")
+            yield None if blank else _item_of(_line_of_row(dict(zip(names, row, strict=False))))
             self.number = first + rows.line_num
-            for row in rows:
-                blank = not "".join(row).strip()
-                if not blank and (len(row) < len(names) or any(row[len(names) :])):
-                    raise csv.Error(f"there are {len(row)} cells, not {len(names)}")
-                yield None if blank else _line_of_row(dict(zip(names, row, strict=False)))
-                self.number = first + rows.line_num
-        except csv.Error as error:
-            raise InvalidDocument(str(error), self.number) from None
+
+    def _note_end(self, line: str) -> str:
+        self.ends_in_row = not line.endswith("\n") and bool(line.strip())
+        return line
 
 
 def _line_of_row(cells: dict[str, str]) -> _Line:

@@ -60,7 +60,7 @@ class Details(Struct, frozen=True, gc=False, omit_defaults=True, forbid_unknown_
     """Of a folder: the next number for a put with `sequence`."""
     znode: ZnodeDetails | None = None
     author: str = ""
-    """Only for keys that act with the rights of their authors; see `acts_for_author`."""
+    """Only for keys that act with the rights of their authors; see `kinds.acts_for_author`."""
     outlives_session: bool = False
     """The key is one of Consul's locks, which the end of its session only releases."""
 
@@ -104,17 +104,6 @@ class Item(Struct, frozen=True, gc=False):
             return None if self.session else self
         details = msgspec.structs.replace(self.details, outlives_session=False)
         return Item(self.key, self.value, details, 0, self.revision)
-
-
-def acts_for_author(key: bytes, value: bytes) -> bool:
-    """Returns whether the rights of a key's author decide what it does, so that a copy by another user could do more.
-
-    These are webhooks, the records of machines, and instances with alias checks or Eureka's further names.
-    """
-    if key.startswith((b"/system/webhooks/", b"/services/consul-nodes/instances/")):
-        return True
-    instance = key.startswith(b"/services/") and b"/instances/" in key
-    return instance and (b'"alias"' in value or b'"eureka"' in value)
 
 
 _decoder = msgspec.json.Decoder(Details)

@@ -1,21 +1,21 @@
 """Reads the keys of a backup, without the server and with little memory.
 
-The server's `consensus/snapshots.py` describes the file, and `state/snapshot.py` the stream in it: the keys as of the
-last compaction, and the changes since.
+A backup has the keys as of the last compaction, and the changes since.
 """
 
 from __future__ import annotations
 
-import hashlib
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, BinaryIO, Protocol
 
 import msgspec
-from msgspec import Raw, Struct
-from msgspec.structs import replace
+from msgspec import Raw
+from msgspec.structs import astuple, replace
 
+from coordinator_client._shared import snapshot_format as stored
 from coordinator_client._shared.configuration.text import InvalidDocument
+from coordinator_client._shared.snapshot_format import HEADER, SLICE, STATE_MAGIC, TRAILER, Section
 from coordinator_client._shared.subtrees.items import (
     NO_ZNODE,
     UNKNOWN_AUTHOR,
@@ -23,66 +23,16 @@ from coordinator_client._shared.subtrees.items import (
     Details,
     Item,
     ZnodeDetails,
-    acts_for_author,
 )
+from coordinator_client._shared.subtrees.kinds import acts_for_author, named_owner
 
-MAGIC = b"CRDSNAP\n"
-FORMAT_VERSION = 2
-STATE_VERSION_MAX = 4
+MAGIC = stored.FILE_MAGIC
+STATE_VERSION_MAX = 5
 """A later state may have details of keys that this module would drop."""
 
-_HEADER = struct.Struct("<HI")
-_TRAILER_SIZE = 20
-_STATE_MAGIC = b"CSTATE"
-_COUNTERS, _KEYS, _CHANGES, _END, _DETAILED_KEYS, _FOLDERS = 3, 4, 5, 6, 11, 12
-_FLOOR = b"floor"
 _CONSUL = b"/consul/"
 """Where Consul's keys usually are. A backup does not have the setting."""
-_CONSUL_SESSIONS = b"/system/consul/sessions/"
 _PIECE_BYTES = 64 * 1024
-
-
-class _Znode(Struct, array_like=True, gc=False):
-    czxid: int
-    ctime: int
-    mzxid: int
-    mtime: int
-    version: int = 0
-    aversion: int = 0
-    acl: tuple[tuple[int, str, str], ...] = ()
-    null: bool = False
-    ttl_ms: int = 0
-
-
-class _Key(Struct, array_like=True, gc=False):
-    key: bytes
-    value: bytes
-    create_revision: int
-    mod_revision: int
-    version: int
-    session: int
-    stamp: tuple[str, int] | None = None
-    flags: int = 0
-    lock_index: int = 0
-    znode: _Znode | None = None
-
-
-class _Change(Struct, array_like=True, gc=False):
-    key: bytes
-    value: bytes | None
-    session: int
-    stamp: tuple[str, int] | None = None
-    flags: int = 0
-    lock_index: int = 0
-    znode: _Znode | None = None
-
-
-class _Folder(Struct, array_like=True, gc=False):
-    key: bytes
-    created: int
-    count: int
-    pzxid: int
-    implied: _Znode | None = None
 
 
 class Spool(Protocol):
@@ -108,8 +58,8 @@ def load(file: BinaryIO, start: bytes, includes: Callable[[Item], bool], spool: 
         ) from None
     checked = _Checked(file)
     try:
-        version, about_size = _HEADER.unpack(checked.read(_HEADER.size))
-        if version != FORMAT_VERSION:
+        _, version, about_size = HEADER.unpack(MAGIC + checked.read(HEADER.size - len(MAGIC)))
+        if version != stored.FORMAT_VERSION:
             raise _unknown()
         checked.read(about_size)
         stream = zstandard.ZstdDecompressor().stream_reader(checked)  # type: ignore[arg-type]  # it only reads
@@ -136,25 +86,25 @@ class _Checked:
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
-        self._digest = hashlib.blake2b(MAGIC, digest_size=16)
-        self._tail = file.read(_TRAILER_SIZE)
+        self._digest = stored.new_digest(MAGIC)
+        self._tail = file.read(TRAILER.size)
 
     def read(self, size: int) -> bytes:
         pending = self._tail + self._file.read(min(size, 16 * _PIECE_BYTES))
-        piece, self._tail = pending[:-_TRAILER_SIZE], pending[-_TRAILER_SIZE:]
+        piece, self._tail = pending[: -TRAILER.size], pending[-TRAILER.size :]
         self._digest.update(piece)
         return piece
 
     def finish(self) -> None:
         while self.read(_PIECE_BYTES):
             pass
-        if self._tail != b"\xc0End" + self._digest.digest():
+        if self._tail != TRAILER.pack(stored.TRAILER_MAGIC, self._digest.digest()):
             raise _damaged()
 
 
 def _slices(read: Callable[[int], bytes]) -> Iterator[bytes]:
-    while header := read(4):
-        (left,) = struct.unpack("<I", header)
+    while header := read(SLICE.size):
+        (left,) = SLICE.unpack(header)
         while left:
             if not (piece := read(min(left, _PIECE_BYTES))):
                 raise _damaged()
@@ -162,19 +112,19 @@ def _slices(read: Callable[[int], bytes]) -> Iterator[bytes]:
             yield piece
 
 
-def _frames(pieces: Iterable[bytes]) -> Iterator[tuple[int, Raw]]:
+def _frames(pieces: Iterable[bytes]) -> Iterator[tuple[Section, Raw]]:
     buffer, opened = bytearray(), False
     for piece in pieces:
         buffer += piece
-        if not opened and len(buffer) > len(_STATE_MAGIC):
-            if not buffer.startswith(_STATE_MAGIC) or buffer[len(_STATE_MAGIC)] > STATE_VERSION_MAX:
+        if not opened and len(buffer) > len(STATE_MAGIC):
+            if not buffer.startswith(STATE_MAGIC) or buffer[len(STATE_MAGIC)] > STATE_VERSION_MAX:
                 raise _unknown()
-            del buffer[: len(_STATE_MAGIC) + 1]
+            del buffer[: len(STATE_MAGIC) + 1]
             opened = True
         while opened and len(buffer) >= (stop := 4 + int.from_bytes(buffer[:4])):
             frame = bytes(buffer[4:stop])
             del buffer[:stop]
-            yield msgspec.msgpack.decode(frame, type=tuple[int, Raw])
+            yield msgspec.msgpack.decode(frame, type=tuple[Section, Raw])
 
 
 def _records(body: Raw, kind: Any) -> Any:
@@ -195,29 +145,29 @@ class _Loader:
         self._releasing: set[bytes] = set()
         """The records of Consul's sessions whose keys outlive them."""
 
-    def run(self, frames: Iterable[tuple[int, Raw]]) -> None:
+    def run(self, frames: Iterable[tuple[Section, Raw]]) -> None:
         section = None
         for section, body in frames:
-            if section == _COUNTERS:
-                for parent, number in _records(body, tuple[bytes, int]):
+            if section == Section.COUNTERS:
+                for parent, number in map(astuple, _records(body, stored.CounterRecord)):
                     item = Item(parent, None, Details(sequence=number))
-                    if parent != _FLOOR and self._includes(item):
+                    if parent != stored.FLOOR and self._includes(item):
                         self._sequences[parent] = number
                         self._spool.put(item)
-            elif section in (_KEYS, _DETAILED_KEYS):
-                for kv in _records(body, _Key):
-                    self._key(kv, kv.stamp)
-            elif section == _CHANGES:
+            elif section in (Section.KEYS, Section.DETAILED_KEYS):
+                for kv in _records(body, stored.DetailedKeyValue):
+                    self._key(kv, kv.session, kv.stamp)
+            elif section == Section.CHANGES:
                 for changes in _records(body, list[Raw]):
                     self._revision(changes)
-            elif section == _FOLDERS:
-                for folder in _records(body, _Folder):
+            elif section == Section.FOLDERS:
+                for folder in _records(body, stored.Folder):
                     self._folder(folder)
-        if section != _END:
+        if section != Section.END:
             raise _damaged()
         for key, session in self._locks.items():
             lock = self._spool.get(key)
-            if lock is not None and _CONSUL_SESSIONS + b"%016x" % session in self._releasing:
+            if lock is not None and stored.CONSUL_SESSIONS + b"%016x" % session in self._releasing:
                 self._spool.put(replace(lock, session=0))
 
     def _revision(self, changes: list[Raw]) -> None:
@@ -225,30 +175,42 @@ class _Loader:
         for encoded in changes:
             change = _change_decoder.decode(encoded)
             stamp = stamp or change.stamp
-            self._key(change, stamp)
+            self._key(change, change.number, stamp)
 
-    def _key(self, kv: _Key | _Change, stamp: tuple[str, int] | None) -> None:
+    def _key(
+        self,
+        kv: stored.DetailedKeyValue | stored.DetailedChange,
+        session: int,
+        stamp: stored.Stamp | None,
+    ) -> None:
         if kv.key + b"/" == self._start:
             self._parent_acl = (_details_of(kv.znode) or NO_ZNODE).acl
-        if kv.key.startswith(_CONSUL_SESSIONS):
-            releases = kv.value is not None and b'"deletes":true' not in kv.value
+        if kv.key.startswith(stored.CONSUL_SESSIONS):
+            releases = kv.value is not None and not stored.record_in(kv).deletes
             (self._releasing.add if releases else self._releasing.discard)(kv.key)
         if not self._includes(Item(kv.key, b"")):
             return
         self._locks.pop(kv.key, None)
-        if kv.session and kv.lock_index:
-            self._locks[kv.key] = kv.session
+        if session and kv.lock_index:
+            self._locks[kv.key] = session
         if kv.value is None:
             self._spool.remove(kv.key)
             return
-        author = stamp[0] if stamp and acts_for_author(kv.key, kv.value) else ""
+        author = stamp.author if stamp and acts_for_author(kv.key, kv.value) else ""
+        if author == stored.SYSTEM:
+            earlier = self._spool.get(kv.key)
+            author = (
+                named_owner(kv.key, kv.value)
+                or (earlier.details.author if earlier else "")
+                or author
+            )
         flags = kv.flags or (0 if kv.key.startswith(_CONSUL) else None)
         author = UNKNOWN_AUTHOR if author.startswith("\0") else author
         details = Details(flags, kv.lock_index, 0, _details_of(kv.znode), author)
         # Only whether it has a session matters, as that is none of any running cluster.
-        self._spool.put(Item(kv.key, kv.value, details, int(bool(kv.session))))
+        self._spool.put(Item(kv.key, kv.value, details, int(bool(session))))
 
-    def _folder(self, folder: _Folder) -> None:
+    def _folder(self, folder: stored.Folder) -> None:
         self._root = self._root or folder.key
         sequence, own = min(folder.created, (1 << 31) - 1), self._spool.get(folder.key)
         znode = _details_of(folder.implied) or NO_ZNODE
@@ -268,16 +230,16 @@ class _Loader:
             self._spool.put(item)
 
 
-_change_decoder = msgspec.msgpack.Decoder(_Change)
+_change_decoder = msgspec.msgpack.Decoder(stored.DetailedChange)
 
 
-def _details_of(znode: _Znode | None) -> ZnodeDetails | None:
+def _details_of(znode: stored.Znode | None) -> ZnodeDetails | None:
     if znode is None:
         return None
     return ZnodeDetails(
-        acl=tuple(AclEntry(*entry) for entry in znode.acl),
+        acl=tuple(AclEntry(*astuple(entry)) for entry in znode.acl),
         null=znode.null,
-        container=znode.ttl_ms < 0,
+        container=znode.ttl_ms == stored.CONTAINER,
         ttl_ms=max(znode.ttl_ms, 0),
         version=znode.version,
         aversion=znode.aversion,

@@ -21,6 +21,7 @@ from coordinator_client.cli.options import (
     EXIT_FAILED,
     CommandT,
     Options,
+    connection_words,
     given_options,
     options,
     shared_options,
@@ -56,6 +57,11 @@ _delete = click.option(
     "--delete",
     is_flag=True,
     help="Also delete the keys at the destination that the source lacks, and name them.",
+)
+_whole_prefix = click.option(
+    "--whole-prefix",
+    is_flag=True,
+    help="Let --delete reach all of the destination, also beyond what the source covers.",
 )
 _to = click.option(
     "--to",
@@ -117,7 +123,21 @@ class _Places(ExitStack):
             return ClusterKeys(cluster or self.cluster(), selection, revision)
         if revision or cluster:
             raise click.UsageError("a file excludes a revision and a cluster on the same side")
-        return self.enter_context(FileKeys(file, selection))
+        return self.enter_context(FileKeys(file, selection, lambda: self.cluster().consul_prefix()))
+
+
+def _words_for(context: str | None, endpoints: str | None) -> list[str]:
+    """Returns the options by which another command reaches the cluster of --to-context and --to-endpoints."""
+    own = connection_words() if endpoints and not context else []
+    given = dict(zip(own[::2], own[1::2], strict=True)) | {
+        "--context": context,
+        "--endpoints": endpoints,
+    }
+    return [word for flag, value in given.items() if value for word in (flag, value)]
+
+
+def _placed(source: Source, target: Selection) -> Selection:
+    return source.placed(target) if isinstance(source, FileKeys) else target
 
 
 def _selections(old: bytes, new: bytes) -> tuple[Selection, Selection]:
@@ -139,7 +159,9 @@ def _where(revision: int, file: str | None) -> str:
     return f" in {file}" if file else f" at revision {revision}" if revision else ""
 
 
-def _check_delete(source: Source, delete: bool) -> None:
+def _check_delete(source: Source, delete: bool, whole_prefix: bool) -> None:
+    if whole_prefix and not delete:
+        raise click.UsageError("--whole-prefix needs --delete")
     if delete and isinstance(source, FileKeys) and not source.complete:
         raise click.UsageError(
             "--delete needs JSON lines or a backup: CSV does not show that it is complete"
@@ -170,21 +192,22 @@ def export(
     with _Places() as places:
         source = places.source(Selection(prefix), revision, from_file)
         require_keys(source, _where(revision, from_file))
+        target = _placed(source, Selection(_renamed(prefix, to))).key
         with _written(file) as stream:
             stream.write(writer.begin())
-            for item in lasting(source, _renamed(prefix, to), report):
+            for item in lasting(source, target, report):
                 if item.details.znode is not None and item.details.znode.hidden:
                     report.fail(
                         item.key,
                         "only root can export its whole ACL, so this copy can't be imported",
                     )
                 stream.write(writer.add([item]))
-            stream.write(writer.end())
+            stream.write(writer.end(target))
     report.clear()
-    left_out = report.counts["of_sessions_left_out"]
-    text = f"{writer.keys} exported" + (f", {left_out} of sessions left out" if left_out else "")
+    left_out = report.summary()
+    text = f"{writer.keys} exported" + (f", {left_out}" if left_out else "")
     if file != "-":
-        report.result({"exported": writer.keys, "of_sessions_left_out": left_out}, text)
+        report.result({"exported": writer.keys, "of_sessions_left_out": 0, **report.counts}, text)
     elif left_out:
         report.tell(text)
     report.exit_if_failed()
@@ -217,6 +240,7 @@ def _written(name: str) -> Iterator[BinaryIO]:
 @_to
 @_skip_existing
 @_delete
+@_whole_prefix
 @_dry_run
 @shared_options
 def import_keys(
@@ -225,9 +249,12 @@ def import_keys(
     to: bytes | None,
     skip_existing: bool,
     delete: bool,
+    whole_prefix: bool,
     dry_run: bool,
 ) -> None:
     """Writes the keys of an export or a backup, over those of the same names. FILE - is standard input.
+
+    It also reads the output of `consul kv export` and `etcdctl get -w json`.
 
     Nothing is written unless the whole file can be read. Keys that can't be written with all that belongs to them are
     named, and the exit code is 1. If it is interrupted, run it again.
@@ -238,17 +265,18 @@ def import_keys(
     target = Selection(_renamed(selection.key, to))
     with _Places() as places:
         source = places.source(selection, file=file)
+        target = _placed(source, target)
         if prefix is None and isinstance(source, FileKeys) and source.is_backup:
             raise click.UsageError(
                 "a backup needs --prefix; `coordinator restore` restores a whole cluster"
             )
-        _check_delete(source, delete)
+        _check_delete(source, delete, whole_prefix)
         if prefix is not None:
             require_keys(source, f" in {file}")
         report = Report(dry_run=dry_run)
-        Transfer(
-            source, places.cluster(), target, report, not skip_existing, skip_existing, dry_run
-        ).copy(delete=delete)
+        Transfer(source, places.cluster(), target, report, not skip_existing, skip_existing).copy(
+            delete=delete, whole_prefix=whole_prefix
+        )
 
 
 def _refuse_overlap(source: Source, cluster: Cluster, target: Selection) -> None:
@@ -267,6 +295,7 @@ def _refuse_overlap(source: Source, cluster: Cluster, target: Selection) -> None
 @_overwrite
 @_skip_existing
 @_delete
+@_whole_prefix
 @_dry_run
 @shared_options
 def cp(
@@ -279,6 +308,7 @@ def cp(
     overwrite: bool,
     skip_existing: bool,
     delete: bool,
+    whole_prefix: bool,
     dry_run: bool,
 ) -> None:
     """Copies a key, or all keys below FROM if both end with a slash, as they are at one revision.
@@ -294,13 +324,14 @@ def cp(
             places.source(selection, revision, from_file),
             places.cluster(to_context, to_endpoints),
         )
-        _check_delete(source, delete)
+        target = _placed(source, target)
+        _check_delete(source, delete, whole_prefix)
         if not revision:
             _refuse_overlap(source, cluster, target)
         require_keys(source, _where(revision, from_file))
-        report = Report(dry_run=dry_run)
-        Transfer(source, cluster, target, report, overwrite, skip_existing, dry_run).copy(
-            delete=delete
+        report = Report(dry_run=dry_run, elsewhere=_words_for(to_context, to_endpoints))
+        Transfer(source, cluster, target, report, overwrite, skip_existing).copy(
+            delete=delete, whole_prefix=whole_prefix
         )
 
 
@@ -332,9 +363,8 @@ def mv(
         )
         _refuse_overlap(source, cluster, target)
         require_keys(source)
-        Transfer(
-            source, cluster, target, Report(dry_run=dry_run), overwrite, dry_run=dry_run
-        ).move()
+        report = Report(dry_run=dry_run, elsewhere=_words_for(to_context, to_endpoints))
+        Transfer(source, cluster, target, report, overwrite).move()
 
 
 @click.command()
@@ -382,6 +412,7 @@ def diff(
     report, seen, differs = Report(), False, False
     with _Places() as places:
         left = places.source(selection, revision, from_file)
+        old, target = left.selection.key, _placed(left, target)
         other = places.cluster(to_context, to_endpoints) if elsewhere else None
         right = places.source(target, to_revision, to_file, other)
         if other is not None and selection == target and revision == to_revision:

@@ -6,23 +6,32 @@ one goes on where it ended.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import islice
 from typing import NamedTuple
 
 from coordinator_client import errors
+from coordinator_client._model.calls import method_of
+from coordinator_client._shared.configuration.rollouts import NEXT
 from coordinator_client._shared.subtrees.items import Item, encode_details
+from coordinator_client._shared.subtrees.kinds import SCHEMAS
 from coordinator_client._shared.subtrees.messages import message_of
 from coordinator_client.cli.subtrees.sources import WRITE, Cluster
 from coordinator_client.pb import subtree_pb2 as pb
 
+LIST_CHANGES = method_of(pb.ListChangesRequest, pb.ListChangesResponse)
 PAGE_ITEMS = 500
 PAGE_SIZE_BYTES = 512 * 1024
+REVERSAL_PAGES = 3
+"""To take back one page of a move takes a page of writes, one of deletes, and the folders above them."""
 
 Outcome = pb.WriteSubtreeResponse.Outcome
 SAME, CREATED, CHANGED, DELETED = Outcome.SAME, Outcome.CREATED, Outcome.CHANGED, Outcome.DELETED
 EXISTS, STALE, REFUSED = Outcome.EXISTS, Outcome.STALE, Outcome.REFUSED
 DONE = (SAME, CREATED, CHANGED, DELETED)
+HELD_BACK = "it stays, as other keys can't be written"
 
 _OF_ONE_ITEM = ("LIMIT_EXCEEDED", "SCHEMA_VIOLATION", "INVALID_ARGUMENT")
 """The reasons for which a page may be refused because of its size, or of one item."""
@@ -54,21 +63,41 @@ class Mover:
     move: bool = False
     origin_revision: int = 0
     dry_run: bool = False
-    revision: int = 0
-    """Of the cluster after the last page."""
+    revisions: list[int] = field(default_factory=list)
+    """Gets the revisions in which keys were changed."""
+    planned: Callable[[bytes], Change | None] = lambda key: None
+    """For a dry run: returns the change of a key, which an earlier page would have made."""
+    scale: int = 1
+    """How many times larger than usual a page may be."""
 
     def run(self, changes: Iterable[Change]) -> Iterator[list[Result]]:
         """Makes changes, which are in the order of their items, and yields the results of each page.
 
         A change that is refused does not stop the others. Raises CoordinatorError.
         """
-        for above, page in _pages(changes):
+        for above, page in _pages(changes, scale=self.scale):
             yield self._write(above, page)
 
     def _write(self, above: Sequence[Change], page: Sequence[Change]) -> list[Result]:
         """`above`: the folders of earlier pages in which this one begins."""
+        # Whether a folder is protected well enough depends on the ACL that its znode is to get.
+        folders = (each.item for each in (*above, *page) if each.item.is_folder)
+        parents = (
+            self.planned(each.key[:-1])
+            for each in folders
+            if each.details.znode and each.details.znode.acl
+        )
+        # A schema must fit its document as an earlier page will have left it.
+        documents = (
+            self.planned(each.item.key.removeprefix(SCHEMAS) + end)
+            for each in page
+            if each.item.key.startswith(SCHEMAS + b"/") and not each.delete
+            for end in (b"", NEXT.encode())
+        )
+        sent = {each.item.place: each for each in (*parents, *documents, *above, *page) if each}
+        numbers = {place: number for number, place in enumerate(sorted(sent))}
         request = pb.WriteSubtreeRequest(
-            changes=map(_message, (*above, *page)),
+            changes=(_message(sent[place]) for place in numbers),
             overwrite=self.overwrite,
             move=self.move,
             origin_revision=self.origin_revision,
@@ -81,16 +110,42 @@ class Mover:
                 error.reason or not isinstance(error, errors.LimitExceeded)
             ):
                 raise
+            deletes = [each for each in page if each.delete]
+            if 0 < len(deletes) < len(page):
+                results = self._write(above, [each for each in page if not each.delete])
+                if all(each.outcome in DONE for each in results):
+                    return results + self._write((), deletes)
+                return results + [Result(each, REFUSED, HELD_BACK) for each in deletes]
             halves = list(_pages((*above, *page), (len(page) + 1) // 2, skip=len(above)))
             if len(halves) == 1:
                 return [Result(change, REFUSED, str(error)) for change in page]
             return [result for half in halves for result in self._write(*half)]
-        self.revision = reply.header.revision
-        notes, outcomes = dict(reply.notes), reply.outcomes[len(above) :]
-        return [
-            Result(change, outcome, notes.get(place, ""))
-            for place, (change, outcome) in enumerate(zip(page, outcomes, strict=True), len(above))
+        results = [
+            Result(change, reply.outcomes[number], reply.notes.get(number, ""))
+            for change in page
+            for number in [numbers[change.item.place]]
         ]
+        if not self.dry_run:
+            self.revisions += reply.revisions or self._inferred(reply.header.revision, results)
+        return results
+
+    def _inferred(self, revision: int, results: list[Result]) -> list[int]:
+        """Returns the revisions of a page for nodes of earlier releases, which don't list them."""
+        keys = [each for each in results if each.outcome in DONE and not each.change.item.is_folder]
+        if any(each.outcome != SAME for each in keys):
+            return [revision]
+        if keys and self.move:
+            # The outcome does not show whether the origin of an equal key was deleted.
+            request = pb.ListChangesRequest(revision=revision, prefix=keys[0].change.origin)
+            with suppress(errors.Compacted):
+                found = self.cluster.ask(LIST_CHANGES, request).keys
+                return [revision for each in found if each.deleted and each.key == request.prefix]
+        return []
+
+
+def is_one_page(changes: Iterable[Change], scale: int) -> bool:
+    """Returns whether changes are sent in one request."""
+    return next(islice(_pages(changes, scale=scale), 1, None), None) is None
 
 
 def _message(change: Change) -> pb.SubtreeChange:
@@ -103,7 +158,7 @@ def _message(change: Change) -> pb.SubtreeChange:
 
 
 def _pages(
-    changes: Iterable[Change], items_max: int = 0, skip: int = 0
+    changes: Iterable[Change], items_max: int = 0, skip: int = 0, scale: int = 1
 ) -> Iterator[tuple[list[Change], list[Change]]]:
     """Yields pages, each with the folders in which it begins. The first `skip` changes are only such folders.
 
@@ -113,7 +168,7 @@ def _pages(
     folders: list[Change] = []
     above: list[Change] = []
     page: list[Change] = []
-    size = 0
+    size, items_max = 0, items_max or scale * PAGE_ITEMS
     for count, change in enumerate(changes):
         item = change.item
         while folders and not item.key.startswith(folders[-1].item.key):
@@ -124,7 +179,7 @@ def _pages(
             + len(encode_details(item.details))
             + len(change.origin or b"")
         )
-        if page and (len(page) >= (items_max or PAGE_ITEMS) or size + more > PAGE_SIZE_BYTES):
+        if page and (len(page) >= items_max or size + more > scale * PAGE_SIZE_BYTES):
             kept = 0
             while kept < min(len(page), len(folders)) and page[-1 - kept] is folders[-1 - kept]:
                 kept += 1

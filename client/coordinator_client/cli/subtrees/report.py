@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
 
 import click
 
@@ -14,7 +14,9 @@ from coordinator_client import errors
 from coordinator_client._shared.standard_streams import drop_output
 from coordinator_client._shared.subtrees.items import Item
 from coordinator_client.cli import output
+from coordinator_client.cli.keys import show_undo
 from coordinator_client.cli.options import EXIT_FAILED, print_error, printer
+from coordinator_client.cli.signals import postponing_interrupt
 from coordinator_client.cli.subtrees import mover
 
 TERMINAL_PERIOD_S = 0.5
@@ -36,8 +38,13 @@ _WHY = {
 class Report:
     """Of one command. Progress and problems go to standard error."""
 
-    def __init__(self, *, dry_run: bool = False) -> None:
-        self._dry_run = dry_run
+    def __init__(self, *, dry_run: bool = False, elsewhere: Iterable[str] = ()) -> None:
+        """`elsewhere`: the options that reach the other cluster, if the command writes to one."""
+        self._elsewhere = [*elsewhere]
+        self.revisions: list[int] = []
+        self._others: list[int] = []
+        self.revisions_of_target = self._others if self._elsewhere else self.revisions
+        self.dry_run = dry_run
         self._printer = printer()
         self.counts = Counter[str]()
         self.failed = 0
@@ -90,9 +97,13 @@ class Report:
         self.failed += 1
         self.tell(f"{output.key(key)}: {why}")
 
-    def add(self, results: Iterable[mover.Result]) -> None:
+    def add(self, results: Iterable[mover.Result | None]) -> None:
         """Counts keys. Names those that are deleted or left undone, and in a dry run all that would change."""
-        for change, outcome, note in results:
+        for result in results:
+            if result is None:
+                self.counts["skipped"] += 1
+                continue
+            change, outcome, note = result
             item = change.item
             if outcome not in mover.DONE:
                 stale = outcome == mover.STALE and change.origin is not None
@@ -100,27 +111,38 @@ class Report:
                 continue
             if note:
                 self.tell(f"warning: {output.key(item.key)}: {note}")
+            if outcome != mover.SAME and item.session and change.origin == item.key:
+                self.tell(f"{output.key(item.key)} returns to the open session {item.session}")
             self.counts[_DONE[outcome]] += not item.is_folder
-            if outcome == mover.DELETED or (self._dry_run and outcome != mover.SAME):
-                self.name((_PLANNED if self._dry_run else _DONE)[outcome], item)
+            if outcome == mover.DELETED or (self.dry_run and outcome != mover.SAME):
+                self.name((_PLANNED if self.dry_run else _DONE)[outcome], item)
 
     @contextmanager
-    def writing(self) -> Iterator[None]:
-        """For the block that writes. If that ends early, it says how far it came."""
+    def writing(self) -> Iterator[Callable[[], None]]:
+        """For the block that writes. It says how to undo that, and how far it came if it ends early.
+
+        Only a reply tells the revision of a page, so Ctrl-C waits until the block calls the given function.
+        """
         try:
-            yield
+            with nullcontext(lambda: None) if self.dry_run else postponing_interrupt() as check:
+                yield check
         except (errors.CoordinatorError, KeyboardInterrupt) as error:
-            if self._dry_run:
+            if self.dry_run:
                 raise
-            self.tell(
-                f"stopped ({self._summary() or 'no key is confirmed'}): run it again to finish"
-            )
+            full = isinstance(error, errors.RequestRefused) and error.reason == "QUOTA_EXCEEDED"
+            advice = "the rest needs more room in the quota" if full else "run it again to finish"
+            self.tell(f"stopped ({self.summary() or 'no key is confirmed'}): {advice}")
             if isinstance(error, errors.Unavailable | errors.DeadlineExceeded):
                 # Their exit code would say that nothing was changed.
                 raise errors.OutcomeUnknown(str(error)) from error
             raise
+        finally:
+            self.clear()
+            with suppress(BrokenPipeError):
+                show_undo(self.revisions, self._others, self._elsewhere)
 
-    def _summary(self) -> str:
+    def summary(self) -> str:
+        """Returns the counts that are not 0, as text."""
         return ", ".join(
             f"{count} {name.replace('_', ' ')}"
             for name, count in self._all_counts().items()
@@ -133,9 +155,9 @@ class Report:
     def finish(self, **more: int) -> None:
         """Prints the numbers of keys. Exits with 1 if something is left undone."""
         counts = self._all_counts()
-        text = ("dry run: " if self._dry_run else "") + (self._summary() or "nothing changed")
+        text = ("dry run: " if self.dry_run else "") + (self.summary() or "nothing changed")
         self.clear()
-        self.result({**counts, "failed": self.failed, "dry_run": self._dry_run, **more}, text)
+        self.result({**counts, "failed": self.failed, "dry_run": self.dry_run, **more}, text)
         self.exit_if_failed()
 
     def exit_if_failed(self) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import sqlite3
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import BinaryIO, Protocol, Self
@@ -13,11 +13,14 @@ from typing import BinaryIO, Protocol, Self
 from coordinator_client import Client, errors
 from coordinator_client._model.calls import Method, Reply, Request, method_of
 from coordinator_client._shared.configuration.text import InvalidDocument, encoding_of
+from coordinator_client._shared.purposes import LAYOUT
 from coordinator_client._shared.subtrees.formats import CELL_LENGTH_MAX, ExportReader
 from coordinator_client._shared.subtrees.items import Item, decode_details, encode_details
 from coordinator_client._shared.subtrees.messages import item_of
 from coordinator_client.cli import output
 from coordinator_client.cli.calls import ask
+from coordinator_client.cli.options import warn
+from coordinator_client.cli.permissions import layout_of
 from coordinator_client.cli.subtrees import backups
 from coordinator_client.pb import subtree_pb2 as pb
 
@@ -79,6 +82,10 @@ class Cluster:
             )
         self._id = found
         return reply
+
+    def consul_prefix(self) -> bytes:
+        """Returns the prefix of the keys that Consul's clients see."""
+        return {**LAYOUT, **layout_of(self._client)}["consul_prefix"].encode()
 
     def head(self, selection: Selection) -> tuple[int, int, int]:
         """Returns the id of the cluster, its revision, and the number of keys in a selection."""
@@ -147,9 +154,13 @@ class ClusterKeys:
 class FileKeys:
     """Keys of an export or a backup. It is checked to its end, and sorted in a temporary file, before any is used."""
 
-    def __init__(self, name: str, selection: Selection) -> None:
-        """`name`: - for standard input. Raises CoordinatorError."""
+    def __init__(self, name: str, selection: Selection, consul_prefix: Callable[[], bytes]) -> None:
+        """`name`: - for standard input. `consul_prefix`: as for ExportReader. Raises CoordinatorError."""
         self.selection = selection
+        self._ask_consul_prefix = consul_prefix
+        self._consul_prefix = b""
+        self.covers: bytes | None = b""
+        """The prefix of which the file has all keys; None if it does not show that."""
         self.is_backup = False
         self.complete = True
         """Whether the file shows that nothing is missing, which CSV does not."""
@@ -176,6 +187,9 @@ class FileKeys:
             raise errors.InvalidArgument(
                 f"{'standard input' if name == '-' else name}: {why}"
             ) from None
+        except BaseException:
+            self._spool.close()
+            raise
 
     def __enter__(self) -> Self:
         return self
@@ -205,13 +219,24 @@ class FileKeys:
     def remove(self, key: bytes) -> None:
         self._spool.execute("DELETE FROM items WHERE key = ? AND NOT folder", (key,))
 
+    def placed(self, selection: Selection) -> Selection:
+        """Returns what a user means: beside a file of Consul, a name without a leading slash is one of Consul's."""
+        if selection.key.startswith((b"/", self._consul_prefix)):
+            return selection
+        return Selection(self._consul_prefix + selection.key, selection.prefix)
+
+    def _begin_consul(self) -> bytes:
+        self._consul_prefix = self._ask_consul_prefix()
+        self.selection = self.placed(self.selection)
+        return self._consul_prefix
+
     def _load(self, file: BinaryIO) -> None:
         start = file.read(len(backups.MAGIC))
         if start == backups.MAGIC:
             self.is_backup = True
             backups.load(file, self.selection.key, self.selection.includes, self)
             return
-        reader = ExportReader(_lines(start, file))
+        reader = ExportReader(_lines(start, file), self._begin_consul)
         for item in reader.items():
             if item is not None and self.selection.includes(item):
                 try:
@@ -220,8 +245,10 @@ class FileKeys:
                     raise InvalidDocument(
                         f"{output.key(item.key)} is there twice", reader.number
                     ) from None
-        self.complete = not reader.is_csv
+        self.complete, self.covers = not reader.is_csv, reader.covers
         reader.check_total(required=self.complete)
+        if reader.ends_in_row:
+            warn("the last row has no line break: if the file was cut, so is its last cell")
 
 
 class _Rejoined(io.RawIOBase):
@@ -245,7 +272,9 @@ def _lines(start: bytes, rest: BinaryIO) -> Iterable[str]:
     text = io.TextIOWrapper(io.BufferedReader(_Rejoined(start[len(mark) :], rest)), encoding)
     try:
         while line := text.readline(CELL_LENGTH_MAX):
-            if "\0" in line or len(line) == CELL_LENGTH_MAX:
+            if len(line) == CELL_LENGTH_MAX:
+                raise InvalidDocument("a line is too long: export fewer keys at a time")
+            if "\0" in line:
                 raise InvalidDocument("it is neither an export nor a backup")
             yield line
     except UnicodeDecodeError:

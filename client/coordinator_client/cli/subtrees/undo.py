@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import tempfile
-from collections.abc import Iterable, Iterator, Sequence
-from heapq import merge
-from operator import attrgetter
-from typing import IO
+import sqlite3
+from collections.abc import Iterator
+from hashlib import sha256
+from itertools import chain, islice
 
 import click
 import msgspec
@@ -14,16 +13,21 @@ import msgspec
 from coordinator_client import errors
 from coordinator_client._model.calls import method_of
 from coordinator_client._shared.subtrees.items import Item
+from coordinator_client._shared.subtrees.kinds import TABLE, Kind, kind_of, row_of
 from coordinator_client.cli import arguments, completion, output
 from coordinator_client.cli.options import options, shared_options
 from coordinator_client.cli.subtrees import mover
-from coordinator_client.cli.subtrees.mover import Change, Mover, Result
+from coordinator_client.cli.subtrees.mover import LIST_CHANGES, Change, Mover, Result
+from coordinator_client.cli.subtrees.plan import Plan, spooling
 from coordinator_client.cli.subtrees.report import Report
 from coordinator_client.cli.subtrees.sources import Cluster
+from coordinator_client.pb import kv_pb2
 from coordinator_client.pb import subtree_pb2 as pb
 
-LIST_CHANGES = method_of(pb.ListChangesRequest, pb.ListChangesResponse)
+HISTORY = method_of(kv_pb2.HistoryRequest, kv_pb2.HistoryResponse)
 CHANGED_AGAIN = "it was changed again since"
+HINTED_KEYS_MAX = 5
+HINTED_REVISIONS_MAX = 20
 
 
 @click.command()
@@ -40,26 +44,27 @@ CHANGED_AGAIN = "it was changed again since"
 def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool) -> None:
     """Puts back the keys that a revision has changed or deleted, and deletes those that it has created.
 
-    They get their ACLs, flags and sessions back; keys of sessions that have ended don't return. Keys that were changed
-    again since stay as they are and are named, and the exit code is 1. If it is interrupted, run it again.
+    They get their ACLs, flags and sessions back; locks, and keys of sessions that have ended, don't return. Keys that
+    were changed again since stay as they are and are named, and the exit code is 1. Nothing is deleted if a key can't
+    be put back. If it is interrupted, run it again.
     """
     if 0 in revisions:
         raise click.UsageError("there is no revision 0")
     report = Report(dry_run=dry_run)
-    with options().connect() as client, tempfile.TemporaryFile() as file:
+    with options().connect() as client, spooling() as spool:
         cluster = Cluster(client)
+        plan = Plan(spool, Mover(cluster, revisions=report.revisions), report, _judged)
         # All is read before the first write, as writes can make the cluster compact its history.
-        plan = Plan(cluster, prefix, report, file)
-        for revision in sorted(set(revisions)):
-            plan.add(revision, revisions)
-        done = 0
-        with report.writing():
-            for revision, changes in plan.steps():
-                writer = Mover(cluster, origin_revision=revision - 1, dry_run=dry_run)
-                for results in writer.run(changes):
-                    report.add(map(_judged, results))
-                    done += sum(not each.change.item.is_folder for each in results)
-                    report.advance(done, plan.count)
+        reversal = _Reversal(cluster, prefix, report, spool, plan)
+        ascending = sorted(set(revisions))
+        empty = [revision for revision in ascending if not reversal.read(revision)]
+        if empty == ascending or (empty and not prefix):
+            which = f" that starts with {output.key(prefix)}" if prefix else ""
+            raise errors.NotFound(f"revision {empty[0]} has changed no key{which}")
+        reversal.fill_plan()
+        plan.check()
+        reversal.name_later_revisions(revisions)
+        plan.write()
     report.finish()
 
 
@@ -70,33 +75,72 @@ def _judged(result: Result) -> Result:
     return Result(result.change, mover.REFUSED, result.note) if result.note else result
 
 
-class Plan:
-    """The changes that undo revisions, kept in a temporary file. Methods raise CoordinatorError."""
+class _Key(msgspec.Struct):
+    """What the undone revisions, from `first` to `last`, have done to a key."""
 
-    def __init__(self, cluster: Cluster, prefix: bytes, report: Report, file: IO[bytes]) -> None:
+    key: bytes
+    first: int
+    created: bool
+    session_ended: bool
+    writable: bool
+    last: int = 0
+    deleted: bool = False
+    exists: bool = False
+    newest: int = 0
+    """The revision of its last change by anybody."""
+    changed_by_others: bool = False
+    kind: Kind = Kind.DATA
+    """As `last` has left it; so is `session`."""
+    session: int = 0
+
+
+_decode_key = msgspec.msgpack.Decoder(_Key).decode
+_decode_item = msgspec.msgpack.Decoder(Item).decode
+
+
+class _Reversal:
+    """Finds the state of each key before the first of several revisions. Methods raise CoordinatorError.
+
+    History does not record moves. A value counts as moved if one key was deleted with it, and another one got it.
+    """
+
+    def __init__(
+        self, cluster: Cluster, prefix: bytes, report: Report, spool: sqlite3.Connection, plan: Plan
+    ) -> None:
         self._cluster = cluster
         self._prefix = prefix
         self._report = report
-        self._file = file
-        self._steps: list[tuple[int, int]] = []  # a revision, and a number of changes
-        self.count = 0
-        """The number of keys."""
+        self._sql = spool.execute
+        self._plan = plan
+        self._last = 0
+        self._skipped = 0  # The newest revision before `_last` that is not undone.
+        self._partial = self._has_znodes = False
+        self._conflicts: list[bytes] = []
+        spool.executescript(
+            """
+            CREATE TABLE keys (key BLOB PRIMARY KEY, state BLOB);
+            CREATE TABLE earlier (revision INT, key BLOB, folder INT, item BLOB, PRIMARY KEY (revision, key, folder));
+            CREATE TABLE written (key BLOB, digest BLOB, PRIMARY KEY (key, digest));
+            CREATE TABLE deleted (key BLOB, digest BLOB, revision INT, lost INT, PRIMARY KEY (key, revision));
+            CREATE INDEX digests ON deleted (digest, lost, revision);
+            """
+        )
 
-    def add(self, revision: int, undone: Sequence[int]) -> None:
-        """Reads what undoes a revision, and reports the keys that are left out. `undone`: all revisions."""
+    def read(self, revision: int) -> bool:
+        """Reads a revision, which is newer than those read before. Returns whether it concerns the prefix."""
+        if revision > self._last + 1:
+            self._skipped = revision - 1
+        self._last, found, partial, writes = revision, False, False, False
         try:
-            keys = [
-                each for each in self._keys_of(revision) if self._can_undo(each, revision, undone)
-            ]
-            self.count += len(keys)
-            puts = self._puts([each for each in keys if not each.created], revision)
-            deletes = (Change(Item(each.key, b""), True, revision) for each in keys if each.created)
-            if len(keys) < mover.PAGE_ITEMS:
-                self._store(revision, merge(puts, deletes, key=attrgetter("item.place")))
-            else:
-                # Keys that were moved are back before their copies go.
-                self._store(revision, puts)
-                self._store(revision, deletes)
+            for page in self._pages(revision, self._prefix):
+                found, partial = found or bool(page.keys), partial or page.partial
+                writes = writes or any(not each.deleted for each in page.keys)
+                self._read_page(page, revision)
+            for page in self._pages(revision, b"") if self._prefix and writes else ():
+                gone = {each.key for each in page.keys if each.deleted and not each.exists}
+                outside = sorted(key for key in gone if not key.startswith(self._prefix))
+                for item in self._cluster.read(outside, revision - 1):
+                    self._note_deleted(item, revision, lost=True)
         except errors.Compacted as error:
             raise errors.CoordinatorError(
                 f"history begins after revision {error.compacted_revision}, so revision {revision} can't be undone, "
@@ -104,54 +148,152 @@ class Plan:
             ) from None
         except errors.FutureRevision:
             raise errors.NotFound(f"there is no revision {revision} yet") from None
-
-    def _keys_of(self, revision: int) -> list[pb.ChangedKey]:
-        request = pb.ListChangesRequest(revision=revision, prefix=self._prefix)
-        pages = [self._cluster.ask(LIST_CHANGES, request)]
-        while pages[-1].next:
-            request.start = pages[-1].next
-            pages.append(self._cluster.ask(LIST_CHANGES, request))
-        keys = sorted((key for page in pages for key in page.keys), key=attrgetter("key"))
-        if any(page.partial for page in pages):
-            self._report.fail(
-                b"revision %d" % revision, "it has changed keys that you may not read"
+        if partial:
+            self._partial = True
+            risk = ", from which values may have been moved" if writes else ""
+            self._refuse(
+                b"revision %d" % revision, f"it has changed keys that you may not read{risk}"
             )
-        elif not keys:
-            which = f" that starts with {output.key(self._prefix)}" if self._prefix else ""
-            raise errors.NotFound(f"revision {revision} has changed no key{which}")
-        return keys
+        return found or partial
 
-    def _can_undo(self, key: pb.ChangedKey, revision: int, undone: Sequence[int]) -> bool:
+    def _pages(self, revision: int, prefix: bytes) -> Iterator[pb.ListChangesResponse]:
+        request = pb.ListChangesRequest(revision=revision, prefix=prefix)
+        while True:
+            yield (page := self._cluster.ask(LIST_CHANGES, request))
+            if not page.next:
+                return
+            request.start = page.next
+
+    def _read_page(self, page: pb.ListChangesResponse, revision: int) -> None:
+        keys: dict[bytes, _Key] = {}
+        for each in page.keys:
+            new = _Key(each.key, revision, each.created, each.session_ended, each.writable)
+            key = keys[each.key] = keys.get(each.key) or self._get(each.key) or new
+            if 0 < key.last < self._skipped and each.created:
+                key.changed_by_others |= self._changes(key.key, 1, revision) != [key.last]
+            key.deleted, key.exists, key.newest = each.deleted, each.exists, each.last_revision
+        existed = sorted({each.key for each in page.keys if not each.created})
+        for item in self._cluster.read(existed, revision - 1):
+            self._has_znodes |= item.details.znode is not None
+            if not item.is_folder:
+                key = keys[item.key]
+                key.changed_by_others |= key.last not in (0, item.revision, revision)
+                if key.deleted and row_of(item).returns:
+                    self._note_deleted(item, revision, lost=key.session_ended)
+            if item.is_folder or key.first == revision:
+                row = revision, *item.place, msgspec.msgpack.encode(item)
+                self._sql("REPLACE INTO earlier VALUES (?, ?, ?, ?)", row)
+        written = sorted(name for name, key in keys.items() if not key.deleted)
+        for item in self._cluster.read(written, revision):
+            if item.value is not None:
+                keys[item.key].kind, keys[item.key].session = kind_of(item), item.session
+                self._sql(
+                    "REPLACE INTO written VALUES (?, ?)", (item.key, sha256(item.value).digest())
+                )
+        for key in keys.values():
+            key.last = revision
+            self._sql("REPLACE INTO keys VALUES (?, ?)", (key.key, msgspec.msgpack.encode(key)))
+
+    def _changes(self, key: bytes, limit: int, before: int = 0) -> list[int]:
+        """Returns the revisions of the last changes of a key, in ascending order."""
+        request = kv_pb2.HistoryRequest(key=key, before_revision=before, limit=limit)
+        return sorted(each.kv.mod_revision for each in self._cluster.ask(HISTORY, request).versions)
+
+    def name_later_revisions(self, undone: tuple[int, ...]) -> None:
+        """Says for the first keys that were changed again which revisions did that."""
+        names = [*islice(chain(self._conflicts, self._plan.stale_keys()), HINTED_KEYS_MAX)]
+        for key in filter(None, map(self._get, names)):
+            changes = self._changes(key.key, HINTED_REVISIONS_MAX)
+            if later := [str(each) for each in changes if each > key.first and each not in undone]:
+                self._report.tell(
+                    f"to undo also the later revisions that changed {output.key(key.key)}, "
+                    f"add them to the command: {' '.join(later)}"
+                )
+
+    def _get(self, key: bytes) -> _Key | None:
+        row = self._sql("SELECT state FROM keys WHERE key = ?", (key,)).fetchone()
+        return _decode_key(row[0]) if row else None
+
+    def _note_deleted(self, item: Item, revision: int, *, lost: bool) -> None:
+        """`lost`: the key is not going to return."""
+        if item.value is not None:
+            row = item.key, sha256(item.value).digest(), revision, lost
+            self._sql("REPLACE INTO deleted VALUES (?, ?, ?, ?)", row)
+
+    def _origin(self, key: _Key, *, lost: bool = False, revision: int = 0) -> bytes | None:
+        """Returns a key from which a value was moved to this one."""
+        row = self._sql(
+            "SELECT deleted.key FROM written CROSS JOIN deleted USING (digest) "
+            "WHERE written.key = ? AND deleted.key != written.key AND lost = ? AND revision BETWEEN ? AND ? LIMIT 1",
+            (key.key, lost, revision, revision or self._last),
+        ).fetchone()
+        return row[0] if row else None
+
+    def fill_plan(self) -> None:
+        """Plans one change for each key, and reports the keys that are left out."""
+        (count,) = self._sql("SELECT count(*) FROM keys").fetchone()
+        # The cluster reads the hashes in ACLs at one revision for each page.
+        at_once = count < mover.PAGE_ITEMS and not self._has_znodes
+        plan, folders = self._plan, list[tuple[int, Item]]()
+        for revision, encoded in self._sql(
+            "SELECT revision, item FROM earlier ORDER BY revision, key, folder"
+        ):
+            item, stage = _decode_item(encoded), 0 if at_once else revision
+            folders = [
+                (at, each)
+                for at, each in folders
+                if at == revision and item.key.startswith(each.key)
+            ]
+            if item.is_folder:
+                folders.append((revision, item))
+            elif (key := self._get(item.key)) and self._returns(key, item) and self._can_undo(key):
+                while folders:
+                    _, folder = folders.pop()
+                    plan.add(Change(folder, origin=folder.key), stage, revision - 1)
+                if item.details.outlives_session and (key.deleted or key.session != item.session):
+                    item = item.without_session() or item
+                removes = not key.deleted and (self._partial or self._origin(key) is not None)
+                change = Change(item, expected=0 if key.deleted else key.last, origin=item.key)
+                plan.add(change, stage + removes * (self._last + 1), revision - 1, removes=removes)
+        last_stage = max(plan.stages, default=0)
+        for (encoded,) in self._sql("SELECT state FROM keys ORDER BY key"):
+            if (key := _decode_key(encoded)).created and self._can_undo(key):
+                # Each page of a move is taken back in one revision, so the store needs no room for it.
+                early = last_stage <= self._last and self._origin(key, revision=key.last)
+                stage = min(key.last, last_stage) if early else last_stage
+                plan.add(Change(Item(key.key, b""), True, key.last), stage)
+
+    def _returns(self, key: _Key, item: Item) -> bool:
+        """Returns whether the kind of a key lets it come back. Otherwise, names it."""
+        if not key.deleted or (row_of(item).returns and not key.session_ended):
+            return True
+        why = "its session has ended" if key.session_ended else f"it is {kind_of(item).value}"
+        self._report.counts["of_sessions_left_out"] += 1
+        self._report.tell(f"{output.key(key.key)} does not return: {why}")
+        return False
+
+    def _can_undo(self, key: _Key) -> bool:
         """Returns whether a key is to be written or deleted. Otherwise, reports it."""
-        deleted_since = key.last_revision > revision and not key.exists
-        if key.deleted and key.session_ended:
-            self._report.counts["of_sessions_left_out"] += 1
-            self._report.tell(f"{output.key(key.key)} does not return: its session has ended")
-        elif deleted_since and (not key.created or key.last_revision in undone):
-            self._report.fail(key.key, CHANGED_AGAIN)
+        untouched = key.newest <= key.last
+        fail = self._report.fail if key.created else self._refuse
+        if key.changed_by_others or not (untouched or key.exists or key.created):
+            self._refuse(key.key, CHANGED_AGAIN)
+            self._conflicts = [*self._conflicts, key.key][:HINTED_KEYS_MAX]
+        elif key.created and not key.exists:
+            self._report.counts["unchanged"] += 1
         elif not key.writable:
-            self._report.fail(key.key, "you may not write it, or not in its session")
+            fail(key.key, "you may not write it, or not in its session")
+        elif key.created and not TABLE[key.kind].removed:
+            self._report.fail(key.key, f"it is {key.kind.value}, which stays where it is")
+        elif untouched and key.exists and (origin := self._origin(key, lost=True)):
+            fail(
+                key.key,
+                f"it stays, as it has the value of {output.key(origin)}, which does not return",
+            )
         else:
             return True
         return False
 
-    def _puts(self, keys: list[pb.ChangedKey], revision: int) -> Iterator[Change]:
-        absent = {each.key for each in keys if each.deleted}
-        for item in self._cluster.read([each.key for each in keys], revision - 1):
-            expected = None if item.is_folder else 0 if item.key in absent else revision
-            yield Change(item, expected=expected, origin=item.key)
-
-    def _store(self, revision: int, changes: Iterable[Change]) -> None:
-        count = 0
-        for change in changes:
-            encoded = msgspec.msgpack.encode(change)
-            self._file.write(len(encoded).to_bytes(4) + encoded)
-            count += 1
-        self._steps.append((revision, count))
-
-    def steps(self) -> Iterator[tuple[int, Iterator[Change]]]:
-        """Yields revisions with changes in the order of their items, which must be consumed before the next."""
-        file, decode = self._file, msgspec.msgpack.Decoder(Change).decode
-        file.seek(0)
-        for revision, count in self._steps:
-            yield revision, (decode(file.read(int.from_bytes(file.read(4)))) for _ in range(count))
+    def _refuse(self, key: bytes, why: str) -> None:
+        self._plan.incomplete = True
+        self._report.fail(key, why)

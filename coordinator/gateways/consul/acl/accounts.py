@@ -15,9 +15,11 @@ from itertools import takewhile
 
 import msgspec
 
+from coordinator.access import replacements
 from coordinator.access.account_changes import change_accounts
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
+from coordinator.gateways.consul.account_texts import TEXTS
 from coordinator.gateways.consul.acl.permissions import of_management, require_additive
 from coordinator.gateways.consul.acl.templates import (
     IDENTITY,
@@ -36,13 +38,10 @@ from coordinator.state.accounts import ROOT, Accounts
 from coordinator.state.commands import (
     AccountChange,
     AddRole,
-    AddUser,
     DeleteRange,
     GrantPermission,
-    GrantRole,
-    Put,
-    RevokeRole,
     Selector,
+    SetRoles,
     Write,
 )
 from coordinator.state.consul import sessions
@@ -57,8 +56,6 @@ COUNT_MAX = 1_000
 """Of policies, and of roles."""
 LINKS_MAX = 16
 """Policies and identities of one token or role."""
-TEXTS = sessions.ROOT + b"acl/"
-"""Below this, an account may have a key for what it has no field for. Others than root may be able to write it."""
 NAME = re.compile(r"[A-Za-z0-9_-]{1,128}")
 
 _IDS = uuid.UUID("8c1f7d52-0b6e-4a39-b7d4-52e9a6c3f180")
@@ -67,7 +64,6 @@ _DONE_ALREADY = (
     "ROLE_NOT_FOUND",
     "USER_NOT_FOUND",
     "TOKEN_NOT_FOUND",
-    "PERMISSION_NOT_GRANTED",
 )
 
 
@@ -218,10 +214,9 @@ async def change_if_needed(node: UserNode, *changes: AccountChange) -> None:
                 raise
 
 
-async def store(node: UserNode, account: str, content: bytes | None) -> None:
-    """Writes or deletes the key of an account. Raises RequestError."""
-    key = TEXTS + account.encode()
-    op = DeleteRange(Selector(key)) if content is None else Put(key, content)
+async def delete_texts(node: UserNode, account: str) -> None:
+    """Deletes the key of an account. Raises RequestError."""
+    op = DeleteRange(Selector(TEXTS + account.encode()))
     outcome = await node.propose(Write(op), node.timing.deadline())
     if isinstance(outcome.result, Failure):
         raise error_of(outcome.result)
@@ -236,19 +231,16 @@ async def _provide(node: UserNode, name: str) -> None:
     await change(node, *(GrantPermission(name, each) for each in missing))
 
 
-async def give_policies(node: UserNode, name: str, roles: Collection[str]) -> None:
-    """Lets a user exist with exactly these roles. It never has old ones together with new ones."""
+async def give_policies(
+    node: UserNode, name: str, roles: Collection[str], note: tuple[bytes, bytes] | None = None
+) -> None:
+    """Lets a user exist with exactly these roles. `note`: see `SetRoles`."""
+    user, wanted = node.state.accounts.user(name), tuple(sorted(roles))
     for role in roles:
         if role.startswith(IDENTITY):
             await _provide(node, role)
-    user = node.state.accounts.user(name)
-    old = () if user is None else user.roles
-    await change(
-        node,
-        *([AddUser(name)] if user is None else []),
-        *(RevokeRole(name, role) for role in old if role not in roles),
-        *(GrantRole(name, role) for role in sorted(roles) if role not in old),
-    )
+    if user is None or user.roles != wanted or note:
+        await replacements.make(node, SetRoles(name, wanted, user is None, note))
 
 
 @contextlib.contextmanager

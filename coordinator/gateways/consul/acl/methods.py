@@ -215,11 +215,15 @@ async def list_methods(call: Call) -> web.Response:
 
 async def delete_method(call: Call) -> web.Response:
     await mapped.begin(call)
+    call.node.require_root()  # This member may have been behind.
     if NAME.fullmatch(call.name):
+        node = call.node.as_root()  # The caller may have one of the tokens.
         # In this order, no rule is left for a later method with this name, and no log-in adds a token.
-        for account in (*rules_of(call.node, call.name), METHOD + call.name):
-            await sealed.delete(call.node, account)
-        await tokens.remove_all(call.node, lambda token: tokens.method_of(token) == call.name)
+        # The method outlasts its tokens, so that a deletion that ends halfway does not look finished.
+        for accounts in rules_of(call.node, call.name), [METHOD + call.name]:
+            for account in accounts:
+                await sealed.delete(node, account)
+            await tokens.remove_all(node, lambda token: tokens.method_of(token) == call.name)
     return reply(True)
 
 

@@ -7,10 +7,12 @@ from collections.abc import Sequence
 import msgspec
 from aiohttp import web
 
+from coordinator.access import replacements
 from coordinator.access.api_tokens import DESCRIPTION_SIZE_BYTES_MAX
 from coordinator.errors import RequestError, Status
+from coordinator.gateways.consul.account_texts import TEXTS
 from coordinator.gateways.consul.acl import accounts as mapped
-from coordinator.gateways.consul.acl.accounts import NAME, POLICY, ROLE, TEXTS, Holder, Link
+from coordinator.gateways.consul.acl.accounts import NAME, POLICY, ROLE, Holder, Link
 from coordinator.gateways.consul.acl.permissions import AGENTS, permissions_of, require_additive
 from coordinator.gateways.consul.blocking import Answer, LongList
 from coordinator.gateways.consul.calls import Call, Route, reply
@@ -19,11 +21,9 @@ from coordinator.gateways.consul.errors import UNKNOWN_TOKEN, ConsulError
 from coordinator.state.accounts import ROOT
 from coordinator.state.commands import (
     UNREADABLE,
-    AddRole,
     DeleteRole,
     DeleteUser,
-    GrantPermission,
-    RevokePermission,
+    SetPermissions,
 )
 from coordinator.state.model import Access, Permission
 from coordinator.work.steps import Pace
@@ -83,37 +83,29 @@ class Policies:
         accounts = await mapped.begin(call)
         name = _account_for(call, mapped.policies_in(accounts), POLICY, wanted)
         await _require_additive_for_all(call, name, new)
-        role = accounts.role(name)
-        old, ranges = set(role.permissions if role else ()), {(p.key, p.end) for p in new}
+        note = _note(name, Texts(wanted.description, wanted.rules))
         with mapped.in_steps():
-            await mapped.change(
-                call.node,
-                *([] if role else [AddRole(name)]),
-                *(
-                    RevokePermission(name, p.key, p.end)
-                    for p in old
-                    if (p.key, p.end) not in ranges
-                ),
-                *(GrantPermission(name, each) for each in new if each not in old),
+            await replacements.make(
+                call.node, SetPermissions(name, tuple(new), not call.name, note)
             )
-            await _store(call, name, Texts(wanted.description, wanted.rules))
         return reply(_policy(call, name) | {"Rules": wanted.rules})
 
     async def get(self, call: Call) -> web.Response:
-        name = _named(call, mapped.policies_in(await mapped.begin(call)))
-        rules = _texts(call, name).rules
+        accounts = await mapped.begin(call)
+        name = _named(call, mapped.policies_in(accounts))
+        # The policy may change while its rules are translated.
+        document, rules, index = _policy(call, name), _texts(call, name).rules, accounts.revision
+        stored = {each for role in mapped.permissions_in(accounts, [name]) for each in role}
         try:
             stated = set(await self._permissions(call, rules))
         except RequestError as error:
             if error.status is Status.UNAVAILABLE:
                 raise
             stated = None
-        accounts = call.node.state.accounts
         # Others than root may be able to write the key, and clients write back what they have read.
-        stored = {each for role in mapped.permissions_in(accounts, [name]) for each in role}
         true = stated is not None and stored in (stated, _as_before_agents(stated))
-        document = _policy(call, name) | {"Rules": rules if true else CHANGED}
-        return await call.respond(Answer(document, index=accounts.revision))
+        document["Rules"] = rules if true else CHANGED
+        return await call.respond(Answer(document, index=index))
 
     async def list_all(self, call: Call) -> web.Response:
         accounts = await mapped.begin(call)
@@ -127,7 +119,7 @@ class Policies:
             raise ConsulError(400, "The policy global-management can't be deleted")
         if name is not None:
             await mapped.change(call.node, DeleteRole(name))
-            await _store(call, name, None)
+            await mapped.delete_texts(call.node, name)
         return reply(True)
 
 
@@ -162,8 +154,9 @@ async def put_role(call: Call) -> web.Response:
         accounts, wanted.policies, identities, call.settings.consul_prefix
     )
     with mapped.in_steps():
-        await mapped.give_policies(call.node, name, policies)
-        await _store(call, name, Texts(wanted.description))
+        await mapped.give_policies(
+            call.node, name, policies, _note(name, Texts(wanted.description))
+        )
     return reply(_role(call, name))
 
 
@@ -186,7 +179,7 @@ async def delete_role(call: Call) -> web.Response:
     name = _to_delete(call, mapped.roles_in(await mapped.begin(call)))
     if name is not None:
         await mapped.change(call.node, DeleteUser(name))
-        await _store(call, name, None)
+        await mapped.delete_texts(call.node, name)
     return reply(True)
 
 
@@ -244,8 +237,8 @@ def _texts(call: Call, account: str) -> Texts:
         return Texts()
 
 
-async def _store(call: Call, account: str, texts: Texts | None) -> None:
-    await mapped.store(call.node, account, None if texts is None else msgspec.json.encode(texts))
+def _note(account: str, texts: Texts) -> tuple[bytes, bytes]:
+    return TEXTS + account.encode(), msgspec.json.encode(texts)
 
 
 ROLE_ROUTES = (

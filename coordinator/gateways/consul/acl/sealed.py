@@ -7,9 +7,14 @@ from __future__ import annotations
 
 import hashlib
 
+from coordinator.access import replacements
 from coordinator.access.user_node import UserNode
-from coordinator.gateways.consul.acl.accounts import TEXTS, change, change_if_needed, store
-from coordinator.state.commands import AddRole, DeleteRole, GrantPermission, RevokePermission
+from coordinator.gateways.consul.account_texts import TEXTS
+from coordinator.gateways.consul.acl.accounts import change_if_needed, delete_texts
+from coordinator.state.commands import (
+    DeleteRole,
+    SetPermissions,
+)
 from coordinator.state.model import Access, Permission
 
 
@@ -28,14 +33,11 @@ def read(node: UserNode, account: str) -> bytes | None:
 
 async def write(node: UserNode, account: str, content: bytes) -> None:
     """Creates or replaces a document. At each moment, the old or the new one counts. Raises RequestError."""
-    role, seal = node.state.accounts.role(account), _seal(account, content)
-    await change(node, *([] if role else [AddRole(account)]), GrantPermission(account, seal))
-    await store(node, account, content)
-    old = [each for each in (role.permissions if role else ()) if each != seal]
-    await change_if_needed(node, *(RevokePermission(account, each.key, each.end) for each in old))
+    new, note = node.state.accounts.role(account) is None, (TEXTS + account.encode(), content)
+    await replacements.make(node, SetPermissions(account, (_seal(account, content),), new, note))
 
 
 async def delete(node: UserNode, account: str) -> None:
     """Deletes a document, if it exists. Raises RequestError."""
     await change_if_needed(node, DeleteRole(account))
-    await store(node, account, None)
+    await delete_texts(node, account)

@@ -16,7 +16,7 @@ import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
-from coordinator.access import api_tokens
+from coordinator.access import api_tokens, replacements
 from coordinator.access.tokens import api_token_with, has_expired, hash_of_secret
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
@@ -31,7 +31,12 @@ from coordinator.gateways.consul.durations import Duration
 from coordinator.gateways.consul.errors import UNKNOWN_TOKEN, ConsulError, translated
 from coordinator.gateways.consul.session_ids import UUID
 from coordinator.state.accounts import ROOT, Accounts
-from coordinator.state.commands import AddToken, DeleteToken, DeleteUser
+from coordinator.state.commands import (
+    AddToken,
+    DeleteToken,
+    DeleteUser,
+    ReplaceToken,
+)
 from coordinator.state.model import ApiToken
 from coordinator.work.steps import Pace
 
@@ -218,13 +223,16 @@ async def update(call: Call) -> web.Response:
         if is_anonymous and user == TOKEN + token.id and not policies:
             await remove(call.node, (before, token))
             return reply(document_of(call, (user, anonymous.TOKEN)))
+        stays = user == before and accounts.token(token.id) is not None
+        # One step changes the rights. The description comes before it, as the token may be the caller's.
+        if stays and changed != token:
+            await replacements.make(call.node, ReplaceToken(user, changed))
         if user == TOKEN + token.id:
             await mapped.give_policies(call.node, user, policies)
         if is_anonymous and accounts.token(token.id) is None:
             await mapped.change(call.node, AddToken(user, changed))
-        elif (user, changed) != (before, token):
-            # No command changes a token.
-            await mapped.change(call.node, DeleteToken(token.id), AddToken(user, changed))
+        elif not stays:
+            await replacements.make(call.node, ReplaceToken(user, changed))
         if had_own and user != before:
             await mapped.change_if_needed(call.node, DeleteUser(before))
     return reply(document_of(call, (user, changed)))

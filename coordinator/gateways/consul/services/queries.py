@@ -115,7 +115,8 @@ async def query(
             assert isinstance(document, Pieces), "anything else has read the listing already"
             steps = (b"" for _ in listing.steps)
             document = document._replace(members=chain(steps, document.members))
-        return Answer(document, index=listing.revision, keys=listing.keys, items=items)
+        view = hash(frozenset({instance.service for instance in listing.instances}))
+        return Answer(document, index=listing.revision, keys=listing.keys, items=items, view=view)
 
     variant = members, near, caller_at(call), audience
     partial = not call.catalog.shows(EVERY)

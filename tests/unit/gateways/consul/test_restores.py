@@ -147,6 +147,26 @@ async def test_entries_of_the_catalog_keep_their_authors(consul, save):
 
 
 @pytest.mark.ci
+async def test_an_instance_stays_while_it_loses_its_author(consul, save, monkeypatch):
+    root = await consul.user("root")
+    await register(consul, "ann", "db", **await consul.user("ann", b"/services/"))
+    archive = await save(consul, **root)
+    await consul.change(DeleteUser("ann"))
+    state, apply, seen = consul.node.state, consul.node.state.apply, []
+    (saved,) = state.range(Range(with_prefix(b"/services/db/instances/"))).kvs
+    await consul.propose(Write(Put(saved.key, saved.value + b" "), author="root"))
+
+    def apply_and_look(entry):
+        applied = apply(entry)
+        seen.append(state.get(saved.key))
+        return applied
+
+    monkeypatch.setattr(state, "apply", apply_and_look)
+    assert (await consul.put("snapshot", archive, **root)).status == 200
+    assert None not in seen and (seen[-1].value, seen[-1].version) == (saved.value, 1)
+
+
+@pytest.mark.ci
 async def test_a_failed_restore_says_so_and_can_be_repeated(consul, save, monkeypatch):
     async def fail(*_):
         raise RequestError(Status.UNAVAILABLE, "NO_LEADER", "no leader", {"applied": "no"})

@@ -98,7 +98,7 @@ async def test_an_export_imported_again_gives_the_same_keys(rest: Rest) -> None:
     before = keys_of(rest)
     exported = await rest.get("/export?prefix=/a/")
     assert exported.headers["Content-Type"] == "application/jsonl"
-    assert exported.body.splitlines()[-1] == b'{"total":6}'
+    assert exported.body.splitlines()[-1] == b'{"total":6,"prefix":"/a/"}'
     await rest.ask("DELETE", "/keys/a/empty")
     await rest.put("/keys/a/new", b"")
     done = await rest.ask("POST", "/import?prefix=/a/&replace=1", exported.body)

@@ -101,7 +101,7 @@ export async function importKeys(prefix) {
       h(
         "label",
         null,
-        "File with JSON lines or CSV",
+        "File with JSON lines or CSV, or from Consul or etcd",
         h("input", {
           type: "file",
           accept: ".jsonl,.json,.ndjson,.csv",
@@ -129,6 +129,7 @@ export async function importKeys(prefix) {
     const url = urlOf("/import", { prefix: keyToUrl(prefix), replace: replace ? 1 : null });
     const result = await (await send(url, { method: "POST", body })).json();
     const deleted = result.deleted ? `, ${number(result.deleted)} deleted` : "";
-    notify(`${counted(result.written, "key")} imported${deleted}.`);
+    const leftOut = result.left_out ? `, ${number(result.left_out)} left out` : "";
+    notify(`${counted(result.written, "key")} imported${deleted}${leftOut}.`);
   });
 }

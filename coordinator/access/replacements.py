@@ -1,0 +1,75 @@
+"""Replaces the permissions of a role, the roles of a user or a token, so that nobody sees the middle of the change.
+
+That is one command. Until an upgrade to REPLACEMENTS_VERSION is finalized, it takes steps: first all that give, then
+all that take. So each key always has at least the access that both ends allow, and at most what one of them allows.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from coordinator.access.account_changes import change_accounts
+from coordinator.node.interface import Node
+from coordinator.node.serving.failures import error_of
+from coordinator.state import commands as c
+from coordinator.state.accounts import ROOT, Accounts
+from coordinator.state.model import REPLACEMENTS_VERSION, Access, Permission
+from coordinator.state.results import Code, Failure
+
+_TAKEN_ALREADY = (Code.PERMISSION_NOT_GRANTED, Code.ROLE_NOT_GRANTED)
+
+
+def steps_of(
+    accounts: Accounts, change: c.SetPermissions | c.SetRoles
+) -> tuple[list[c.AccountChange], list[c.AccountChange]]:
+    """Returns single changes with the same effect: those that only give, and those that then only take."""
+    giving: list[c.AccountChange] = []
+    if isinstance(change, c.SetRoles):
+        name = change.user
+        held = user.roles if (user := accounts.user(name)) else ()
+        giving += [c.AddUser(name)] if change.new else []
+        giving += [c.GrantRole(name, each) for each in change.roles if each not in held]
+        # The user may be the author, who needs the role root for each step.
+        lost = sorted(set(held) - set(change.roles), key=lambda each: (each == ROOT, each))
+        return giving, [c.RevokeRole(name, each) for each in lost]
+    name, taking = change.role, list[c.AccountChange]()
+    role = accounts.role(name)
+    old = {(each.key, each.end): each.access for each in (role.permissions if role else ())}
+    giving += [c.AddRole(name)] if change.new else []
+    for each in change.permissions:
+        before = old.pop((each.key, each.end), 0)
+        if (both := Access(each.access | before)) != before:
+            giving.append(c.GrantPermission(name, Permission(each.key, each.end, both)))
+        if both != each.access:
+            taking.append(c.GrantPermission(name, each))
+    return giving, [*taking, *(c.RevokePermission(name, *keys) for keys in old)]
+
+
+async def make(node: Node, change: c.Replacement) -> None:
+    """Makes a replacement. Raises RequestError."""
+    if node.state.version >= REPLACEMENTS_VERSION:
+        await change_accounts(node, change, node.timing.deadline())
+    elif isinstance(change, c.ReplaceToken):
+        await asyncio.shield(_add_again(node, change))
+    else:
+        giving, taking = steps_of(node.state.accounts, change)
+        steps: list[c.ClientCommand] = [*map(c.ChangeAccounts, giving + taking)]
+        if (note := c.note_of(change)) is not None:
+            steps.insert(len(giving), c.Write(note))
+        for step in steps:
+            result = (await node.propose(step, node.timing.deadline())).result
+            if isinstance(result, Failure) and result.code not in _TAKEN_ALREADY:
+                raise error_of(result)
+
+
+async def _add_again(node: Node, change: c.ReplaceToken) -> None:
+    """Proposes both commands in one turn, so that they share an entry of the log unless that is full."""
+    steps = c.DeleteToken(change.token.id), c.AddToken(change.user, change.token)
+    proposals = (change_accounts(node, each, node.timing.deadline()) for each in steps)
+    deleted, added = await asyncio.gather(*proposals, return_exceptions=True)
+    if getattr(deleted, "reason", "") == Code.TOKEN_NOT_FOUND.name and isinstance(added, int):
+        # Somebody has revoked the token meanwhile.
+        await change_accounts(node, steps[0], node.timing.deadline())
+    for result in deleted, added:
+        if isinstance(result, BaseException):
+            raise result

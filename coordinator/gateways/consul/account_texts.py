@@ -1,0 +1,22 @@
+"""The keys with the rules and descriptions of policies, roles and auth methods. An edit writes key and account."""
+
+from __future__ import annotations
+
+from coordinator.node.interface import State
+from coordinator.state.consul.sessions import ROOT
+
+TEXTS = ROOT + b"acl/"
+"""Below this, an account may have a key for what it has no field for. Others than root may be able to write it."""
+
+
+def is_missing(state: State, key: bytes) -> bool:
+    """Returns whether a key below TEXTS is absent although its account exists."""
+    name, accounts = key.removeprefix(TEXTS).decode(errors="replace"), state.accounts
+    return state.get(key) is None and bool(accounts.role(name) or accounts.user(name))
+
+
+def edited_at(state: State, name: str) -> int:
+    """Returns the revision of the last edit of a user's role or policies; 0: it has none."""
+    names = (name, *user.roles) if (user := state.accounts.user(name)) else ()
+    found = (state.get(TEXTS + each.encode()) for each in names)
+    return max((kv.mod_revision for kv in found if kv), default=0)

@@ -1,0 +1,78 @@
+"""Mistakes with which `import`, `edit` and `top` would misread or overlook data."""
+
+from __future__ import annotations
+
+from tests.mutations.mutation import Mutation
+
+MUTATIONS = [
+    Mutation(
+        "unknown-fields-of-an-export",
+        "client/coordinator_client/_shared/subtrees/formats.py",
+        ", forbid_unknown_fields=True",
+        "",
+        "tests/unit/subtrees/test_files.py",
+    ),
+    Mutation(
+        "a-cut-table-is-refused",
+        "client/coordinator_client/_shared/subtrees/formats.py",
+        "map(self._note_end, lines)",
+        "lines",
+        "tests/unit/subtrees/test_files.py",
+    ),
+    Mutation(
+        "deletion-stays-within-the-file",
+        "client/coordinator_client/_shared/subtrees/formats.py",
+        'self.covers or b""',
+        'b""',
+        "tests/unit/subtrees/test_files.py",
+    ),
+    Mutation(
+        "an-empty-result-deletes-nothing",
+        "client/coordinator_client/_shared/subtrees/formats.py",
+        "self._is_foreign and not self.keys",
+        "False",
+        "tests/unit/subtrees/test_files.py",
+    ),
+    Mutation(
+        "a-limited-result-of-etcd",
+        "client/coordinator_client/_shared/subtrees/foreign.py",
+        "reply.more or reply.count != len(reply.kvs)",
+        "False",
+        "tests/unit/subtrees/test_files.py",
+    ),
+    Mutation(
+        "etcd-keys-without-values",
+        "client/coordinator_client/_shared/subtrees/foreign.py",
+        "reply.kvs and not has_values",
+        "False",
+        "tests/unit/subtrees/test_files.py",
+    ),
+    Mutation(
+        "leased-keys-of-a-file",
+        "client/coordinator_client/_shared/subtrees/foreign.py",
+        "int(bool(entry.lease))",
+        "0",
+        "tests/unit/subtrees/test_files.py",
+    ),
+    Mutation(
+        "edit-checks-the-value",
+        "client/coordinator_client/cli/editor.py",
+        "value_checks.check(key, value)",
+        "pass",
+        "tests/unit/cli/test_editor.py",
+    ),
+    Mutation(
+        "edit-refuses-records",
+        "client/coordinator_client/cli/editor.py",
+        "value_checks.require_editable(key)",
+        "pass",
+        "tests/unit/cli/test_editor.py",
+    ),
+    Mutation(
+        "usage-without-an-author",
+        "coordinator/access/user_quotas.py",
+        'stored[""] = rest',
+        "pass",
+        "tests/unit/cli/test_usage.py",
+    ),
+]

@@ -1,0 +1,74 @@
+"""Breakages of the plans of `undo`, `import`, `cp` and `mv`."""
+
+from __future__ import annotations
+
+from tests.mutations.mutation import Mutation
+
+CLI = "client/coordinator_client/cli/subtrees"
+TESTS = "tests/unit/subtrees/test_plans.py"
+
+MUTATIONS = [
+    Mutation(
+        "no-delete-follows-a-failed-copy",
+        f"{CLI}/plan.py",
+        "                self.incomplete = True",
+        "                pass",
+        TESTS,
+    ),
+    Mutation(
+        "a-write-can-fail-after-its-check",
+        f"{CLI}/plan.py",
+        "                    self._note_failures(page)\n                    self._report.add",
+        "                    self._report.add",
+        TESTS,
+    ),
+    Mutation(
+        "mv-begins-only-if-all-can-move",
+        f"{CLI}/transfers.py",
+        "if refusals - {mover.STALE}:",
+        "if False:",
+        TESTS,
+    ),
+    Mutation(
+        "delete-stays-within-the-file",
+        f"{CLI}/transfers.py",
+        "self._covered() if delete and not whole_prefix else self.target",
+        "self.target",
+        TESTS,
+    ),
+    Mutation(
+        "an-empty-destination-deletes-nothing",
+        f"{CLI}/transfers.py",
+        "self._refuse_deleting_everything(item)",
+        "pass",
+        TESTS,
+    ),
+    Mutation(
+        "undo-sees-writes-between-its-revisions",
+        f"{CLI}/undo.py",
+        "if key.changed_by_others or not",
+        "if not",
+        TESTS,
+    ),
+    Mutation(
+        "undo-overwrites-no-moved-value",
+        f"{CLI}/undo.py",
+        "removes=removes",
+        "removes=False",
+        TESTS,
+    ),
+    Mutation(
+        "undo-keeps-the-copy-of-a-lost-key",
+        f"{CLI}/undo.py",
+        "elif untouched and key.exists and",
+        "elif False and",
+        TESTS,
+    ),
+    Mutation(
+        "a-split-page-deletes-last",
+        f"{CLI}/mover.py",
+        "if 0 < len(deletes) < len(page):",
+        "if False:",
+        TESTS,
+    ),
+]

@@ -1,0 +1,161 @@
+"""What an import reads and refuses.
+
+`files/` has the unchanged output of `consul kv export` (1.7.3) and `etcdctl get --prefix /shop/ -w json` (3.4.23).
+"""
+
+from __future__ import annotations
+
+import io
+import json
+from pathlib import Path
+
+import pytest
+
+from coordinator_client._shared.configuration.text import InvalidDocument
+from coordinator_client._shared.subtrees.formats import ExportReader, ExportWriter
+from coordinator_client._shared.subtrees.items import Details, Item
+from coordinator_client.cli.subtrees.sources import FileKeys, Selection
+
+FILES = {path.stem: path.read_text("utf-8") for path in Path(__file__).parent.glob("files/*.json")}
+CONSUL, ETCD = FILES["consul"], FILES["etcd"]
+ITEMS = {
+    "consul": [
+        Item(b"/consul/shop/", b"", Details(0)),
+        Item(b"/consul/shop/db", b"hello", Details(42)),
+        Item("/consul/shop/größe".encode(), b"\xff\0\n", Details(2**64 - 1)),
+        Item(b"/consul/shop2/color", b"red", Details(0)),
+    ],
+    "etcd": [
+        Item(b"/shop/db", b"hello"),
+        Item(b"/shop/empty", b""),
+        Item(b"/shop/owner", b"me", session=1),
+        Item(b"/shop/\xff", b"\xff\0\n"),
+    ],
+    "consul_empty": [],
+    "etcd_empty": [],
+}
+
+
+def read(text):
+    reader = ExportReader(io.StringIO(text, newline=None), lambda: b"/consul/")
+    return list(filter(None, reader.items())), reader
+
+
+def exported(items, prefix, as_csv=False):
+    writer = ExportWriter(as_csv=as_csv)
+    return (writer.begin() + writer.add(items) + writer.end(prefix)).decode()
+
+
+@pytest.mark.parametrize("name", ITEMS)
+def test_files_of_the_real_tools_are_read_however_they_were_saved(name, tmp_path):
+    document, file = json.loads(FILES[name]), tmp_path / "file"
+    for text in (FILES[name], json.dumps(document), json.dumps(document, indent=2, sort_keys=True)):
+        for encoding, end in (("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-16", "\r\n")):
+            file.write_text(text, encoding, newline=end)
+            with FileKeys(str(file), Selection(b""), lambda: b"/consul/") as keys:
+                assert list(keys.items()) == ITEMS[name]
+
+
+def test_an_export_is_read_after_jq_has_indented_it():
+    lines = exported(ITEMS["consul"], b"/consul/").splitlines()
+    text = "\n".join(json.dumps(json.loads(line), indent=2) for line in lines)
+    assert read(text)[0] == ITEMS["consul"]
+
+
+def test_nothing_is_dropped_silently():
+    for text, told in (
+        (FILES["etcd_limit"], "1 of 4 keys"),
+        (FILES["etcd_keys_only"], "--keys-only"),
+        ('{"header":{},"count":4}', "--count-only"),
+        (ETCD + ETCD, "line 2: a second document"),
+        (CONSUL + CONSUL, "line 23: a second document"),
+        (ETCD.replace('"kvs"', '"prev_kvs"'), "`prev_kvs`"),
+        (ETCD.replace('"lease"', '"ttl"'), "entry 3 .*`ttl`"),
+        (CONSUL.replace("42,", '42, "session": "a",'), "entry 2 .*`session`"),
+        (CONSUL.replace("42,", '42, "namespace": "a",'), "namespace"),
+        (CONSUL.replace("551615", "552000"), "below 2"),
+        (CONSUL.replace("aGVsbG8=", "hello"), "base64"),
+        ('[{"key":"a","value":"blue"}]', "`flags`"),
+        (json.dumps(json.loads(CONSUL)[1]), "`flags`"),
+        (json.dumps(json.loads(ETCD)["kvs"][0]), "`create_revision`"),
+        ('{"key":"/a","value":"","total":0}', "line of its own"),
+        ('{"key":"/a","value":"","prefix":"/b"}', "line of its own"),
+        ("key,value,flags\n", "the columns"),
+    ):
+        with pytest.raises(InvalidDocument, match=told):
+            read(text)
+
+
+def test_a_cut_is_noticed_except_between_the_rows_of_a_table():
+    items = [Item(b"/a", b'one\n"two"'), Item(b"/b", b"three")]
+    detailed = [*items, Item(b"/c/", None, Details(sequence=1))]
+    table = 'key,value\r\n/a,"one\n""two"""\r\n/b,three\r\n'
+    for text in (CONSUL.strip(), ETCD.strip(), exported(detailed, b"/", as_csv=True), table):
+        for size in range(1, len(text)):
+            try:
+                found, reader = read(text[:size])
+            except InvalidDocument:
+                continue
+            assert reader.is_csv
+            assert found == detailed[: len(found)] or reader.ends_in_row
+            if text is not table:
+                assert [each.value for each in found] == [e.value for e in detailed[: len(found)]]
+    with pytest.raises(InvalidDocument, match="cut short"):
+        read("key,key_base64,value,value_base64\r\n/a,,,/wAK")
+
+
+def test_a_whole_table_needs_no_last_line_break():
+    items = [Item(b"/a", b"one")]
+    for text in ("key,value\n/a,one", exported(items, b"/", as_csv=True).rstrip()):
+        assert read(text)[0] == items
+
+
+def test_a_file_shows_what_it_covers():
+    for text, covers in (
+        (CONSUL, b"/consul/"),
+        (ETCD, b"/shop/"),
+        (exported([Item(b"/a/b/c", b"")], b"/a/"), b"/a/"),
+        (exported([], b"/\xff"), b"/\xff"),
+        (exported([Item(b"/renamed", b"")], b"/a/"), None),
+        ('{"total":0}', None),
+    ):
+        assert read(text)[1].covers == covers
+
+
+@pytest.mark.parametrize("way", ["http", "coordctl"])
+async def test_keys_arrive_where_their_clients_see_them(here, way):
+    for name, items in ITEMS.items():
+        if way == "http":
+            reply = json.loads(await here.http("/import", FILES[name].encode("utf-16")))
+            assert reply.get("left_out", 0) == (name == "etcd")
+        else:
+            done = await here.ctl("import", "-", stdin=FILES[name].encode())
+            assert ("left out" in done.output) == (name == "etcd")
+        for item in items:
+            kv = here.state.get(item.key)
+            wanted = None if item.session else (item.value, item.details.flags or 0)
+            assert (kv and (kv.value, kv.flags)) == wanted
+
+
+@pytest.mark.ci
+async def test_prefixes_may_be_written_as_in_consul(here):
+    for words, key in (
+        (("import", "-", "--prefix", "shop/"), b"/consul/shop/db"),
+        (("import", "-", "--prefix", "shop/", "--to", "a/"), b"/consul/a/db"),
+        (("import", "-", "--prefix", "", "--to", "/consul/b/"), b"/consul/b/shop/db"),
+        (("import", "-", "--prefix", "/consul/shop/", "--to", "/c/"), b"/c/db"),
+        (("cp", "shop/db", "d", "--from-file", "-"), b"/consul/d"),
+        (("diff", "shop/", "--from-file", "-"), b"/consul/shop/db"),
+    ):
+        await here.ctl(*words, stdin=CONSUL.encode())
+        assert here.state.get(key).flags == 42
+
+
+async def test_http_deletes_only_within_what_the_file_covers(here):
+    await here.put("/shop/old", "/shop/owner", "/shop2/color")
+    own = await here.http("/export?prefix=/shop/")
+    for file in (own, ETCD.encode(), FILES["etcd_empty"].encode(), FILES["consul_empty"].encode()):
+        for prefix in ("", "/", "/shop"):
+            await here.http(f"/import?replace=1&prefix={prefix}", file, status=400)
+    reply = json.loads(await here.http("/import?replace=1&prefix=/shop/", ETCD.encode()))
+    assert reply["deleted"] == 1 and here.state.get(b"/shop/old") is None
