@@ -35,8 +35,17 @@ NOWHERE = f"127.0.0.1:{_refusing.getsockname()[1]}"
 
 def find_base_port(count: int) -> int:
     """Returns a base port for `count` nodes, from which all their ports are currently free."""
-    ports = _own_ports("nodes")[: -PORTS_PER_NODE * count]
-    return layout.find_base_port(count, random.sample(ports, 100))
+    size = PORTS_PER_NODE * count
+    ports = _own_ports("nodes")[:-size]
+    # Tests start servers of their own at the ports between those of two nodes.
+    return layout.find_base_port(
+        count,
+        (
+            base
+            for base in random.sample(ports, len(ports))
+            if all(layout.is_free(f":{port}") for port in range(base, base + size))
+        ),
+    )
 
 
 def find_free_ports(count: int) -> list[int]:

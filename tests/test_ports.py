@@ -1,4 +1,4 @@
-"""The address at which tests expect to be refused."""
+"""The ports that tests get for their servers, and the address at which they expect to be refused."""
 
 from __future__ import annotations
 
@@ -6,7 +6,17 @@ import socket
 
 import pytest
 
+from coordinator.tools.localcluster.layout import PORTS_PER_NODE
+from tests import ports
 from tests.ports import NOWHERE
+
+
+@pytest.mark.parametrize("offset", range(PORTS_PER_NODE))
+def test_no_port_in_the_range_of_a_node_is_in_use(offset, monkeypatch):
+    base = ports.find_base_port(2)
+    monkeypatch.setattr(ports.random, "sample", lambda *_: [base, base + PORTS_PER_NODE])
+    with socket.create_server(("127.0.0.1", base + offset)):
+        assert ports.find_base_port(1) == base + PORTS_PER_NODE
 
 
 def test_nowhere_refuses_connections_and_stays_taken():
