@@ -207,6 +207,9 @@ class Hosts:
         else:
             host.up = True
             self.on_start(host.node)
+            if host.engine.failure is not None:
+                # As in `serve`, a failure during the start takes effect after it.
+                self.loop.after(0.0, None, self.stop, host)
 
     def _connect(self, host: Host, end: SimTransport) -> SimTransport:
         host.end = end

@@ -7,6 +7,8 @@ import asyncio
 import pytest
 
 from coordinator.consensus.interface import Role
+from coordinator.errors import FatalError
+from tests.simulation.oracle import ObservedNode
 from tests.simulation.world import World, run
 
 QUICK_S = 0.15
@@ -91,3 +93,25 @@ def test_a_leader_that_restarts_at_once_causes_no_harm(seed: int) -> None:
         assert world.settled() is not None and len(world.terms()) == 1
 
     run(seed, 3, work)
+
+
+def test_a_member_that_fails_while_it_starts_ends_and_can_start_again(monkeypatch) -> None:
+    async def work(world: World) -> None:
+        host = world.hosts.all[world.followers(await world.start())[0]]
+        world.hosts.kill(host, power=False)
+        start = ObservedNode.start
+
+        async def start_and_fail(node: ObservedNode) -> None:
+            await start(node)
+            host.disk.faults += 1
+            host.engine._fail(FatalError("the disk is full"))
+            await asyncio.sleep(0.1)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(ObservedNode, "start", start_and_fail)
+            world.hosts.boot(host)
+            await world.until(lambda: host.life is None)
+        world.hosts.boot(host)
+        await world.until(lambda: host.up and world.settled() is not None)
+
+    run(1, 3, work)
