@@ -404,7 +404,9 @@ async def test_a_live_instance_is_not_moved(here):
 async def test_undo_does_not_pretend_to_take_back_the_acl_of_an_implied_znode(here):
     await here.put("/zk/a/child")
     await here.znodes(c.SetZnodeAcl(b"/a", ANNS))
-    assert "setACL" in (await here.ctl("undo", here.state.revision, code=1)).stderr
+    revision = here.state.revision
+    assert "setACL" in (await here.ctl("undo", revision, code=1)).stderr
+    assert here.state.revision == revision
     await here.znodes(c.SetZnodeAcl(b"/a", BOBS))
     assert await write(here, Change(Item(b"/zk/a", b""), delete=True)) is Outcome.DELETED
     await here.put("/zk/a")

@@ -83,7 +83,9 @@ class Plan:
         refusals, done = set[mover.Outcome](), 0
         for stage, writer, batch in self._rehearsals():
             writer = replace(writer, dry_run=True, planned=partial(self.get, stage))
-            for page in writer.run(each.change for each in batch):
+            for results in writer.run(each.change for each in batch):
+                # A delete that the command would count as failed is not made.
+                page = [(each.change.delete and self._judged(each)) or each for each in results]
                 self._note_failures(page)
                 for change, outcome, note in page:
                     row = outcome, note, *change.item.place, stage
