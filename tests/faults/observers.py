@@ -9,7 +9,9 @@ from dataclasses import dataclass
 from coordinator_client import aio
 
 SESSION_TTL_S = 20.0
-"""Much longer than faults leave a cluster without a leader."""
+"""Much longer than faults leave three nodes without a leader."""
+SESSION_TTL_S_MANY = 40.0
+"""For more nodes. Five that restart together on two cores need up to 18 s, and a session survives two thirds of its TTL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +83,9 @@ class KeptSession:
         self.key = f"/sessions/{number}"
         turn = number % len(endpoints)
         self._client = aio.connect([*endpoints[turn:], *endpoints[:turn]], shuffle=False)
-        self._session = self._client.session(ttl=SESSION_TTL_S)
+        self._session = self._client.session(
+            ttl=SESSION_TTL_S_MANY if len(endpoints) > 3 else SESSION_TTL_S
+        )
 
     async def open(self) -> None:
         await self._session.open()
