@@ -11,7 +11,7 @@ from coordinator_client import aio
 SESSION_TTL_S = 20.0
 """Much longer than faults leave three nodes without a leader."""
 SESSION_TTL_S_MANY = 40.0
-"""For more nodes. Five that restart together on two cores need up to 18 s, and a session survives two thirds of its TTL."""
+"""For more nodes. Five need up to 18 s to restart on two cores, and a session survives two thirds of its TTL."""
 
 
 @dataclass(frozen=True, slots=True)
