@@ -80,9 +80,9 @@ MUTATIONS = [
     ),
     Mutation(
         "a-broken-stream-ends-the-short-path-of-keep-alives",
-        "coordinator/node/sessions/reports.py",
-        "self._streams.steady.pop(session_id, None)\n            self._deadlines.routes[session_id] =",
-        "self._deadlines.routes[session_id] =",
+        "coordinator/node/sessions/streams.py",
+        "= number\n        self.unsettle(session_id)",
+        "= number",
         "tests/unit/node/test_load.py",
     ),
     Mutation(

@@ -151,7 +151,7 @@ SESSIONS = [
     of_node(
         "deadlines-start-again",
         "sessions/deadlines",
-        "self.run(self.adopt_all())",
+        "self.run(self._adopt_all())",
         "pass",
         "sessions",
     ),
@@ -171,8 +171,8 @@ SESSIONS = [
     ),
     of_node(
         "a-waiting-report-does-not-undo-a-keep-alive",
-        "sessions/reports",
-        "or self._deadlines.ends[session_id] > now + session.ttl_ms / 1000",
+        "sessions/deadlines",
+        "or self.ends[session_id] > now + session.ttl_ms / 1000",
         "",
         "many_sessions",
     ),
@@ -235,7 +235,7 @@ SESSIONS = [
     ),
     of_node(
         "many-broken-streams-get-time-to-return",
-        "sessions/reports",
+        "sessions/deadlines",
         "if any_lost:",
         "if False:",
         "load",
@@ -396,8 +396,8 @@ SESSIONS = [
     ),
     of_node(
         "reports-of-the-newest-stream-only",
-        "sessions/reports",
-        "or number < self._streams.attachments.get(session_id, 1)\n",
+        "sessions/deadlines",
+        "or number < max(self._streams.number_of(session_id), 1)\n",
         "\n",
         "sessions",
     ),
@@ -466,8 +466,8 @@ SESSIONS = [
     ),
     of_node(
         "a-grace-shortens-only",
-        "sessions/reports",
-        "if deadline < self._deadlines.end_of(session_id):",
+        "sessions/deadlines",
+        "if now + session.disconnect_grace_ms / 1000 < self.end_of(session_id):",
         "if True:",
         "sessions",
     ),

@@ -12,11 +12,11 @@ from __future__ import annotations
 import asyncio
 import heapq
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Generator, Iterable, Mapping
 from itertools import islice
 
 from coordinator.node.health.load import Load
-from coordinator.node.sessions.excuses import NO_ROUTE, Excuses, Route
+from coordinator.node.sessions.excuses import NO_ROUTE, ROAMING_TTLS, Excuses, Route
 from coordinator.node.sessions.silences import SilenceNotes
 from coordinator.node.sessions.streams import Streams
 from coordinator.state.machine import StateMachine
@@ -25,7 +25,10 @@ from coordinator.work.jobs import PART_SESSIONS, Job, Jobs
 
 
 class Deadlines:
-    """The deadlines of all sessions; empty on a member that does not lead."""
+    """The deadlines of all sessions; empty on a member that does not lead.
+
+    All changes go through its methods, except that `Renewer` moves the `ends` of steady sessions itself, for speed.
+    """
 
     def __init__(self, state: StateMachine, streams: Streams, load: Load, jobs: Jobs) -> None:
         self._state = state
@@ -47,12 +50,24 @@ class Deadlines:
         # When the TTLs end, unless members were overloaded. Sessions of earlier terms are added by `_adopt`.
         self.ends: dict[int, float] = {}
         # Contains each session with its deadline at some time. When that is reached, the current deadline is checked.
-        self.heap: list[tuple[float, int]] = []
+        self._heap: list[tuple[float, int]] = []
         # The valid entry of the heap for each session; others are outdated.
-        self.queued: dict[int, float] = {}
-        self.routes: dict[int, Route] = {}
-        # Sessions that an excuse has kept from ending.
-        self.excused: set[int] = set()
+        self._queued: dict[int, float] = {}
+        self._routes: dict[int, Route] = {}
+        self._excused: set[int] = set()
+
+    def __contains__(self, session_id: int) -> bool:
+        return session_id in self.ends
+
+    @property
+    def any_queued(self) -> bool:
+        """Whether a check may find anything."""
+        return bool(self._heap)
+
+    @property
+    def excused(self) -> Collection[int]:
+        """The sessions that an excuse has kept from ending."""
+        return self._excused
 
     def begin(
         self,
@@ -66,14 +81,78 @@ class Deadlines:
         self.term, self.notes = term, notes
         self.started_at, self.started_for = now, "outage" if outage else "leader_change"
         self._opened_at, self._silent_s = now, silent_s
-        self.run(self.adopt_all())
+        self.run(self._adopt_all())
+
+    def opened(self, session: Session, member: int, now: float) -> None:
+        """Starts the deadline of a session that was opened through a member."""
+        self._start(session, now)
+        self._routes[session.id] = Route(member, sure=False)
+
+    def renewed(self, session: Session, number: int, member: int, now: float) -> int:
+        """Takes a keep-alive that a member received; see `Streams.renewed` for the numbers."""
+        self.ends[session.id] = now + session.ttl_ms / 1000
+        self._excused.discard(session.id)
+        route = self._routes.get(session.id, NO_ROUTE)
+        if route.member != member or not route.sure:
+            roams_s = ROAMING_TTLS * session.ttl_ms / 1000 if route.sure and number < 0 else 0
+            self._routes[session.id] = Route(member, True, now + roams_s if roams_s else -math.inf)
+        return self._streams.renewed(session, number, member, self.term)
+
+    def renewed_before(self, member: int, ids: Iterable[int]) -> Job:
+        """Takes the sessions that an earlier leader renewed through a member."""
+        only, several = Route(member, False), Route(member, False, math.inf)
+        for session_id in ids:
+            # All sessions were adopted by an earlier job.
+            if self.notes is not None and self.notes.unheard(session_id):
+                other = self._routes.get(session_id, NO_ROUTE).member not in (0, member)
+                self._routes[session_id] = several if other else only
+            yield 1
+
+    def attached(self, streams: Iterable[tuple[int, int]], ending: Collection[int]) -> Job:
+        """Takes sessions with the numbers of open streams. It is too late to stop the grace of those in `ending`."""
+        for session_id, number in streams:
+            yield 1
+            if number <= self._streams.number_of(session_id):
+                continue
+            if (session := self.session(session_id)) is None:
+                continue
+            self._streams.attached(session_id, number)
+            if session_id not in ending and self._streams.stop_grace(session_id):
+                self._start(session, self._loop.time())
+
+    def broke(self, streams: Iterable[tuple[int, int]], ending: Collection[int], now: float) -> Job:
+        """The same for the broken stream of one client. `now`: when the report arrived."""
+        any_lost = False
+        for session_id, number in streams:
+            yield 2
+            session = self.session(session_id)
+            if (
+                session is None
+                or number < max(self._streams.number_of(session_id), 1)
+                or session_id in ending
+                or self.ends[session_id] > now + session.ttl_ms / 1000  # Renewed since.
+            ):
+                continue
+            self._routes[session_id] = self._routes.get(session_id, NO_ROUTE).unsure()
+            if session.disconnect_grace_ms is None:
+                self._streams.unsettle(session_id)
+                continue
+            self._streams.attached(session_id, number)
+            if now + session.disconnect_grace_ms / 1000 < self.end_of(session_id):
+                any_lost |= self._streams.start_grace(session_id, now)
+                self.push(session_id)
+        if any_lost:
+            self._streams.expect_return(now)
 
     def ended(self, session_id: int) -> None:
         """Forgets a session."""
         self.ends.pop(session_id, None)
-        self.queued.pop(session_id, None)
-        self.routes.pop(session_id, None)
-        self.excused.discard(session_id)
+        self._queued.pop(session_id, None)
+        self._routes.pop(session_id, None)
+        self._excused.discard(session_id)
+        self._streams.ended(session_id)
+        if self.notes is not None:
+            self.notes.ended(session_id)
 
     def drop(self) -> None:
         """Forgets all sessions, and ends the jobs of this term."""
@@ -82,9 +161,10 @@ class Deadlines:
         notes, self.notes = self.notes, None
         if notes is not None:
             notes.stop(self._jobs)
-        self._jobs.free(self.heap, self.ends, self.queued, self.routes, self.excused)
-        self.heap, self.ends, self.queued = [], {}, {}
-        self.routes, self.excused, self._silent_s = {}, set(), {}
+        self._jobs.free(self._heap, self.ends, self._queued, self._routes, self._excused)
+        self._heap, self.ends, self._queued = [], {}, {}
+        self._routes, self._excused, self._silent_s = {}, set(), {}
+        self._streams.drop()
 
     def run(self, job: Job) -> None:
         """Adds a job that ends when the deadlines are dropped."""
@@ -96,7 +176,7 @@ class Deadlines:
         while self.notes is notes and (count := next(job, None)) is not None:
             yield count
 
-    def adopt_all(self) -> Job:
+    def _adopt_all(self) -> Job:
         """Starts the deadlines of all sessions of earlier terms."""
         last = 0
         while part := list(islice(self._state.sessions(last), PART_SESSIONS)):
@@ -111,7 +191,7 @@ class Deadlines:
         if session.id not in self.ends and self.notes is not None:
             silent_s = self._silent_s.get(session.id, 0.0)
             self.notes.add(session.id, silent_s)
-            self.start(session, self._opened_at - silent_s)
+            self._start(session, self._opened_at - silent_s)
 
     def session(self, session_id: int) -> Session | None:
         """Returns a session, which has a deadline from now on; None if it does not exist."""
@@ -133,17 +213,17 @@ class Deadlines:
         self.started_at, self.started_for = now, "outage"
         self.notes.restart()
         self.restarted_at = now
-        self.excused.clear()
+        self._excused.clear()
 
-    def start(self, session: Session, now: float) -> None:
+    def _start(self, session: Session, now: float) -> None:
         """Starts the TTL of a session."""
         end = self.ends[session.id] = now + session.ttl_ms / 1000
         self.push(session.id, end)
 
     def push(self, session_id: int, at: float | None = None) -> None:
         """Has a session checked at a time; by default the earliest at which it may end."""
-        at = self.queued[session_id] = self.end_of(session_id) if at is None else at
-        heapq.heappush(self.heap, (at, session_id))
+        at = self._queued[session_id] = self.end_of(session_id) if at is None else at
+        heapq.heappush(self._heap, (at, session_id))
 
     def end_of(self, session_id: int, excuses: Excuses | None = None) -> float:
         """Returns when a session ends unless it is renewed. Without `excuses`: the earliest time."""
@@ -154,7 +234,7 @@ class Deadlines:
         excuse = None if excuses is None else excuses.of(*self.way_of(session, excuses))
         if excuse is not None:
             end += excuse.since(end - session.ttl_ms / 1000)
-        if session_id not in self._streams.lost:
+        if not self._streams.is_lost(session_id):
             return end
         began_at, grace_s = self._broke_at(session_id), (session.disconnect_grace_ms or 0) / 1000
         if excuse is not None:
@@ -163,44 +243,78 @@ class Deadlines:
             grace_s += excuse.since(began_at)
         return min(end, began_at + grace_s)
 
+    def heard_at(self, session: Session) -> float:
+        """Returns when a session was last renewed, as far as this leader knows."""
+        return self.ends[session.id] - session.ttl_ms / 1000
+
     def deadline_of(self, session: Session) -> float:
         """Returns when the TTL of a session ends, unless members were overloaded."""
         return max(self.ends[session.id], self.restarted_at + session.ttl_ms / 1000)
 
     def _broke_at(self, session_id: int) -> float:
         """Returns when the disconnect grace of a session began; infinite: it is not running."""
-        return max(self._streams.lost.get(session_id, math.inf), self.restarted_at)
+        broke_at = self._streams.broke_at(session_id)
+        return math.inf if broke_at is None else max(broke_at, self.restarted_at)
 
     def way_of(self, session: Session, excuses: Excuses) -> tuple[Route, bool]:
         """Returns the route of a session, and whether its client may be on its way to any member."""
-        route, ttl_s = self.routes.get(session.id, NO_ROUTE), session.ttl_ms / 1000
+        route, ttl_s = self._routes.get(session.id, NO_ROUTE), session.ttl_ms / 1000
         heard_at = self.deadline_of(session) - ttl_s
         if self.notes is not None and self.notes.unheard(session.id):
             heard_at -= ttl_s  # An earlier leader renewed it, up to that much before.
-        scattered = self._broke_at(session.id) <= self._streams.scattered_at
+        scattered = self._streams.scattered_since(self._broke_at(session.id))
         return route, scattered or excuses.moving(route, heard_at)
 
-    def prune_heap(self) -> Job:
+    def take_due(self, taken: list[int], ending: Collection[int]) -> Generator[int, None, float]:
+        """A job that moves the sessions to `taken` that are due unless they are excused; returns as of when."""
+        yield from self._prune_heap()
+        now = self._loop.time()
+        while self._heap and self._heap[0][0] <= now:
+            if self._first_is_due(now, ending):
+                session_id = heapq.heappop(self._heap)[1]
+                del self._queued[session_id]
+                taken.append(session_id)
+            yield 1
+        return now
+
+    def postpone(self, session_id: int, excuses: Excuses | None, now: float) -> bool:
+        """Puts a session that was taken back on the heap, unless it is due in spite of overloads; returns if it did."""
+        self._streams.unsettle(session_id)
+        if (end := self.end_of(session_id, excuses)) <= now:
+            return False
+        self.push(session_id, end)
+        self._excused.add(session_id)
+        return True
+
+    def next_due(self, before: float, ending: Collection[int]) -> Generator[int, None, float]:
+        """A job that returns when the next session may end, or `before` if that is earlier."""
+        while self._heap and (at := self._heap[0][0]) < before:
+            if self._first_is_due(at, ending):
+                return at
+            yield 1
+        return before
+
+    def _prune_heap(self) -> Job:
         """Removes outdated entries if they are the majority. With a long TTL, they would pile up until it ends."""
-        if len(self.heap) > 2 * len(self.queued) + PART_SESSIONS:
-            entries, self.heap = self.heap, []
+        if len(self._heap) > 2 * len(self._queued) + PART_SESSIONS:
+            entries, self._heap = self._heap, []
             while entries:
                 at, session_id = entry = entries.pop()
-                if self.queued.get(session_id) == at:
-                    heapq.heappush(self.heap, entry)
+                if self._queued.get(session_id) == at:
+                    heapq.heappush(self._heap, entry)
                 yield 1
 
-    def first_is_due(self, moment: float, ending: Collection[int]) -> bool:
+    def _first_is_due(self, moment: float, ending: Collection[int]) -> bool:
         """Returns whether the first session of the heap may end by a moment. If not, removes it or moves it back."""
-        queued, session_id = self.heap[0]
-        if self.queued.get(session_id) != queued or session_id in ending:
-            heapq.heappop(self.heap)
+        queued, session_id = self._heap[0]
+        if self._queued.get(session_id) != queued or session_id in ending:
+            heapq.heappop(self._heap)
             return False
         end = self.ends[session_id]
-        if end <= moment or session_id in self._streams.lost:
+        if end <= moment or self._streams.is_lost(session_id):
             end = self.end_of(session_id)
         if end <= moment:
             return True
-        self.queued[session_id] = end
-        heapq.heapreplace(self.heap, (end, session_id))
+        self._queued[session_id] = end
+        heapq.heapreplace(self._heap, (end, session_id))
         return False

@@ -213,7 +213,7 @@ class Endings:
     def restore(self, ids: Sequence[int]) -> None:
         """Restores the deadlines of sessions that were certainly not ended."""
         for session_id in ids:
-            if session_id in self._deadlines.ends:
+            if session_id in self._deadlines:
                 self._deadlines.push(session_id)
         self.finish(ids)
 

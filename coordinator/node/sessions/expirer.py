@@ -1,6 +1,6 @@
 """Follows the leadership of this member, and on a leader finds the sessions that are due.
 
-`deadlines` and `streams` hold what is known of each session. `renewer` and `reports` change that, `survey` counts it,
+`deadlines` with its `streams` owns what is known of each session. `renewer` and `reports` feed it, `survey` counts it,
 and `endings` ends the sessions that are found here.
 
 Whatever concerns many sessions runs as a job (`jobs`). Keep-alives have a queue of their own. Sessions are only ended
@@ -10,7 +10,6 @@ after all keep-alives and reports that arrived before the end of the roll call.
 from __future__ import annotations
 
 import asyncio
-import heapq
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
@@ -20,7 +19,6 @@ from coordinator.metrics.measures import Measures
 from coordinator.node.health.load import Load
 from coordinator.node.sessions.deadlines import Deadlines
 from coordinator.node.sessions.endings import Endings
-from coordinator.node.sessions.excuses import Route
 from coordinator.node.sessions.expiry import ExpiryPolicy
 from coordinator.node.sessions.explanations import explain
 from coordinator.node.sessions.renewer import Renewer
@@ -77,7 +75,7 @@ class SessionExpirer:
         self._survey = Survey(state, roll_call, deadlines, streams, endings)
         self.postponements = self._survey.postponements
         self.renewer = Renewer(consensus, state, member_id, load, deadlines, streams, endings)
-        self.reports = Reports(deadlines, streams, endings)
+        self.reports = Reports(deadlines, endings)
         self._spared_until = -math.inf
         # Since when this member has known no leader.
         self._leaderless_since: float | None = -math.inf
@@ -143,7 +141,6 @@ class SessionExpirer:
 
     def _drop(self) -> None:
         self._deadlines.drop()
-        self._streams.drop()
         self._endings.drop()
         self._survey.drop()
         self._checking = False
@@ -160,8 +157,6 @@ class SessionExpirer:
         # In this order, so that a session whose id was ended and reused within one entry has a deadline.
         for session_id in applied.ended:
             self._deadlines.ended(session_id)
-            self._streams.ended(session_id)
-            self._deadlines.notes.ended(session_id)
         self._endings.finish(applied.ended)
         openers = {
             outcome.result.session.id: outcome.origin
@@ -170,10 +165,7 @@ class SessionExpirer:
         }
         for session in applied.opened:
             if self._state.session(session.id) is not None:
-                self._deadlines.start(session, now)
-                self._deadlines.routes[session.id] = Route(
-                    openers.get(session.id, self._member_id), sure=False
-                )
+                self._deadlines.opened(session, openers.get(session.id, self._member_id), now)
 
     def check(self) -> None:
         """Proposes the end of sessions whose deadline has passed. Called every `session_check_ms`."""
@@ -181,7 +173,8 @@ class SessionExpirer:
             return
         self._deadlines.restart_after_outage()
         self._deadlines.notes.write()
-        if self._deadlines.heap and not self._checking and self._loop.time() >= self._spared_until:
+        ready = not self._checking and self._loop.time() >= self._spared_until
+        if ready and self._deadlines.any_queued:
             self._checking = True
             reached: list[int] = []
             self._deadlines.run(self._recovering(self._find_due(reached), reached))
@@ -201,14 +194,7 @@ class SessionExpirer:
 
     def _find_due(self, reached: list[int]) -> Job:
         """Takes the sessions from the heap that are due as far as overloads are known, and begins a roll call."""
-        yield from self._deadlines.prune_heap()
-        now = self._loop.time()
-        while self._deadlines.heap and self._deadlines.heap[0][0] <= now:
-            if self._deadlines.first_is_due(now, self._endings.due):
-                session_id = heapq.heappop(self._deadlines.heap)[1]
-                del self._deadlines.queued[session_id]
-                reached.append(session_id)
-            yield 1
+        now = yield from self._deadlines.take_due(reached, self._endings.due)
         suspects: dict[int, None] = {}
         for part in parts(reached):
             suspects.update(dict.fromkeys(self._still_due(part, now)))
@@ -223,16 +209,11 @@ class SessionExpirer:
     def _end_check(self) -> Job:
         """Sets a timer if a session may end before the next check. Moves renewed ones back, so that they need none."""
         next_at = self._loop.time() + self._timing.session_check_ms / 1000
-        while (
-            self._timer is None
-            and self._deadlines.heap
-            and (at := self._deadlines.heap[0][0]) < next_at
-        ):
-            if self._deadlines.first_is_due(at, self._endings.due):
+        if self._timer is None:
+            at = yield from self._deadlines.next_due(next_at, self._endings.due)
+            if at < next_at:
                 at = max(at, self._loop.time() + CHECK_PAUSE_S)
                 self._timer = self._loop.call_at(at, self._check_again)
-                break
-            yield 1
         self._checking = False
 
     def _still_due(self, ids: list[int], now: float) -> list[int]:
@@ -240,13 +221,9 @@ class SessionExpirer:
         due: list[int] = []
         excuses = self._roll_call.excuses() if ids else None
         for session_id in ids:
-            if session_id not in self._deadlines.ends or session_id in self._endings.due:
+            if session_id not in self._deadlines or session_id in self._endings.due:
                 continue
-            self._streams.steady.pop(session_id, None)
-            if (end := self._deadlines.end_of(session_id, excuses)) > now:
-                self._deadlines.push(session_id, end)
-                self._deadlines.excused.add(session_id)
-            else:
+            if not self._deadlines.postpone(session_id, excuses, now):
                 due.append(session_id)
         return due
 
@@ -263,7 +240,7 @@ class SessionExpirer:
             self._deadlines.restart_after_outage()
             for session_id in self._still_due(part, due_at):
                 self._endings.due.add(session_id)
-                (lost if session_id in self._streams.lost else silent).append(session_id)
+                (lost if self._streams.is_lost(session_id) else silent).append(session_id)
             yield 2 * len(part)
         self._survey.suspects = {}
         yield from self._endings.end(silent, lost)

@@ -47,13 +47,13 @@ def explain(
     session: Session, deadlines: Deadlines, streams: Streams, excuses: Excuses, now: float
 ) -> Explanation:
     """Returns what the leader knows of a session that it ends now."""
-    ttl_s, notes = session.ttl_ms / 1000, deadlines.notes
+    notes = deadlines.notes
     route, moving = deadlines.way_of(session, excuses)
     if notes is not None and notes.unheard(session.id):
         last = "earlier_term"
     else:
-        last = "keep_alive" if route.sure or session.id in streams.attachments else "opened"
-    heard_at, broke_at = deadlines.ends[session.id] - ttl_s, streams.lost.get(session.id)
+        last = "keep_alive" if route.sure or streams.number_of(session.id) else "opened"
+    heard_at, broke_at = deadlines.heard_at(session), streams.broke_at(session.id)
     began_at = max(heard_at if broke_at is None else broke_at, deadlines.restarted_at)
     excuse = excuses.of(route, moving)
     excused_s = excuse.since(began_at)
@@ -73,7 +73,7 @@ def explain(
         grace_ms=session.disconnect_grace_ms or 0,
         outage=deadlines.restarted_at > heard_at
         or (last == "earlier_term" and deadlines.started_for == "outage"),
-        crowd=broke_at is not None and broke_at <= streams.scattered_at,
+        crowd=broke_at is not None and streams.scattered_since(broke_at),
         excused_ms=round(1000 * excused_s),
         overloaded=excuses.cause(route, moving, began_at) if excused_s else 0,
         limit=limit,

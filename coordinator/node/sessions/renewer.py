@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
 from collections.abc import Callable, Sequence
 
 from coordinator.consensus.interface import Consensus
@@ -16,9 +15,8 @@ from coordinator.node.health.load import Load
 from coordinator.node.messages import ONLY_LOOK, Renewal
 from coordinator.node.sessions.deadlines import Deadlines
 from coordinator.node.sessions.endings import Endings
-from coordinator.node.sessions.excuses import NO_ROUTE, ROAMING_TTLS, Route
 from coordinator.node.sessions.silences import SilenceNotes
-from coordinator.node.sessions.streams import Steady, Streams
+from coordinator.node.sessions.streams import Streams
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import is_system
 from coordinator.work.jobs import Job, Jobs
@@ -117,7 +115,7 @@ class Renewer:
         session = (
             self._state.session(session_id) if looked else self._deadlines.renewable(session_id)
         )
-        if session is None or session_id not in self._deadlines.ends:
+        if session is None or session_id not in self._deadlines:
             return Renewal(0, number)
         left_s = max(self._deadlines.end_of(session_id) - self._loop.time(), 0.0)
         return Renewal(session.ttl_ms, number, round(1000 * left_s))
@@ -150,27 +148,8 @@ class Renewer:
             if session is None or is_system(session) or number == ONLY_LOOK:
                 numbers.append(0)
                 continue
-            self._deadlines.ends[session_id] = now + session.ttl_ms / 1000
-            self._streams.lost.pop(session_id, None)
-            self._deadlines.excused.discard(session_id)
+            numbers.append(self._deadlines.renewed(session, number, member, now))
             if session_id in self._endings.due:
                 self._endings.restore((session_id,))
             notes.heard(session_id)
-            route = self._deadlines.routes.get(session_id, NO_ROUTE)
-            if route.member != member or not route.sure:
-                roams_s = ROAMING_TTLS * session.ttl_ms / 1000 if route.sure and number < 0 else 0
-                self._deadlines.routes[session_id] = Route(
-                    member, True, now + roams_s if roams_s else -math.inf
-                )
-            if number >= 0 and (not number or self._streams.attachments.get(session_id) != number):
-                self._streams.attachment_count += 1
-                # With the term in the upper bits, no number of an earlier leader is used again.
-                number = (self._deadlines.term << 32) + self._streams.attachment_count
-                self._streams.attachments[session_id] = number
-            if number > 0:
-                renewal = Renewal(session.ttl_ms, number, session.ttl_ms)
-                self._streams.steady[session_id] = Steady(member, session.ttl_ms / 1000, renewal)
-            else:
-                self._streams.steady.pop(session_id, None)
-            numbers.append(max(number, 0))
         yield len(ids) // STEADY_PER_SESSION

@@ -7,6 +7,7 @@ import math
 import msgspec
 
 from coordinator.node.messages import Renewal
+from coordinator.state.model import Session
 from coordinator.work.jobs import Jobs
 
 RETURN_S = 0.005
@@ -25,34 +26,90 @@ class Steady(msgspec.Struct, frozen=True, gc=False):
 
 
 class Streams:
-    """The streams of all sessions; empty on a member that does not lead."""
+    """The streams of all sessions; empty on a member that does not lead. Only `Deadlines` changes them."""
 
     def __init__(self, jobs: Jobs) -> None:
         self._jobs = jobs
         # The number of the stream over which each session was last renewed.
-        self.attachments: dict[int, int] = {}
-        self.attachment_count = 0
+        self._attachments: dict[int, int] = {}
+        self._attachment_count = 0
         # Sessions to which nothing has happened since they were renewed over a stream.
         self.steady: dict[int, Steady] = {}
         # When the streams of sessions broke whose grace is running.
-        self.lost: dict[int, float] = {}
+        self._lost: dict[int, float] = {}
         # Until when the clients of broken streams are expected to be reconnecting.
-        self.returning_until = -math.inf
+        self._returning_until = -math.inf
         # When many streams last broke at once, and until when their clients were expected.
-        self.scattered_at = self.scattered_until = -math.inf
+        self._scattered_at = self.scattered_until = -math.inf
 
     @property
     def returned_at(self) -> float:
         """No disconnect grace ends before this time."""
-        return self.returning_until - RETURNS_FREE * RETURN_S
+        return self._returning_until - RETURNS_FREE * RETURN_S
+
+    def number_of(self, session_id: int) -> int:
+        """Returns the number of the newest stream of a session; 0: none is known."""
+        return self._attachments.get(session_id, 0)
+
+    def broke_at(self, session_id: int) -> float | None:
+        """Returns when the stream of a session broke; None unless its grace is running."""
+        return self._lost.get(session_id)
+
+    def is_lost(self, session_id: int) -> bool:
+        """Returns whether the grace of a session is running."""
+        return session_id in self._lost
+
+    def scattered_since(self, moment: float) -> bool:
+        """Returns whether many streams broke at once at this time, or later."""
+        return moment <= self._scattered_at
+
+    def renewed(self, session: Session, number: int, member: int, term: int) -> int:
+        """Takes a keep-alive with its attachment (`messages.KeepAlive`); returns the number of its stream, or 0."""
+        self._lost.pop(session.id, None)
+        if number < 0:
+            self.unsettle(session.id)
+            return 0
+        if not number or self._attachments.get(session.id) != number:
+            self._attachment_count += 1
+            # With the term in the upper bits, no number of an earlier leader is used again.
+            number = self._attachments[session.id] = (term << 32) + self._attachment_count
+        renewal = Renewal(session.ttl_ms, number, session.ttl_ms)
+        self.steady[session.id] = Steady(member, session.ttl_ms / 1000, renewal)
+        return number
+
+    def unsettle(self, session_id: int) -> None:
+        """Called when the next keep-alive of a session has more to do than to move its deadline."""
+        self.steady.pop(session_id, None)
+
+    def attached(self, session_id: int, number: int) -> None:
+        """Takes the newest stream of a session from a member's report."""
+        self._attachments[session_id] = number
+        self.unsettle(session_id)
+
+    def start_grace(self, session_id: int, now: float) -> bool:
+        """Starts the grace of a session; returns False if it was running."""
+        new = session_id not in self._lost
+        self._lost[session_id] = now
+        return new
+
+    def stop_grace(self, session_id: int) -> bool:
+        """Stops the grace of a session; returns whether it was running."""
+        return self._lost.pop(session_id, None) is not None
+
+    def expect_return(self, now: float) -> None:
+        """Counts one more client that has to reconnect, however many sessions it has."""
+        returning_until = max(self._returning_until, now) + RETURN_S
+        self._returning_until = min(returning_until, now + RETURNS_S_MAX)
+        if self.returned_at > now:
+            self._scattered_at, self.scattered_until = now, self.returned_at
 
     def ended(self, session_id: int) -> None:
         """Forgets a session."""
-        self.attachments.pop(session_id, None)
+        self._attachments.pop(session_id, None)
         self.steady.pop(session_id, None)
-        self.lost.pop(session_id, None)
+        self._lost.pop(session_id, None)
 
     def drop(self) -> None:
         """Forgets all sessions."""
-        self._jobs.free(self.attachments, self.steady, self.lost)
-        self.attachments, self.steady, self.lost = {}, {}, {}
+        self._jobs.free(self._attachments, self.steady, self._lost)
+        self._attachments, self.steady, self._lost = {}, {}, {}

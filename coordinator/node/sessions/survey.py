@@ -78,7 +78,7 @@ class Survey:
                 continue
             if session_id not in excused:
                 yield "silent_member", self._roll_call.slowest(), delay_s, count
-            elif session_id in self._streams.lost and self._streams.returned_at > now:
+            elif self._streams.is_lost(session_id) and self._streams.returned_at > now:
                 yield "reconnects", 0, delay_s, count
             else:
                 heard_at = self._deadlines.deadline_of(session) - session.ttl_ms / 1000

@@ -307,13 +307,13 @@ def fail_once(patch: pytest.MonkeyPatch, owner: object, name: str, call: int = 1
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("name", ["first_is_due", "_still_due", "_groups"])
+@pytest.mark.parametrize("name", ["_first_is_due", "_still_due", "_groups"])
 async def test_a_check_that_fails_loses_no_session(
     bus: Bus, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     await asyncio.sleep(TTL_S / 2)
     expirer = bus.nodes[0]._expirer
-    owner = {"first_is_due": expirer._deadlines, "_groups": expirer._endings}.get(name, expirer)
+    owner = {"_first_is_due": expirer._deadlines, "_groups": expirer._endings}.get(name, expirer)
     errors = fail_once(monkeypatch, owner, name, 1 if name == "_groups" else 20)
     await until(lambda: not bus.nodes[0].state.session_count, TTL_S)
     assert len(errors) == 1
@@ -338,7 +338,7 @@ async def test_closed_sessions_leave_the_heap_before_their_ttl(bus: Bus) -> None
             bus.append(encode_bundle([encode_proposal(0, 0, each)]))
     await asyncio.sleep(TTL_S / 2)
     assert bus.nodes[0].measures.sessions_ended == 3 * len(IDS)
-    assert len(bus.nodes[0]._expirer._deadlines.heap) == len(IDS)
+    assert len(bus.nodes[0]._expirer._deadlines._heap) == len(IDS)
     await until(lambda: not bus.nodes[0].state.session_count, 2 * TTL_S)
 
 
