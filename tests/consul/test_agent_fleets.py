@@ -7,6 +7,7 @@ import json
 import shutil
 import signal
 import sys
+import uuid
 
 import dns.message
 import dns.query
@@ -75,6 +76,11 @@ class Fleet:
     def run(self, machine, name, *command):
         return self.processes.start(name, *self.machines[machine].command, *command)
 
+    def run_consul(self, name, *options):
+        # Consul takes an unknown name for the prefix of a node's id, and a random id can begin like "db2".
+        id = uuid.UUID(int=1 + [*self.machines].index(name))
+        self.run(name, name, consul_program(), "agent", f"-node-id={id}", *options)
+
     def start_server(self, name):
         host = self.machines[name].host
         if self.real:
@@ -84,7 +90,7 @@ class Fleet:
                 "-hcl",
                 'disable_update_check=true retry_interval="1s" performance{raft_multiplier=2}',
             )
-            self.run(name, name, consul_program(), "agent", *options.split(), *more)
+            self.run_consul(name, *options.split(), *more)
             return
         files = MemberFiles(self.folder, name, host)
         files.certify(self.authority)
@@ -100,7 +106,7 @@ class Fleet:
 
     def start_agent(self, name):
         if self.real:
-            self.run(name, name, consul_program(), "agent", f"-config-dir={name}")
+            self.run_consul(name, f"-config-dir={name}")
             return
         certificate, key = self.authority.issue(name)
         given = f"CACERT={self.authority.file}", f"CERT={certificate}", f"KEY={key}"
