@@ -114,6 +114,10 @@ class BusConsensus:
         )
 
     @property
+    def confirming_term(self) -> int:
+        return self.term if self.application.requests_may_confirm else 0
+
+    @property
     def members(self) -> tuple[Peer, ...]:
         return self._bus.member_set.peers
 
@@ -186,7 +190,7 @@ class BusConsensus:
         for member in bus.members:
             member.application.members_changed(member.members)
 
-    async def confirm(self, timeout_s: float) -> int | None:
+    async def confirm(self, timeout_s: float, member: int = 0, term: int = 0) -> int | None:
         return await self._bus.confirm(self.peer.id, timeout_s)
 
     async def read_barrier(self, timeout_s: float) -> bool:

@@ -183,6 +183,12 @@ class FolderRefusal(
     """The receiver runs with another data folder than before. Only sent in reply to a folder notice."""
 
 
+class ConfirmingReadRequest(ReadRequest, frozen=True, tag=20):
+    """Also confirms, like a ProbeAck, that the sender knows no newer term. See `Consensus.confirming_term`."""
+
+    term: Count
+
+
 Message = (
     Hello
     | Ping
@@ -203,6 +209,7 @@ Message = (
     | TimeoutNow
     | RemovalNotice
     | FolderRefusal
+    | ConfirmingReadRequest
 )
 
 Send = Callable[[int, Message], bool]

@@ -139,6 +139,11 @@ class Capture(Protocol):
 class Application(Protocol):
     """The state machine that consensus drives. An exception in any of these methods stops the node."""
 
+    @property
+    def requests_may_confirm(self) -> bool:
+        """Whether the programs of all members know the requests that contain `Consensus.confirming_term`."""
+        ...
+
     def apply(self, index: int, term: int, entry: bytes) -> None:
         """Applies the next committed entry. Called in order of `index`, once per index and process."""
         ...
@@ -226,6 +231,11 @@ class Consensus(Protocol):
         ...
 
     @property
+    def confirming_term(self) -> int:
+        """The term with which a request of this member confirms the leader; 0: it must not. See `confirm`."""
+        ...
+
+    @property
     def members(self) -> tuple[Peer, ...]:
         """The members, learners included, of the newest member set in the log; sorted by name."""
         ...
@@ -271,11 +281,14 @@ class Consensus(Protocol):
         """
         ...
 
-    async def confirm(self, timeout_s: float) -> int | None:
+    async def confirm(self, timeout_s: float, member: int = 0, term: int = 0) -> int | None:
         """On the leader: confirms with a quorum, after this call, that this member still leads.
 
         Returns the confirmed term, or None if leadership was lost or no quorum answered in time. All waiting calls
         share one probe. Always yields to the event loop at least once.
+
+        `member` and `term`: the member whose request this call serves, and its `confirming_term`. If the two members
+        are a quorum, there is no probe. So that member must discard a reply that arrives when it has another term.
         """
         ...
 

@@ -46,6 +46,7 @@ from coordinator.node.messages import (
     ChangeMembers,
     ChannelQuestion,
     ChannelReport,
+    ConfirmingKeepAlive,
     ConnectionLost,
     Delivered,
     DigestReport,
@@ -100,7 +101,7 @@ from coordinator.state import schemas
 from coordinator.state.accounts import Concerned, Rights
 from coordinator.state.commands import Command, Write
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import SYSTEM
+from coordinator.state.model import CONFIRMING_REQUESTS_VERSION, SYSTEM
 from coordinator.state.results import Outcome
 from coordinator.state.snapshot import Prepared
 from coordinator.version import BUILD
@@ -304,6 +305,7 @@ class MemberNode:
             Forward: self._proposals.receive,
             Refused: lambda _, message: self._proposals.refused(message),
             KeepAlive: self._keep_alives.asked,
+            ConfirmingKeepAlive: self._keep_alives.asked,
             KeepAliveReply: lambda _, message: self._keep_alives.answered(message),
             ConnectionLost: self._attachments.reported,
             ChangeMembers: self._administration.change_asked,
@@ -790,6 +792,10 @@ class MemberNode:
         return await self._channels.reports(question, timeout_s)
 
     # --- Application ----------------------------------------------------------------------------------
+
+    @property
+    def requests_may_confirm(self) -> bool:
+        return self.state.version >= CONFIRMING_REQUESTS_VERSION
 
     def apply(self, index: int, term: int, entry: bytes) -> None:
         compacted, accounts = self.state.compacted_revision, self.state.accounts.revision

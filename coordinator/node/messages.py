@@ -53,6 +53,12 @@ class KeepAlive(msgspec.Struct, frozen=True, array_like=True, tag="k"):
     attachments: tuple[int, ...]
 
 
+class ConfirmingKeepAlive(KeepAlive, frozen=True, tag="K"):
+    """With the sender's `Consensus.confirming_term`. The version of the state decides whether members know it."""
+
+    term: int
+
+
 class Renewal(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """The result of one keep-alive."""
 
@@ -353,6 +359,7 @@ Message = (
     Forward
     | Refused
     | KeepAlive
+    | ConfirmingKeepAlive
     | KeepAliveReply
     | ConnectionLost
     | ChangeMembers

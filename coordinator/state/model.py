@@ -46,6 +46,8 @@ DELETION_STEPS_VERSION = 4
 """The version of the state from which on a user with many sessions is deleted in steps."""
 REPLACEMENTS_VERSION = 5
 """The version of the state from which on there is `commands.Replacement`."""
+CONFIRMING_REQUESTS_VERSION = 5
+"""The version of the state from which on all members know the requests with which a follower confirms the leader."""
 SET_BACK_VERSION = 4
 """The version from which on the time of the state can go back (`stamp_time.py`), and its jumps end no lock delay."""
 

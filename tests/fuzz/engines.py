@@ -128,6 +128,7 @@ class Interlocutor:
             codec.Probe(term, index),
             codec.ProbeAck(term, index),
             codec.ReadRequest(index),
+            codec.ConfirmingReadRequest(index, term),
             codec.ReadReply(index, self.draw_index()),
             codec.SnapshotAck(term, index, self.draw_index(), flag),
         ]

@@ -12,6 +12,7 @@ from coordinator.errors import DamageError
 from coordinator.node.messages import (
     AdministrationReply,
     ChangeMembers,
+    ConfirmingKeepAlive,
     ConnectionLost,
     Forward,
     KeepAlive,
@@ -182,6 +183,7 @@ def message_seeds() -> list[bytes]:
         Forward(2, 5, raws),
         Refused((1, 2), True),
         KeepAlive(1, (1, 2), (0, -1)),
+        ConfirmingKeepAlive(1, (1, 2), (0, -1), 1),
         KeepAliveReply(1, (Renewal(0), Renewal(5, 6))),
         KeepAliveReply(1, None),
         ConnectionLost(((1, 2),)),

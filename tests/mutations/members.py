@@ -69,6 +69,62 @@ READS = [
         "",
         "reads",
     ),
+    of_consensus(
+        "confirming-requests-need-a-leader",
+        "engine/reads",
+        "core.leading and term",
+        "term",
+        "reads",
+    ),
+    of_consensus(
+        "confirming-requests-need-the-same-term",
+        "engine/reads",
+        " and term == core.term",
+        "",
+        "reads",
+    ),
+    of_consensus(
+        "confirming-requests-wait-for-the-no-op",
+        "engine/reads",
+        " and core.noop_committed",
+        "",
+        "reads",
+    ),
+    of_consensus(
+        "confirming-requests-of-voters-only",
+        "engine/reads",
+        " and core.is_voter(member)",
+        "",
+        "reads",
+    ),
+    of_consensus(
+        "confirming-requests-need-a-quorum",
+        "engine/reads",
+        " and core.is_quorum(1)",
+        "",
+        "reads",
+    ),
+    of_consensus(
+        "confirming-requests-must-be-known",
+        "engine/replica",
+        "self.application.requests_may_confirm and ",
+        "",
+        "reads",
+    ),
+    of_consensus(
+        "confirming-ends-with-dropping-out",
+        "engine/replica",
+        "self.resignation.dropped_out or ",
+        "",
+        "reads",
+    ),
+    of_consensus(
+        "confirming-waits-until-caught-up",
+        "engine/replica",
+        " or self.catching_up.active",
+        "",
+        "history_check",
+    ),
 ]
 
 

@@ -186,9 +186,30 @@ SESSIONS = [
     of_node(
         "keep-alives-are-confirmed",
         "sessions/renewer",
-        "if await self._consensus.confirm(left) != term or self._deadlines.term != term:",
+        "if confirmed != term or self._deadlines.term != term:",
         "if self._deadlines.term != term:",
         "sessions",
+        "keepalives",
+    ),
+    of_node(
+        "confirming-keep-alives-end-with-the-term",
+        "sessions/keepalives",
+        "if term and self._consensus.term != term:",
+        "if False:",
+        "keepalives",
+    ),
+    of_node(
+        "confirming-requests-wait-for-the-upgrade",
+        "member",
+        "self.state.version >= CONFIRMING_REQUESTS_VERSION",
+        "True",
+        "keepalives",
+    ),
+    of_node(
+        "keep-alive-replies-of-this-run-only",
+        "sessions/keepalives",
+        "secrets.randbits(61)",
+        "0",
         "keepalives",
     ),
     of_node(

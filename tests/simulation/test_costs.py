@@ -10,7 +10,14 @@ from unittest import mock
 
 import pytest
 
-from coordinator.consensus.codec import Append, AppendAck, Message, Payload, Probe, ReadRequest
+from coordinator.consensus.codec import (
+    Append,
+    AppendAck,
+    ConfirmingReadRequest,
+    Message,
+    Payload,
+    Probe,
+)
 from coordinator.consensus.engine.scheduler import PassScheduler
 from coordinator.state.commands import Put, SessionOpen, Write
 from tests.simulation.hosts import Host
@@ -156,8 +163,8 @@ def test_concurrent_reads_share_a_request() -> None:
         assert costs.messages[Probe.__name__] <= OPERATIONS / 25, costs.messages
         with counted(world) as costs:
             await load(follower, read)
-        assert costs.messages[ReadRequest.__name__] <= OPERATIONS / 25, costs.messages
-        assert costs.messages[Probe.__name__] <= OPERATIONS / 25, costs.messages
+        assert 0 < costs.messages[ConfirmingReadRequest.__name__] <= OPERATIONS / 25, costs.messages
+        assert costs.messages[Probe.__name__] == 0, costs.messages
         assert costs.entries == 0 and not any(costs.syncs.values())
 
     run(1, 3, work)
@@ -185,7 +192,7 @@ def test_keep_alives_write_nothing_to_the_log() -> None:
             await load(follower, keep_alive)
         assert costs.entries == 0 and not any(costs.syncs.values())
         assert costs.messages[Payload.__name__] <= OPERATIONS / 25, costs.messages
-        assert costs.messages[Probe.__name__] <= OPERATIONS / 25, costs.messages
+        assert costs.messages[Probe.__name__] == 0, costs.messages
 
     run(1, 3, work)
 

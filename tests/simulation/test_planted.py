@@ -70,7 +70,7 @@ def read_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
 def confirm_without_a_quorum(patch: pytest.MonkeyPatch) -> None:
     """A leader confirms keep-alives without confirming its leadership."""
 
-    async def confirm(self: Engine, timeout_s: float) -> int | None:
+    async def confirm(self: Engine, timeout_s: float, *_: int) -> int | None:
         await asyncio.sleep(0)
         return self.status.term if self.status.role is Role.LEADER else None
 

@@ -13,6 +13,7 @@ from typing import Protocol
 from coordinator.consensus.codec import (
     Append,
     AppendAck,
+    ConfirmingReadRequest,
     FolderRefusal,
     Message,
     Payload,
@@ -143,6 +144,8 @@ class Dispatcher:
                     self._core.note_answer(member)
                     if self._core.is_voter(member):
                         self._reads.handle_probe_ack(member, message.round)
+            case ConfirmingReadRequest() if self._reads.is_confirmed_by(member, message.term):
+                self._send(member, ReadReply(message.round, self._core.commit_index))
             case ReadRequest():
                 self._reads.handle_request(member, message.round)
             case ReadReply():

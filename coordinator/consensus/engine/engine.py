@@ -88,6 +88,10 @@ class Engine:
         return 0 if self._replica is None else self._replica.core.term
 
     @property
+    def confirming_term(self) -> int:
+        return 0 if self._running is None else self._running.confirming_term()
+
+    @property
     def members(self) -> tuple[Peer, ...]:
         if self._replica is None:
             return member_set_of(self.settings.peers).peers
@@ -169,11 +173,14 @@ class Engine:
         replica.scheduler.request_pass()
         return index
 
-    async def confirm(self, timeout_s: float) -> int | None:
+    async def confirm(self, timeout_s: float, member: int = 0, term: int = 0) -> int | None:
         replica = self._running
         if replica is None or not replica.core.leading:
             await asyncio.sleep(0)  # a caller that retries in a loop must not block the event loop
             return None
+        if replica.reads.is_confirmed_by(member, term):
+            await asyncio.sleep(0)
+            return term
         waiter = replica.reads.add_confirmation()
         replica.scheduler.request_pass()
         return await _within(timeout_s, waiter, None)

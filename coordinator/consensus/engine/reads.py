@@ -4,6 +4,8 @@ A leader records its commit index and sends a probe to all voters. Once a quorum
 term, the index contains everything that was committed before the probe. One probe serves all reads that were waiting
 when it was sent. A follower requests such an index from the leader. The read then waits until this member has applied
 the index.
+
+If that follower and the leader are a quorum, its request replaces the probe (DESIGN.md, "Confirming the leader").
 """
 
 from __future__ import annotations
@@ -12,11 +14,18 @@ import asyncio
 import heapq
 import itertools
 import secrets
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
-from coordinator.consensus.codec import Message, Probe, ReadReply, ReadRequest, Send
+from coordinator.consensus.codec import (
+    ConfirmingReadRequest,
+    Message,
+    Probe,
+    ReadReply,
+    ReadRequest,
+    Send,
+)
 from coordinator.consensus.engine.core import Core
 
 _REQUESTS_MAX = 16
@@ -78,11 +87,17 @@ class _Waiting(Generic[_T]):
 class Reads:
     """Read barriers and confirmations of leadership."""
 
-    def __init__(self, core: Core, send: Send, retry_s: float) -> None:
-        """`retry_s`: a probe or request without a reply is sent again after this time."""
+    def __init__(
+        self, core: Core, send: Send, retry_s: float, confirming_term: Callable[[], int]
+    ) -> None:
+        """`retry_s`: a probe or request without a reply is sent again after this time.
+
+        `confirming_term`: see `interface.Consensus`.
+        """
         self._core = core
         self._send = send
         self._retry_s = retry_s
+        self._confirming_term = confirming_term
         # Random, so that a reply to a previous process of this member is not mistaken for a current one. A round has 62
         # bits on the wire; half of the range is left for counting.
         self._rounds = itertools.count(secrets.randbits(61))
@@ -158,6 +173,12 @@ class Reads:
             _resolve(waiter, False)
         self._ready = []
 
+    def is_confirmed_by(self, member: int, term: int) -> bool:
+        """Whether this member leads `term`, knows all commits, and is a quorum together with `member`."""
+        core = self._core
+        current = core.leading and term == core.term and core.noop_committed
+        return current and core.is_voter(member) and core.is_quorum(1)
+
     def handle_request(self, member: int, round_: int) -> None:
         """Handles a follower's request. A member that does not lead ignores it: the follower will learn who leads."""
         if self._core.leading and self._requests.count((member, round_)) == 0:
@@ -222,17 +243,22 @@ class Reads:
         elif request is not None and core.now() - request.asked_at > self._retry_s:
             # With the same round, so that a reply counts however long it takes.
             request.asked_at = core.now()
-            self._send(request.leader, ReadRequest(request.round))
+            self._send_request(request)
         if self._leader_request is not None or core.leader is None or core.leader == core.this:
             return
         reads = self._reads.take()
         if not reads:
             return
         request = _LeaderRequest(next(self._rounds), core.leader, core.now(), reads)
-        if self._send(request.leader, ReadRequest(request.round)):
+        if self._send_request(request):
             self._leader_request = request
         else:
             self._reads.add(reads)
+
+    def _send_request(self, request: _LeaderRequest) -> bool:
+        if term := self._confirming_term():
+            return self._send(request.leader, ConfirmingReadRequest(request.round, term))
+        return self._send(request.leader, ReadRequest(request.round))
 
     def _requeue_reads(self) -> None:
         """Lets the reads that wait for the leader's reply wait for the next request."""

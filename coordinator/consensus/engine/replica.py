@@ -163,7 +163,7 @@ class Replica:
             acknowledge=self.acknowledge,
             failed=self.failed,
         )
-        self.reads = Reads(core, send, 2 * settings.heartbeat_ms / 1_000)
+        self.reads = Reads(core, send, 2 * settings.heartbeat_ms / 1_000, self.confirming_term)
         self.staleness = Staleness(settings, core, self.reads)
         self.catching_up = CatchingUp(
             core.this, self.storage, self.durability, self.reads, self._note_caught_up
@@ -277,6 +277,11 @@ class Replica:
         return self.leadership_transfer.active or (
             self.durability.syncing and self.core.commit_index < self.journal.last_index
         )
+
+    def confirming_term(self) -> int:
+        """See `interface.Consensus`."""
+        abstains = self.resignation.dropped_out or self.catching_up.active
+        return self.core.term if self.application.requests_may_confirm and not abstains else 0
 
     def _allow_proposals(self) -> None:
         if not self.ended:

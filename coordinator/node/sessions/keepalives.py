@@ -9,11 +9,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import secrets
 from collections.abc import Sequence
 
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.errors import RequestError, Status
 from coordinator.node.messages import (
+    ConfirmingKeepAlive,
     KeepAlive,
     KeepAliveReply,
     Renewal,
@@ -78,7 +80,8 @@ class KeepAlives:
         self._flushed_at = -math.inf
         self._due_at = math.inf
         """When the timer fires."""
-        self._number = 0
+        # Random, so that a reply to a previous process of this member is not mistaken for a current one.
+        self._number = secrets.randbits(61)
         self._asked: dict[int, asyncio.Future[Renewals | None]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._answering = 0
@@ -177,11 +180,15 @@ class KeepAlives:
         if status.leader is None:
             return None
         self._number += 1
-        number = self._number
+        number, term = self._number, self._consensus.confirming_term
+        message = (
+            ConfirmingKeepAlive(number, ids, attachments, term)
+            if term
+            else KeepAlive(number, ids, attachments)
+        )
         future = self._asked[number] = self._loop.create_future()
         try:
-            message = encode_message(KeepAlive(number, ids, attachments))
-            if not self._consensus.send(status.leader, message):
+            if not self._consensus.send(status.leader, encode_message(message)):
                 return None
             async with asyncio.timeout(ATTEMPT_S):
                 renewals = await future
@@ -189,6 +196,8 @@ class KeepAlives:
             return None
         finally:
             del self._asked[number]
+        if term and self._consensus.term != term:
+            return None  # The leader may have sent no probe, and may have been deposed before it renewed.
         return renewals if renewals is None or len(renewals) == len(ids) else None
 
     # --- messages ---------------------------------------------------------------------------------
@@ -209,8 +218,9 @@ class KeepAlives:
         self._tasks.discard(task)
 
     async def _answer(self, member: int, message: KeepAlive) -> None:
+        term = message.term if isinstance(message, ConfirmingKeepAlive) else 0
         renewals = await self._expirer.renewer.keep_alive(
-            message.ids, message.attachments, ATTEMPT_S, member
+            message.ids, message.attachments, ATTEMPT_S, member, term
         )
         self._consensus.send(member, encode_message(KeepAliveReply(message.number, renewals)))
 

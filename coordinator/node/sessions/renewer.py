@@ -60,12 +60,17 @@ class Renewer:
         self._renewals.then(call)
 
     async def keep_alive(
-        self, ids: Sequence[int], attachments: Sequence[int], timeout_s: float, member: int = 0
+        self,
+        ids: Sequence[int],
+        attachments: Sequence[int],
+        timeout_s: float,
+        member: int = 0,
+        member_term: int = 0,
     ) -> tuple[Renewal, ...] | None:
         """As leader: renews sessions; see `node.messages.KeepAlive` for the attachments.
 
         `member`: the one that received the keep-alives; 0: this one. Returns None if this member does not lead, or
-        could not confirm in time that it does.
+        could not confirm in time that it does. `member_term`: see `Consensus.confirm`.
         """
         term, notes = self._deadlines.term, self._deadlines.notes
         if notes is None:
@@ -85,7 +90,8 @@ class Renewer:
         if not await notes.retracted(ids, deadline):
             return None
         left = max(0.0, deadline - self._loop.time())
-        if await self._consensus.confirm(left) != term or self._deadlines.term != term:
+        confirmed = await self._consensus.confirm(left, member, member_term)
+        if confirmed != term or self._deadlines.term != term:
             return None
         steady = self._streams.steady
         if any(self._state.session(i) is None for i in ids if i not in steady):

@@ -210,8 +210,10 @@ async def test_catching_up_needs_the_lost_entries_and_a_read(tmp_path: Path, las
             await stage.settle()
         assert stage.engine.condition.catching_up and not stage.engine.replica.core.may_lead
         assert not stage.engine.replica.catching_up._ending  # The end itself waits for a thread.
+        assert stage.engine.confirming_term == 0
         final()
         await stage.until(lambda: not stage.engine.condition.catching_up)
+        assert stage.engine.confirming_term == 1
         assert stage.engine.replica.core.may_lead
 
 

@@ -7,16 +7,23 @@ from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from coordinator.consensus.codec import (
+    HEADER,
     Append,
+    ConfirmingReadRequest,
     Probe,
     ProbeAck,
     ReadReply,
     ReadRequest,
     TermNotice,
+    encode_frame,
 )
 from coordinator.consensus.engine.reads import Reads
+from coordinator.consensus.interface import Promote, Remove
 from tests.unit.consensus.stage import Stage
+from tests.unit.consensus.test_membership import FOURTH, change
 
 
 async def lead(stage: Stage) -> int:
@@ -145,6 +152,92 @@ async def test_a_leader_answers_followers(tmp_path: Path) -> None:
         stage.receive(2, ProbeAck(term, probe.round))
         await stage.settle()
         assert stage.take(ReadReply) == [ReadReply(7, 2)]
+
+
+def answers_at_once(stage: Stage, member: int, term: int) -> bool:
+    stage.clear()
+    stage.receive(member, ConfirmingReadRequest(7, term))
+    return bool(stage.kept(ReadReply))
+
+
+@pytest.mark.parametrize("voters", [2, 3])
+async def test_a_voter_s_request_replaces_the_probe(tmp_path: Path, voters: int) -> None:
+    async with Stage(tmp_path, voters) as stage:
+        term = await lead(stage)
+        stage.engine.propose(b"not committed")
+        stage.receive(2, ConfirmingReadRequest(7, term))
+        assert stage.take(ReadReply, 2) == [ReadReply(7, 2)]
+        assert await stage.engine.confirm(10, 2, term) == term
+        await stage.settle()
+        assert not stage.kept(Probe)
+
+
+async def test_a_request_confirms_only_the_established_leader_of_its_term(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        term = await stage.lead()
+        assert not answers_at_once(stage, 3, term), "the no-op is not committed"
+        stage.acknowledge(2, 2)
+        await stage.settle()
+        stage.receive(2, ProbeAck(term, stage.take(Probe)[0].round))
+        assert stage.take(ReadReply, 3) == [ReadReply(7, 2)]
+        assert not answers_at_once(stage, 3, term - 1)
+        assert not answers_at_once(stage, 3, term + 1)
+        stage.receive(2, TermNotice(term + 1))
+        assert not answers_at_once(stage, 3, term + 1), "it no longer leads"
+
+
+async def test_the_newest_member_set_decides_whose_request_confirms(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        term = await lead(stage)
+        await change(stage, FOURTH)
+        stage.connect(4)
+        stage.acknowledge(4, stage.engine.status.last_index)
+
+        def confirming() -> list[int]:
+            return [member for member in (2, 3, 4) if answers_at_once(stage, member, term)]
+
+        assert confirming() == [2, 3]
+        for step, expected in ((Promote(4), []), (Remove(2), [3, 4])):
+            task = asyncio.create_task(stage.engine.change_members(step, force=True, timeout_s=10))
+            await stage.settle()
+            assert confirming() == expected and not task.done()
+            for member in (3, 4):
+                stage.acknowledge(member, stage.engine.status.last_index)
+            await task
+            assert confirming() == expected
+
+
+@pytest.mark.parametrize("state", ["healthy", "upgrading", "dropped out"])
+async def test_a_follower_names_its_term_only_if_it_may(tmp_path: Path, state: str) -> None:
+    async with Stage(tmp_path) as stage:
+        stage.application.requests_may_confirm = state != "upgrading"
+        stage.engine.drop_out(state == "dropped out")
+        stage.append(2, 4, (1, 0), 1)
+        read = ask(stage)
+        await stage.settle()
+        (request,) = stage.take(ReadRequest, 2)
+        named = ConfirmingReadRequest(request.round, 4)
+        assert request == (named if state == "healthy" else ReadRequest(request.round))
+        stage.receive(2, ReadReply(request.round, 1))
+        assert await read
+
+
+def test_a_request_without_a_term_has_the_bytes_of_earlier_releases() -> None:
+    assert encode_frame(ReadRequest(7))[HEADER.size :] == b"\x92\x0a\x07"
+
+
+async def test_a_read_does_not_join_a_request_that_was_sent(tmp_path: Path) -> None:
+    async with Stage(tmp_path) as stage:
+        stage.append(2, 1, (1, 0), 1)
+        early = ask(stage)
+        await stage.settle()
+        late = ask(stage)
+        for read in (early, late):
+            await stage.settle()
+            assert not read.done()
+            (request,) = stage.take(ConfirmingReadRequest, 2)
+            stage.receive(2, ReadReply(request.round, 1))
+            assert await read
 
 
 async def test_the_requests_that_wait_are_bounded(tmp_path: Path) -> None:

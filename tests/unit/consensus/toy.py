@@ -35,6 +35,8 @@ class ToyCapture:
 class ToyApplication:
     """Keeps all applied entries, including those restored from a snapshot."""
 
+    requests_may_confirm = True
+
     def __init__(self, changed: Callable[[], None] = lambda: None) -> None:
         """`changed` is called after each event."""
         self.applied: list[Applied] = []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+import msgspec
 import pytest
 
 from coordinator.errors import RequestError
@@ -18,6 +19,7 @@ from coordinator.node.messages import (
 )
 from coordinator.node.sessions import keepalives
 from coordinator.state.commands import SessionClose
+from coordinator.state.model import CONFIRMING_REQUESTS_VERSION
 from tests.bus import Bus
 from tests.unit.node.test_sessions import TTL_MS, bus, opened, soon, ttls
 
@@ -92,6 +94,48 @@ async def test_a_reply_that_does_not_match_its_request_is_ignored(bus: Bus) -> N
     bus.tap = tap
     assert ttls(await bus.nodes[2].keep_alive([7], soon())) == [10_000]
     assert forged == 1
+
+
+def hold_requests(bus: Bus) -> list[KeepAlive]:
+    """Returns a list that gets all keep-alives in place of the leader."""
+    held: list[KeepAlive] = []
+
+    def tap(origin: int, member: int, payload: bytes) -> bool:
+        if isinstance(message := decode_message(payload), KeepAlive):
+            held.append(message)
+        return not isinstance(message, KeepAlive)
+
+    bus.tap = tap
+    return held
+
+
+async def test_a_reply_that_arrives_in_a_later_term_is_discarded(bus: Bus) -> None:
+    held = hold_requests(bus)
+    answer = asyncio.create_task(bus.nodes[2].keep_alive([7], soon(0.5)))
+    await bus.settle()
+    bus.term += 1  # The engine reports that only in its next pass.
+    bus.nodes[2].message_received(1, encode_message(KeepAliveReply(held[0].number, (Renewal(1),))))
+    with pytest.raises(RequestError):
+        await answer
+
+
+async def test_a_reply_to_another_process_is_ignored(bus: Bus) -> None:
+    held = hold_requests(bus)
+    with pytest.raises(RequestError):
+        await bus.nodes[1].keep_alive([8], soon(0.1))
+    answer = asyncio.create_task(bus.nodes[2].keep_alive([7], soon(0.5)))
+    await bus.settle()
+    bus.nodes[2].message_received(1, encode_message(KeepAliveReply(held[0].number, (Renewal(1),))))
+    with pytest.raises(RequestError):
+        await answer
+
+
+async def test_keep_alives_have_the_earlier_bytes_until_the_upgrade_is_finalized() -> None:
+    async with Bus(version=CONFIRMING_REQUESTS_VERSION - 1, holding="a") as bus:
+        held = hold_requests(bus)
+        with pytest.raises(RequestError):
+            await bus.nodes[1].keep_alive([7], soon(0.1), [0])
+        assert encode_message(held[0]) == msgspec.msgpack.encode(["k", held[0].number, [7], [0]])
 
 
 async def test_a_request_with_too_many_sessions_is_ignored(bus: Bus) -> None:

@@ -10,6 +10,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from coordinator.node.messages import (
+    ConfirmingKeepAlive,
     ConnectionLost,
     DigestReport,
     DiskReport,
@@ -33,6 +34,7 @@ from coordinator.node.messages import (
         DigestReport(7, "ab"),
         DiskReport(True, 5),
         KeepAlive(1, (2, 3), (0, -1)),
+        ConfirmingKeepAlive(1, (2, 3), (0, -1), 1),
         KeepAliveReply(1, (Renewal(0), Renewal(5, 6))),
         ConnectionLost(((1, 2),)),
         KeepAliveReply(1, None),
