@@ -17,7 +17,13 @@ from coordinator_client._async.keepalive import KeepAlive
 from coordinator_client._async.login import Login
 from coordinator_client._async.pacing import Pacing
 from coordinator_client._async.single_flight import SingleFlight
-from coordinator_client._async.watch_stream import Subscription, WatchStream
+from coordinator_client._async.watch_stream import (
+    PROBE_ANSWER_S,
+    SILENCE_S,
+    SILENCE_S_ONE_ENDPOINT,
+    Subscription,
+    WatchStream,
+)
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._model.keepalive_schedule import Lifetime
@@ -30,7 +36,7 @@ from coordinator_client._shared.tls import Tls, explain, is_distrust, is_unclear
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.choice import choose
 from coordinator_client._transport.credentials import Credentials
-from coordinator_client._transport.crowd import CONNECT_SPREADS, Crowd
+from coordinator_client._transport.crowd import Crowd
 from coordinator_client._transport.failures import (
     DEFECT_ATTEMPTS_MAX,
     RETRY_TIME_S_MIN,
@@ -60,11 +66,6 @@ FIND_CLUSTER_TIMEOUT_S = 1.0
 CLOSE_TIMEOUT_S = 1.0
 LEADER_PAUSE_S = 2.0
 """After the leader's endpoint has failed, it is probed after this time."""
-SILENCE_S = 12.0
-"""How long a stream may be silent before its node gets a probe; longer than the period of progress messages."""
-SILENCE_S_ONE_ENDPOINT = 1.5
-"""The same for a client with one endpoint, which probably is a load balancer."""
-PROBE_ANSWER_S = 2.0
 DIRECT_CALLS, DIRECT_S = 16, 4.0
 """A client that makes so many calls within this time sends them to the leader, over a second connection."""
 REST_S = 5.0
@@ -293,17 +294,13 @@ class Connection:
         """Called when a member has answered a keep-alive."""
         if (stream := self._watch_streams.get(endpoint)) is not None:
             stream.vouch_for(member_id)
-        if self.crowd.spread_s:
-            # The nodes of a crowd are late now and then, and new connections would keep them so.
+        if self.crowd.expects_delays:
             self._reconnects.forget_failures()
         self.release_held_back()
         self.tidy()
 
     async def hold_back(self, released: io.Flag, timeout_s: float) -> None:
-        """In a crowd, waits until keep-alives are answered in time, or the caller sets `released`.
-
-        Resuming the watches of all clients takes several times as long as renewing their sessions, which can't wait.
-        """
+        """In a crowd, waits until keep-alives are answered in time, or the caller sets `released`."""
         try:
             with self._mutex:
                 self._held_back.add(released)
@@ -315,7 +312,7 @@ class Connection:
 
     def _sessions_at_risk(self) -> bool:
         with self._mutex:
-            return self.crowd.spread_s > 0 and any(each.at_risk for each in self._keep_alives)
+            return self.crowd.keep_alives_first and any(each.at_risk for each in self._keep_alives)
 
     def release_held_back(self) -> None:
         """Ends `hold_back`, unless there still are keep-alives to wait for."""
@@ -649,8 +646,8 @@ class Connection:
 
     def _stream_link(self) -> io.Link:
         link = self._link(self.stream_endpoint)
-        if self.crowd.spread_s:
-            link.allow(CONNECT_TIMEOUT_S + CONNECT_SPREADS * self.crowd.spread_s)
+        if connect_s := self.crowd.connect_s:
+            link.allow(connect_s)
         return link
 
     @io.shielded

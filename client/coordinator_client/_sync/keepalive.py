@@ -267,10 +267,9 @@ class KeepAlive:
                 self._schedule.wait_longer(now_s)
         elif late:
             self._leave_node(now_s)
-        # A node may be slow to take in new clients, but it serves the keep-alives of its own first.
         arriving = self._stream is None or self._stream is not self._confirmed
         with self._mutex:
-            ids = self._schedule.due(now_s, self._nodes.crowd.spread_s if arriving else 0.0)
+            ids = self._schedule.due(now_s, self._nodes.crowd.extra_answer_s(arriving=arriving))
         if ids:
             self._sent_s = now_s
             self._send(ids)

@@ -46,8 +46,6 @@ REFUSALS_MAX = 2
 """Refusals after which the watch ends: the first may be due to an old token, the second to an old stream."""
 REFUSED_PAUSE_S_MAX = 5.0
 """The longest pause before a watch with `on_error` tries again after a refusal."""
-STAYS_MAX = 2
-"""How often a watch that returns in a crowd tries an overloaded node again, before it tries the next one."""
 SILENCE_S = 0.3
 """If a node has not started a watch after this time, the watch asks it which cluster it serves. Earlier releases of the
 server compare the cluster only after they have applied the revision that the watch has reached, and in another cluster
@@ -363,12 +361,10 @@ class Watch(Opening):
         if decide(failure, safe=True) is Decision.RAISE:
             return self._handle_refusal(error_of(failure, safe=True), deadline)
         self._last_failure = endpoint, failure
-        spread_s = self._connection.crowd.spread_s
-        returning = spread_s > 0 and self.lost_at_s is not None
-        if failure.reason == OVERLOADED and returning and self._stays < STAYS_MAX:
-            # If the whole crowd moved on, its connections and keep-alives would overload the next node, too.
+        stay_s = self._connection.crowd.stay_s(self._stays)
+        if stay_s and failure.reason == OVERLOADED and self.lost_at_s is not None:
             self._stays += 1
-            return self._try_again(max(spread_s, Backoff.LAST_S), deadline)
+            return self._try_again(stay_s, deadline)
         return self._try_next_node(endpoint, deadline, busy=is_busy(failure))
 
     def _try_again(self, pause_s: float, deadline: Deadline) -> bool:
@@ -395,9 +391,11 @@ class Watch(Opening):
             raise errors.Closed("the watch is closed")
         subscription.defers_progress = self._defers_progress and not self._cursor.spec.progress
         subscription.begin(self._cursor.request())
-        now_s, spread_s = io.now_s(), self._connection.crowd.spread_s
-        self._patience = Patience(self._create_timeout_s + spread_s, now_s)
-        asks = self._cursor.cluster_id and not spread_s
+        now_s, crowd = io.now_s(), self._connection.crowd
+        self._patience = Patience(
+            self._create_timeout_s + crowd.extra_answer_s(arriving=True), now_s
+        )
+        asks = self._cursor.cluster_id and not crowd.expects_delays
         self._ask_cluster_at_s = now_s + SILENCE_S if asks else math.inf
         return subscription
 

@@ -27,7 +27,12 @@ reader is.
 """
 VOUCHED_S_MAX = 60.0
 """A stream that is silent for so long gets a probe even if its node answers keep-alives: a proxy may have lost it."""
-PAUSE_S = 15.0
+SILENCE_S = 12.0
+"""How long a stream may be silent before its node gets a probe; longer than the period of progress messages."""
+SILENCE_S_ONE_ENDPOINT = 1.5
+"""The same for a client with one endpoint, which probably is a load balancer."""
+PROBE_ANSWER_S = 2.0
+PAUSE_S = SILENCE_S + PROBE_ANSWER_S + 1.0
 """While this program runs, a stream has shown signs of life or was ended within this time."""
 
 _PROBE = watch_pb2.WatchRequest(

@@ -12,6 +12,9 @@ import math
 import random
 from itertools import chain, zip_longest
 
+from coordinator_client._transport.failures import Backoff
+from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
+
 SPREAD_S_MAX = 10.0
 FEW_WATCHES_MAX = 16
 WATCHES_PER_CLIENT = 2
@@ -26,6 +29,8 @@ RETURN_S = 30.0
 """For so long after the loss of a node, a lower spread is ignored: the next node's crowd may still be on its way."""
 CONNECT_SPREADS = 4
 """A connection may wait this many spreads longer to be accepted. A new one would join the end of the same queue."""
+STAYS_MAX = 2
+"""How often a watch that returns in a crowd tries an overloaded node again, before it tries the next one."""
 SILENCE_GAP_S = 1.0
 """Reports of a silent node that are further apart are about different silences."""
 
@@ -55,6 +60,32 @@ class Crowd:
         spread_s = min(spread_ms / 1000, SPREAD_S_MAX)
         if spread_s > self.spread_s or now_s >= self._return_at_s + RETURN_S:
             self.spread_s = spread_s
+
+    @property
+    def expects_delays(self) -> bool:
+        """Whether a node that is late is probably busy. New connections and further questions would keep it so."""
+        return self.spread_s > 0
+
+    @property
+    def keep_alives_first(self) -> bool:
+        """Whether watches wait while sessions are at risk: resuming all of them takes several times as long."""
+        return self.spread_s > 0
+
+    @property
+    def connect_s(self) -> float:
+        """How long the connection for a stream may take at least; 0: as long as any other."""
+        return CONNECT_TIMEOUT_S + CONNECT_SPREADS * self.spread_s if self.spread_s else 0.0
+
+    def extra_answer_s(self, *, arriving: bool) -> float:
+        """Returns how much longer a node may take to answer. It serves its own clients before new ones."""
+        return self.spread_s if arriving else 0.0
+
+    def stay_s(self, stays: int) -> float:
+        """Returns after how long a returning watch tries an overloaded node once more; 0: it tries the next one.
+
+        If the whole crowd moved on, its connections and keep-alives would overload that one, too.
+        """
+        return max(self.spread_s, Backoff.LAST_S) if self.spread_s and stays < STAYS_MAX else 0.0
 
     def ranked(self, order: list[str]) -> list[str]:
         """Returns the endpoints in the order in which to use them: a learner first, then voters and learners in turn.
