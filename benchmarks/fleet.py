@@ -4,7 +4,7 @@
 measures their cost at rest, and the time until all have seen a new instance, with the processor time that the nodes and
 the programs each need for that. Then it counts the live instances that are removed, or marked by the guard, when the
 leader is killed, when it is paused, when all three nodes are killed and started, and when all connections break at
-once. It exits with 1 if Coordinator removes one.
+once. It exits with 1 if Coordinator removes one, and prints why the leader did, and what the program did meanwhile.
 
     --reconnects   instead: 100 programs with a disconnect grace of 0.25 s, whose connections are broken 10,000 times
 """
@@ -16,6 +16,7 @@ import asyncio
 import contextlib
 import multiprocessing
 import os
+import re
 import resource
 import signal
 import statistics
@@ -51,6 +52,8 @@ CHANGE_S_MAX = 30.0
 START_S_MAX, STEP_S_MAX = 600.0, 120.0
 """A system that needs longer to start the programs, or for a measurement, is too much for the machine."""
 CHANGES, CRASHES = 15, 3
+EXPLAINED_MAX, TRACED_MAX = 100, 5
+"""Removals after one fault for which the explanation is printed, and also the trace of the program."""
 CRASH_S_MAX = {1.0: 1.2, 0.25: 0.5}
 """By disconnect grace: the time after which a crashed program must be gone."""
 RECONNECTS, RECONNECTING, RECONNECT_PAUSE_S = 10_000, 100, 0.012
@@ -84,11 +87,12 @@ class Process:
 class Study:
     """One system with its fleet."""
 
-    def __init__(self, system: System, fleet: Fleet) -> None:
-        self._system, self._fleet = system, fleet
+    def __init__(self, system: System, fleet: Fleet, folder: Path) -> None:
+        self._system, self._fleet, self._folder = system, fleet, folder
         self._processes = [Process(fleet) for _ in range(PROCESSES)]
         self._observer = EtcdProgram(fleet.endpoints)
-        self._removed_at: dict[bytes, float] = {}
+        self._removed: dict[int, tuple[float, int]] = {}
+        """By program: when its removal was seen, and the revision."""
         self._changes = 0
         self.missed = False
         """Whether a target was missed."""
@@ -101,7 +105,8 @@ class Study:
 
     def _note(self, event: Any) -> None:
         if event.type == mvcc_pb2.Event.DELETE or b'"guarded":true' in event.kv.value:
-            self._removed_at.setdefault(event.kv.key.rpartition(b"/")[2], time.monotonic())
+            number = int(event.kv.key.rpartition(b"/i")[2])
+            self._removed.setdefault(number, (time.monotonic(), event.kv.mod_revision))
 
     def _memory_mib(self) -> float:
         return sum(map(resident_mib, self._system.processes))
@@ -182,22 +187,40 @@ class Study:
             await asyncio.sleep(0.5)
         finally:
             process.kill()
-        began, id = time.monotonic(), b"i%d" % number
-        while id not in self._removed_at:  # the time is taken elsewhere
+        began = time.monotonic()
+        while number not in self._removed:  # the time is taken elsewhere
             await asyncio.sleep(0.1)
-        return self._removed_at.pop(id) - began
+        return self._removed.pop(number)[0] - began
 
     async def count_removals(
         self, when: str, fault: Awaitable[object], seconds: float = FAULT_S
     ) -> None:
         """Causes a fault, and reports how many instances were removed since the last report."""
+        began = time.monotonic()
         await asyncio.wait_for(fault, STEP_S_MAX)
         await asyncio.sleep(seconds)
         # This also shows that the observer has caught up.
         self._report(f"all see a change after {when} (s)", round(await self._time_change(), 2))
-        self._report(f"live instances removed when {when}", len(self._removed_at))
-        self.missed |= bool(self._removed_at)
-        self._removed_at.clear()
+        self._report(f"live instances removed when {when}", len(self._removed))
+        self.missed |= bool(self._removed)
+        removed, self._removed = self._removed, {}
+        if removed and self._fleet.system != "etcd":
+            await self._explain(removed, began)
+
+    async def _explain(self, removed: dict[int, tuple[float, int]], began: float) -> None:
+        """Prints both sides of removals. Unlike the API, the logs also tell what paused and killed nodes knew."""
+        logged = {
+            int(found[1]): line[line.index("why") :]
+            for log in self._folder.rglob("log")
+            for line in log.read_text(encoding="utf-8").splitlines()
+            if "session expired" in line and (found := re.search(r"revision\W+(\d+)", line))
+        }
+        for count, (number, (at, revision)) in enumerate([*removed.items()][:EXPLAINED_MAX]):
+            why = logged.get(revision, "no node has logged an expiry at its revision")
+            print(f"  i{number}, {at - began:.2f} s after the fault began: {why}", flush=True)
+            if count < TRACED_MAX:
+                for line in await self._processes[number % PROCESSES].call("trace", number, at):
+                    print(f"    {line}", flush=True)
 
     async def _signal(self, members: list[int], number: signal.Signals) -> None:
         processes = self._system.processes
@@ -249,7 +272,7 @@ async def study_of(name: str, count: int, grace_s: float) -> AsyncIterator[Study
         try:
             await (await system.connect()).close()
             fleet = Fleet(name, system.etcd_endpoints, count, grace_s)
-            async with contextlib.aclosing(Study(system, fleet)) as study:
+            async with contextlib.aclosing(Study(system, fleet, Path(folder))) as study:
                 await study.start()
                 yield study
         finally:

@@ -2,8 +2,9 @@
 
 Each program has a client of its own, registers an instance, and follows three services. Programs for Coordinator use
 its client library. Those for etcd do the same with a lease, two keys and four watches (a registration watches its own
-key), on the library's HTTP/2 transport. They go to a random other member at once when their connection fails, or
-when a keep-alive has no answer within the TTL.
+key), on the library's HTTP/2 transport. Like a view, they read the existing instances, decode each one, and wake a task
+for a change. They go to a random other member at once when their connection fails, or when a keep-alive has no answer
+within the TTL.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import json
 import logging
 import os
 import random
@@ -23,6 +25,7 @@ from typing import Any
 
 import uvloop
 
+from benchmarks.comparison.program_traces import Traces
 from coordinator.gateways.etcd.pb import kv_pb2, lease_pb2, watch_pb2
 from coordinator_client import aio
 from coordinator_client._model.calls import Method, Reply, Request
@@ -48,6 +51,7 @@ RENEW = Method(
     lease_pb2.LeaseKeepAliveRequest,
     lease_pb2.LeaseKeepAliveResponse,
 )
+RANGE = Method("/etcdserverpb.KV/Range", kv_pb2.RangeRequest, kv_pb2.RangeResponse)
 TXN = Method("/etcdserverpb.KV/Txn", kv_pb2.TxnRequest, kv_pb2.TxnResponse)
 WATCH = Method("/etcdserverpb.Watch/Watch", watch_pb2.WatchRequest, watch_pb2.WatchResponse)
 
@@ -98,6 +102,11 @@ class EtcdProgram:
                 if "lease not found" in failed.failure.message:
                     raise
                 await self._leave(link, backoff)
+
+    async def read(self, prefix: str) -> Sequence[Any]:
+        """Returns the keys below a prefix, with their values."""
+        key = prefix.encode()
+        return (await self._call(RANGE, kv_pb2.RangeRequest(key=key, range_end=key + b"\xff"))).kvs
 
     async def put(self, keys: Sequence[str], lease: int = 0) -> None:
         """Writes keys in one transaction."""
@@ -190,6 +199,7 @@ class Programs:
         self._kept: list[object] = []
         self._seen_at: list[float] = []
         self._count = 0
+        self._traces = Traces()
 
     async def start(self, numbers: range) -> None:
         """Starts programs; returns when all are registered and follow their services."""
@@ -199,6 +209,7 @@ class Programs:
 
         async def start_some() -> None:
             for number in waiting:
+                self._traces.begin(number)
                 await start(number, *self._fleet.services_of(number))
 
         await asyncio.gather(*(start_some() for _ in range(STARTING_MAX)))
@@ -218,15 +229,31 @@ class Programs:
         self._kept += [client, registration, views, asyncio.create_task(look())]
 
     async def _start_for_etcd(self, number: int, service: str, followed: list[str]) -> None:
+        known: dict[bytes, object] = {}
+        changes = asyncio.Queue[bytes]()
+
         def take(event: Any) -> None:
+            known[event.kv.key] = json.loads(event.kv.value or b"null")
             if event.kv.key.startswith(f"/services/{SHARED}/".encode()):
+                changes.put_nowait(event.kv.key)
+
+        async def look() -> None:
+            while await changes.get():
                 self._seen_at.append(time.monotonic())
 
         program = EtcdProgram(self._fleet.endpoints)
         keys = [f"/services/{service}/{kind}/i{number}" for kind in ("instances", "state")]
         await program.register(keys)
-        await program.watch([keys[0], *(f"/services/{name}/" for name in followed)], take)
-        self._kept.append(program)
+        prefixes = [f"/services/{name}/" for name in followed]
+        await program.watch([keys[0], *prefixes], take)
+        for prefix in prefixes:
+            for kv in await program.read(prefix):
+                known.setdefault(kv.key, json.loads(kv.value))
+        self._kept += [program, asyncio.create_task(look())]
+
+    async def trace(self, number: int, moment: float) -> list[str]:
+        """See `Traces.around`."""
+        return self._traces.around(number, moment)
 
     async def last_to_see(self, timeout_s: float) -> float:
         """Returns when the last program saw the new instance of the shared service; infinity if one did not."""
