@@ -183,6 +183,18 @@ async def test_an_import_never_widens_an_acl(here):
     assert here.acl("/k") == ANNS
 
 
+async def test_keys_are_not_written_without_the_acl_of_their_parent(here):
+    acl = [{"perms": 31, "scheme": "digest", "id": "ann:hash"}]
+    lines = (
+        {"folder": "/plain/", "details": {"znode": {"acl": acl}}},
+        {"key": "/plain/k", "value": "v"},
+        {"total": 1},
+    )
+    file = "".join(json.dumps(line) + "\n" for line in lines).encode()
+    assert "would lose the ACL" in (await here.ctl("import", "-", stdin=file, code=1)).stderr
+    assert not here.keys()
+
+
 async def test_files_of_earlier_releases_leave_details_as_they_are(here):
     await here.fill()
     await here.http("/import", b"key,key_base64,value,value_base64\r\n/consul/a/k,,1,\r\n")
