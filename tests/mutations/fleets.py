@@ -33,4 +33,11 @@ MUTATIONS = [
         "late |= False",
         f"{PAUSED}::test_a_starved_program_leaves_the_node_on_which_it_lost_its_session",
     ),
+    Mutation(
+        "fleet-a-straggler-keeps-its-stream",
+        "client/coordinator_client/_async/keepalive.py",
+        " and self._resumption is None",
+        "",
+        f"{PAUSED}::test_a_straggler_of_a_crowd_sends_the_keep_alive_that_waited",
+    ),
 ]

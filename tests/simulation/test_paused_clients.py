@@ -16,7 +16,7 @@ from coordinator.state.commands import Put, SessionOpen, Write
 from coordinator.state.model import Cause
 from coordinator_client._async.keepalive import KeepAlive
 from coordinator_client._model import calls
-from coordinator_client._model.keepalive_schedule import Lifetime
+from coordinator_client._model.keepalive_schedule import Lifetime, PresumedLifetime
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.crowd import Crowd
 from tests.bus import Bus
@@ -39,13 +39,21 @@ class Wire:
         self._requests = asyncio.Queue()
         self._task = world.servers.spawn(self._serve())
         self.client_side = SimpleNamespace(
-            writable=True,
+            writable=world.connected,
             send=lambda message: self._to_node(self._requests.put_nowait, message),
             finish=lambda: self._to_node(self._requests.put_nowait, None),
             cancel=self.cancel,
             pause=lambda: None,
             resume=lambda: None,
         )
+
+    def connect(self) -> None:
+        self.client_side.writable = True
+        self._receiver.ready()
+
+    def cut(self) -> None:
+        self.cancel()
+        self._to_client(self._receiver.end, None)
 
     def cancel(self) -> None:
         self._to_node(self._task.cancel)
@@ -88,6 +96,8 @@ class World:
         """How long each node takes to begin with a request."""
         self.answer_delays_s = [0.0, 0.0, 0.0]
         self.node = 1
+        self.connected = True
+        """Whether new streams can send at once."""
         self.wires: list[Wire] = []
         self.lost: list[str] = []
         self.crowd = Crowd()
@@ -121,7 +131,8 @@ class World:
         await leader.propose(Write(Put(b"/instance", b"", session=SESSION)), now_s + 1)
 
         async def run() -> None:
-            KeepAlive(self, 0).add(SESSION, Lifetime(TTL_S, now_s), self.lost.append, True)
+            self.keep_alive = KeepAlive(self, 0)
+            self.keep_alive.add(SESSION, Lifetime(TTL_S, now_s), self.lost.append, True)
 
         await self.program.spawn(run())
 
@@ -194,6 +205,52 @@ def test_a_starved_program_leaves_the_node_on_which_it_lost_its_session(run) -> 
             await world.pause(2, True)
             await asyncio.sleep(0.1)
         assert world.lost and world.node == 2
+
+    run(scenario)
+
+
+async def starve_while_reconnecting(world: World) -> None:
+    """The stream of a program in a crowd breaks. Its TTL passes before it has a new connection."""
+    await asyncio.sleep(1)
+    world.crowd.spread_s, world.connected = 3.0, False
+    world.bus.nodes[1].load.backlog = lambda: 1_000
+    world.wires[0].cut()
+    await asyncio.sleep(0.1)
+    await world.pause(TTL_S - 1, True)
+    await asyncio.sleep(0.1)
+    world.bus.nodes[1].load.backlog = lambda: 0
+    assert world.lost and world.removal is None
+
+
+@pytest.mark.parametrize("then", ["resumes", "gives up"])
+def test_a_straggler_of_a_crowd_sends_the_keep_alive_that_waited(run, then) -> None:
+    async def scenario(world: World) -> None:
+        await starve_while_reconnecting(world)
+        world.wires[-1].connect()
+        await world.pause(4, True)
+        await asyncio.sleep(0.1)
+        assert world.removal is None
+        if then == "gives up":
+            await asyncio.sleep(TTL_S - 3)
+            assert world.keep_alive.ended and world.removal is Cause.SESSION_EXPIRED
+            return
+        life = PresumedLifetime(TTL_S, world.loop.time(), lambda: None)
+        assert world.keep_alive.add(SESSION, life, world.lost.append, True)
+        await asyncio.sleep(TTL_S + 1)
+        assert (world.removal, len(world.lost), len(world.wires)) == (None, 1, 2)
+        world.crash()
+        await asyncio.sleep(1.2)
+        assert world.removal is Cause.CONNECTION_LOST
+
+    run(scenario)
+
+
+def test_the_watches_of_a_straggler_wait_until_it_may_have_resumed_its_session(run) -> None:
+    async def scenario(world: World) -> None:
+        await starve_while_reconnecting(world)
+        assert world.keep_alive.at_risk
+        await asyncio.sleep(world.crowd.resume_s)
+        assert not world.keep_alive.at_risk
 
     run(scenario)
 

@@ -168,6 +168,10 @@ class KeepAliveSchedule:
         """Whether a message is not answered yet."""
         return bool(self._requests)
 
+    def waited_s(self, now_s: float) -> float:
+        """Returns the age of the oldest unanswered message; 0: there is none."""
+        return now_s - self._requests[0].sent_s if self._requests else 0.0
+
     def ids(self) -> list[int]:
         """Returns the ids of all sessions."""
         return self._with_followers(self._entries)

@@ -94,7 +94,7 @@ class Nodes(Protocol):
 
 
 class KeepAlive:
-    """Keeps some sessions of one cluster alive. It ends with the last of them."""
+    """Keeps some sessions of one cluster alive. It ends with the last of them; but see `Crowd.resume_s`."""
 
     def __init__(self, nodes: Nodes, cluster_id: int) -> None:
         self._nodes = nodes
@@ -104,6 +104,8 @@ class KeepAlive:
         self._on_lost: dict[int, Callable[[str], None]] = {}
         """By session id."""
         self._ended = False
+        self._resumption: clock.Patience | None = None
+        """Set while it waits for a lost session to be added again."""
         self._jumps = self._asked_jumps = clock.jumps()
         """The jumps of the clock after which the sessions were confirmed, and after which a node was asked."""
         self._asked_s = 0.0
@@ -111,8 +113,8 @@ class KeepAlive:
         self._moving = False
         self._failures = 0
         """Streams that failed since the last answer."""
-        self._sent_s = self._slow_until_s = 0.0
-        """When the last request was sent, and until when a late answer to it counts for `at_risk`."""
+        self._slow_until_s = 0.0
+        """Until when a late answer counts for `at_risk`."""
         self._refusal = ""
         """Why the cluster refused the last stream, if it did; the reason when sessions are lost for it."""
         self._stream: _Stream | None = None
@@ -177,6 +179,7 @@ class KeepAlive:
                 return False
             is_next = self._schedule.add(session_id, life, io.now_s(), tied)
             self._on_lost[session_id] = on_lost
+            self._resumption = None
         if is_next:
             self.wake()
         return True
@@ -187,7 +190,7 @@ class KeepAlive:
         with self._mutex:
             self._schedule.remove(session_id)
             self._on_lost.pop(session_id, None)
-            self._ended = not len(self._schedule)
+            self._ended = not len(self._schedule) and self._resumption is None
             ended = self._ended
         if ended:
             self.wake()
@@ -220,6 +223,8 @@ class KeepAlive:
                     self._schedule.renew_all(self._asked_s)
             # Answers that have arrived come first: they may be those that seem overdue.
             wait_s = 0.0 if len(self._mailbox) else self._do_due_work()
+            if self._resumption is not None:
+                wait_s = self._await_resumption(wait_s)
             try:
                 stream, message = self._mailbox.next(wait_s)
             except TimeoutError:
@@ -244,6 +249,17 @@ class KeepAlive:
             for stream in self._ending:
                 stream.cancel()
 
+    def _await_resumption(self, wait_s: float | None) -> float | None:
+        """Ends this if no lost session has come back in time. Returns `wait_s`, shortened to the time that is left."""
+        hopeless = self._nodes.closed or self.in_doubt()
+        with self._mutex:
+            if self._resumption is None:
+                return wait_s
+            left_s = 0.0 if hopeless else self._resumption.wait_s(io.now_s())
+            if not left_s:
+                self._resumption, self._ended = None, not len(self._schedule)
+        return left_s if wait_s is None else min(wait_s, left_s)
+
     def _do_due_work(self) -> float | None:
         """Sends what is due, and reports lost sessions; returns how many seconds until there is more to do."""
         now_s = io.now_s()
@@ -253,6 +269,8 @@ class KeepAlive:
             if wait_s != 0 and not (self._ended or self._nodes.closed):
                 return wait_s
             expired = self._schedule.expired(now_s)
+            if expired and (resume_s := self._nodes.crowd.resume_s):
+                self._resumption = clock.Patience(resume_s, now_s)
             late = self._schedule.late(now_s)
             # Pauses of this program don't make an answer late. But the next session must not wait for that node again.
             late |= bool(expired) and self._schedule.unanswered and self._stream is self._confirmed
@@ -271,7 +289,6 @@ class KeepAlive:
         with self._mutex:
             ids = self._schedule.due(now_s, self._nodes.crowd.extra_answer_s(arriving=arriving))
         if ids:
-            self._sent_s = now_s
             self._send(ids)
         with self._mutex:
             return 0.0 if self._ended else self._schedule.wait_s(io.now_s())
@@ -347,7 +364,9 @@ class KeepAlive:
             self._forget(stream)
             return
         self._refusal, self._failures = "", 0
-        slow = now_s - self._sent_s > Lifetime.ANSWER_S_MAX
+        with self._mutex:
+            waited_s = self._schedule.waited_s(now_s)
+        slow = waited_s > Lifetime.ANSWER_S_MAX
         self._slow_until_s = now_s + SLOW_S if slow else 0.0
         if message.header.cluster_id not in (0, self.cluster_id) and self.cluster_id:
             self._change_cluster(stream.endpoint, message.header.cluster_id)

@@ -29,6 +29,8 @@ RETURN_S = 30.0
 """For so long after the loss of a node, a lower spread is ignored: the next node's crowd may still be on its way."""
 CONNECT_SPREADS = 4
 """A connection may wait this many spreads longer to be accepted. A new one would join the end of the same queue."""
+RESUME_S = 2 * Backoff.LAST_S
+"""Within this time of running, a registration asks for the session that it has lost."""
 STAYS_MAX = 2
 """How often a watch that returns in a crowd tries an overloaded node again, before it tries the next one."""
 SILENCE_GAP_S = 1.0
@@ -75,6 +77,15 @@ class Crowd:
     def connect_s(self) -> float:
         """How long the connection for a stream may take at least; 0: as long as any other."""
         return CONNECT_TIMEOUT_S + CONNECT_SPREADS * self.spread_s if self.spread_s else 0.0
+
+    @property
+    def resume_s(self) -> float:
+        """How long a stream of keep-alives outlives sessions that were not confirmed in time.
+
+        The cluster gives a crowd more than the TTL, so it probably still has them. Ending the stream would discard the
+        keep-alive that waits for the connection, and let the watches go ahead of the next one.
+        """
+        return RESUME_S if self.spread_s else 0.0
 
     def extra_answer_s(self, *, arriving: bool) -> float:
         """Returns how much longer a node may take to answer. It serves its own clients before new ones."""
