@@ -40,4 +40,11 @@ MUTATIONS = [
         "",
         f"{PAUSED}::test_a_straggler_of_a_crowd_sends_the_keep_alive_that_waited",
     ),
+    Mutation(
+        "fleet-watches-stay-on-a-node-that-sends",
+        "client/coordinator_client/_async/watch_stream.py",
+        " and self._heard_s <= since_s",
+        "",
+        "tests/unit/client/connection/test_crowd.py::test_watches_follow_the_keep_alives_from_a_silent_node",
+    ),
 ]

@@ -100,6 +100,7 @@ class World:
         """Whether new streams can send at once."""
         self.wires: list[Wire] = []
         self.lost: list[str] = []
+        self.overtaken: list[tuple[str, bool]] = []
         self.crowd = Crowd()
 
     @property
@@ -121,6 +122,9 @@ class World:
 
     def note_renewal(self, endpoint, member_id) -> None:
         pass
+
+    def note_overtaken(self, endpoint, since_s, answer_s, elected) -> None:
+        self.overtaken.append((endpoint, elected))
 
     def leave(self, endpoint: str, began_s: float | None = None) -> None:
         self.node = (int(endpoint) + 1) % 3
@@ -263,6 +267,22 @@ def test_leaving_slow_nodes_is_no_crash(run, answers_are_slow) -> None:
         (world.answer_delays_s if answers_are_slow else world.delays_s)[1:] = 2.5, 2.5
         await asyncio.sleep(TTL_S + 5)
         assert (world.removal, world.lost, world.node) == (None, [], 0)
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("delay_s", "elected", "reported"), [(100, False, True), (100, True, True), (2.1, True, False)]
+)
+def test_watches_learn_of_a_node_that_still_owes_a_keep_alive(run, delay_s, elected, reported):
+    async def scenario(world: World) -> None:
+        await asyncio.sleep(1)
+        world.delays_s[1] = delay_s
+        if elected:
+            world.bus.elect(3)
+        for wait_s in (4.7, PERIOD_S):
+            await asyncio.sleep(wait_s)
+            assert world.node == 2 and world.overtaken == [("1", elected)] * reported
 
     run(scenario)
 

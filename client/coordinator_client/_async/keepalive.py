@@ -85,6 +85,9 @@ class Nodes(Protocol):
     def note_renewal(self, endpoint: str, member_id: int) -> None:
         """Called when a member has answered a keep-alive."""
 
+    def note_overtaken(self, endpoint: str, since_s: float, answer_s: float, elected: bool) -> None:
+        """Called when a node still owes the answer to a keep-alive that another one has given."""
+
     def release_held_back(self) -> None:
         """Lets watches go on that wait for keep-alives, unless other sessions are at risk."""
 
@@ -119,6 +122,10 @@ class KeepAlive:
         self._stream: _Stream | None = None
         self._confirmed: _Stream | None = None
         """The last stream that was answered, as long as it is open."""
+        self._term = 0
+        """That of its last answer."""
+        self._owed_since_s: float | None = None
+        """If it was left for a keep-alive that it still has not answered: when that was sent."""
         self._ending: deque[_Stream] = deque()
         """Streams that were left, and that their nodes have not ended yet."""
         self._mailbox: io.Mailbox[_Message] = io.Mailbox()
@@ -282,6 +289,9 @@ class KeepAlive:
             with self._mutex:
                 self._schedule.wait_longer(now_s)
         elif late:
+            if self._stream is self._confirmed:
+                with self._mutex:
+                    self._owed_since_s = now_s - self._schedule.waited_s(now_s)
             self._leave_node(now_s)
         arriving = self._stream is None or self._stream is not self._confirmed
         with self._mutex:
@@ -370,6 +380,10 @@ class KeepAlive:
         if message.header.cluster_id not in (0, self.cluster_id) and self.cluster_id:
             await self._change_cluster(stream.endpoint, message.header.cluster_id)
             return
+        if self._owed_since_s is not None and self._confirmed is not None:
+            left, elected = self._confirmed.endpoint, message.header.term > self._term
+            self._nodes.note_overtaken(left, self._owed_since_s, waited_s, elected)
+        self._term, self._owed_since_s = message.header.term, None
         self._confirm(stream)
         with self._mutex:
             ended = self._schedule.answered(message.results, now_s, crowded=message.spread_ms > 0)
@@ -391,6 +405,8 @@ class KeepAlive:
         self, stream: _Stream, message: session_pb2.SessionKeepAliveResponse | Failure
     ) -> None:
         """Handles news of a stream that was left. Its last keep-alive may have overtaken that of the current one."""
+        if stream is self._confirmed:
+            self._owed_since_s = None
         if isinstance(message, Failure):
             self._forget(stream)
         with self._mutex:

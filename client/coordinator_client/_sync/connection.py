@@ -300,6 +300,12 @@ class Connection:
         self.release_held_back()
         self.tidy()
 
+    def note_overtaken(self, endpoint: str, since_s: float, answer_s: float, elected: bool) -> None:
+        """Called when a node still owes the answer to a keep-alive that another one has given."""
+        stream = self._watch_streams.get(endpoint)
+        if stream is not None and endpoint != self._current:
+            stream.overtaken(since_s, answer_s, elected=elected)
+
     def hold_back(self, released: io.Flag, timeout_s: float) -> None:
         """In a crowd, waits until keep-alives are answered in time, or the caller sets `released`."""
         try:

@@ -252,6 +252,14 @@ class WatchStream:
         self._end(io.CANCELED, Lagged())
         self._stream.cancel()
 
+    def overtaken(self, since_s: float, answer_s: float, *, elected: bool) -> None:
+        """Moves if the node has been silent here, too, since it got a keep-alive; see `Crowd.watches_follow`."""
+        silent = self._ended is None and self._heard_s <= since_s
+        if silent and self._crowd.watches_follow(
+            len(self._subscriptions), answer_s, elected=elected
+        ):
+            self.move()
+
     def subscribe(self) -> Subscription | None:
         """Returns a subscription for a new watch; None if the stream has ended, is full, or accepts no more watches."""
         with self._mutex:

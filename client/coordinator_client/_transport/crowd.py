@@ -31,6 +31,8 @@ CONNECT_SPREADS = 4
 """A connection may wait this many spreads longer to be accepted. A new one would join the end of the same queue."""
 RESUME_S = 2 * Backoff.LAST_S
 """Within this time of running, a registration asks for the session that it has lost."""
+PROMPT_S = 0.5
+"""A node that answers a new client within this time has a leader, and time for its watches."""
 STAYS_MAX = 2
 """How often a watch that returns in a crowd tries an overloaded node again, before it tries the next one."""
 SILENCE_GAP_S = 1.0
@@ -90,6 +92,15 @@ class Crowd:
     def extra_answer_s(self, *, arriving: bool) -> float:
         """Returns how much longer a node may take to answer. It serves its own clients before new ones."""
         return self.spread_s if arriving else 0.0
+
+    def watches_follow(self, watches: int, answer_s: float, *, elected: bool) -> bool:
+        """Returns whether watches leave a node that still owes a keep-alive, which another answered in `answer_s`.
+
+        In a crowd, that node is taken for busy unless a leader was `elected` meanwhile. A few watches need no random
+        delay then, as the clients' keep-alives are due at different times.
+        """
+        affordable = not self.spread_s or (elected and watches <= FEW_WATCHES_MAX)
+        return affordable and answer_s <= PROMPT_S
 
     def stay_s(self, stays: int) -> float:
         """Returns after how long a returning watch tries an overloaded node once more; 0: it tries the next one.

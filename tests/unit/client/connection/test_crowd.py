@@ -137,6 +137,40 @@ async def test_in_a_crowd_watches_return_after_the_keep_alives(
         await until(lambda: not client._connection._held_back, WAIT_S)
 
 
+@pytest.mark.parametrize(
+    ("spread_ms", "watches", "answer_s", "elected", "follow"),
+    [
+        (0, 999, 0.1, False, True),
+        (0, 1, 1.0, True, False),
+        (100, 4, 0.1, True, True),
+        (100, 4, 0.1, False, False),
+        (100, 999, 0.1, True, False),
+    ],
+)
+def test_watches_do_not_follow_into_an_overload(spread_ms, watches, answer_s, elected, follow):
+    one = Crowd()
+    one.advised(spread_ms, 0.0)
+    assert one.watches_follow(watches, answer_s, elected=elected) is follow
+
+
+async def test_watches_follow_the_keep_alives_from_a_silent_node(stage: Stage) -> None:
+    first, second = stage.endpoints[:2]
+    async with (
+        aio.connect(stage.addresses, shuffle=False, timeout_s=WAIT_S) as client,
+        client.watch("/a") as watch,
+    ):
+        connection = client._connection
+        stream = connection._watch_streams[first]
+        connection.note_overtaken(first, stream._heard_s, 0.0, True)
+        assert not stream.ended, "it would come back to the same endpoint"
+        connection.leave(first)
+        connection.note_overtaken(first, stream._heard_s - 1, 0.0, True)
+        assert not stream.ended, "the node has sent something since"
+        connection.note_overtaken(first, stream._heard_s, 0.0, True)
+        await client.put("/a", "1")
+        assert (await watch.next(WAIT_S)).events and watch.endpoint == second
+
+
 def test_the_clients_of_a_failed_node_go_to_all_others() -> None:
     following = set()
     for _ in range(300):
