@@ -47,4 +47,11 @@ MUTATIONS = [
         "",
         "tests/unit/client/connection/test_crowd.py::test_watches_follow_the_keep_alives_from_a_silent_node",
     ),
+    Mutation(
+        "fleet-views-keep-their-pings",
+        "client/coordinator_client/_async/watch_stream.py",
+        "if not background:",
+        "if False:",
+        "tests/unit/client/connection/test_crowd.py::test_a_view_needs_pings_and_a_registration_does_not",
+    ),
 ]

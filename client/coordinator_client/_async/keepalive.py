@@ -308,6 +308,7 @@ class KeepAlive:
                 return
             stream = opened[0]
             self._stream, self._moving = stream, False
+        stream.needs_pings = True
         stream.send(session_pb2.SessionKeepAliveRequest(ids=ids))
 
     def _next_stream(self) -> tuple[_Stream, int] | None:
@@ -387,6 +388,7 @@ class KeepAlive:
         self._confirm(stream)
         with self._mutex:
             ended = self._schedule.answered(message.results, now_s, crowded=message.spread_ms > 0)
+            stream.needs_pings = self._schedule.unanswered
             renew = (stream.long or self._moving) and not self._schedule.unanswered
         self._lose(ended, "it expired or was closed by someone else")
         if self._jumps != self._asked_jumps:

@@ -381,7 +381,7 @@ class Watch(Opening):
             self._end()
             raise errors.Closed("the watch is closed")
         subscription.defers_progress = self._defers_progress and not self._cursor.spec.progress
-        subscription.begin(self._cursor.request())
+        subscription.begin(self._cursor.request(), background=self._background)
         now_s, crowd = io.now_s(), self._connection.crowd
         self._patience = Patience(
             self._create_timeout_s + crowd.extra_answer_s(arriving=True), now_s

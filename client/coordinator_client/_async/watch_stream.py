@@ -91,8 +91,10 @@ class Subscription:
         """See `WatchStream.interrupted`."""
         return self._stream.interrupted(io.now_s())
 
-    def begin(self, create: watch_pb2.WatchCreate) -> None:
-        """Asks the node to start the watch."""
+    def begin(self, create: watch_pb2.WatchCreate, *, background: bool = False) -> None:
+        """Asks the node to start the watch. `background`: the program reads no data from it."""
+        if not background:
+            self._stream.require_pings()
         create.watch_id = self._watch_id
         create.grouped = True
         self._stream.send(watch_pb2.WatchRequest(create=create))
@@ -203,6 +205,7 @@ class WatchStream:
         self._worker: io.Worker | None = None
         """Starts with the first subscription, so that this one is there to be notified if the stream ends at once."""
         self._question: _Question | None = None
+        stream.needs_pings = False
         stream.intercept = self._receive
 
     @property
@@ -271,6 +274,10 @@ class WatchStream:
             if self._worker is None:
                 self._worker = io.Worker(self._run, "coordinator-watches")
             return subscription
+
+    def require_pings(self) -> None:
+        """From now on, has a silent node noticed sooner than the probes would."""
+        self._stream.needs_pings = True
 
     def refuse_others(self) -> None:
         """Accepts no more watches; the stream ends with the last of those that it has."""

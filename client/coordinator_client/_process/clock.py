@@ -111,11 +111,16 @@ class Liveness:
         """Called when the node has sent something."""
         self._heard_s, self._answer = now_s, None
 
+    def probe_due(self, now_s: float) -> bool:
+        """Returns whether `wait_s` would send a probe now."""
+        left_s = self._heard_s + self._silence_s - now_s
+        return self._answer is None and left_s < Patience.RESOLUTION_S
+
     def wait_s(self, now_s: float, probe: Callable[[], None]) -> float:
         """Calls `probe` if that is due. Returns how long to wait before asking again; 0: the node does not answer."""
         if self._answer is None:
-            if (left_s := self._heard_s + self._silence_s - now_s) >= Patience.RESOLUTION_S:
-                return left_s
+            if not self.probe_due(now_s):
+                return self._heard_s + self._silence_s - now_s
             self._answer = Patience(self._answer_s, now_s)
             probe()
         return self._answer.wait_s(now_s)

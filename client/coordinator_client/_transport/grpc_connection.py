@@ -28,7 +28,7 @@ from coordinator_client._shared.http2.messages import (
     message_prefix,
 )
 from coordinator_client._transport.failures import CODES, Code, Failure
-from coordinator_client._transport.interface import Receiver
+from coordinator_client._transport.interface import LastingReceiver, Receiver
 from coordinator_client._transport.outcomes import (
     NO_STATUS,
     REFUSED,
@@ -51,6 +51,8 @@ SILENCE_S = 4.0
 """A node that has sent nothing for so long gets a PING, so that one that disappeared is noticed."""
 ANSWER_S = 3.0
 """How long the node may then take to send anything."""
+SKIPPED_PINGS_MAX = 2
+"""So many PINGs in a row are left out while no stream needs them."""
 PING = b"are-you?"
 CONNECTIONS_MAX = 16
 """Up to so many connections are opened to an endpoint that allows too few streams on one, as proxies do."""
@@ -177,6 +179,7 @@ class GrpcConnection:
         self.left = False
         """Whether the client makes its new calls on another connection; set by its owner."""
         self._liveness = Liveness(silence_s, ANSWER_S, now)
+        self._skipped_pings = 0
 
     @property
     def usable(self) -> bool:
@@ -265,6 +268,7 @@ class GrpcConnection:
     def receive(self, data: bytes, now: float) -> list[Delivery]:
         """Handles received bytes."""
         self._liveness.heard(now)
+        self._skipped_pings = 0
         deliveries: list[Delivery] = []
         calls = self._calls
         for event in self.http2.receive(data, now):
@@ -366,5 +370,14 @@ class GrpcConnection:
 
     def check(self, now: float) -> float | None:
         """Sends a PING if the node is silent. Returns when to check again; None: it did not answer the last one."""
+        if self._liveness.probe_due(now) and self._may_skip_ping():
+            self._skipped_pings += 1
+            self._liveness.heard(now)
         wait_s = self._liveness.wait_s(now, lambda: self.http2.ping(PING))
         return now + wait_s if wait_s else None
+
+    def _may_skip_ping(self) -> bool:
+        if self._skipped_pings >= SKIPPED_PINGS_MAX or self._waiting or not self._calls:
+            return False
+        receivers = (call.receiver for call in self._calls.values())
+        return all(isinstance(each, LastingReceiver) and not each.needs_pings for each in receivers)

@@ -25,6 +25,13 @@ class Receiver(Protocol):
         """Called at last, unless the stream was cancelled. None: the node ended it with the status OK."""
 
 
+class LastingReceiver:
+    """A receiver whose stream may be idle for long."""
+
+    needs_pings = True
+    """False: its user notices a silent node soon enough by itself."""
+
+
 class ByteStream(Protocol):
     """A call with any number of messages in both directions."""
 

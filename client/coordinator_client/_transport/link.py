@@ -18,6 +18,7 @@ from coordinator_client._transport.failures import CANCELED, CallFailed, Code, F
 from coordinator_client._transport.interface import (
     STREAM_SIZE_BYTES,
     ByteStream,
+    LastingReceiver,
     Receiver,
     Transport,
 )
@@ -141,7 +142,7 @@ def not_coded(error: Exception) -> CallFailed:
     return CallFailed(Failure(Code.INTERNAL, text))
 
 
-class BaseStream(Generic[Request, Reply]):
+class BaseStream(LastingReceiver, Generic[Request, Reply]):
     """A bidirectional stream. When the reader is slow, the sender has to wait, so that memory does not grow."""
 
     def __init__(

@@ -382,6 +382,19 @@ async def test_keep_alives_save_the_probes_of_watches(stage: Stage) -> None:
             assert stream._wait_s() and bool(probes) is probed
 
 
+async def test_a_view_needs_pings_and_a_registration_does_not(stage: Stage) -> None:
+    async with (
+        aio.connect(stage.endpoints[0], timeout_s=WAIT_S) as client,
+        client.register("web", "127.0.0.1", 80, ttl=600) as mine,
+    ):
+        keep_alive = mine.session._keep_alive
+        await until(lambda: keep_alive._confirmed and mine._watch and mine._watch.served, WAIT_S)
+        assert not keep_alive._confirmed.needs_pings
+        assert not mine._watch._subscription._stream._stream.needs_pings
+        async with client.discover("web") as view:
+            assert view._watch._subscription._stream._stream.needs_pings
+
+
 async def test_register_survives_the_loss_of_its_first_session(
     client: aio.Client, monkeypatch
 ) -> None:

@@ -26,6 +26,7 @@ from coordinator_client._transport.grpc_connection import (
     GrpcConnection,
     deliver,
 )
+from coordinator_client._transport.interface import LastingReceiver
 from coordinator_client._transport.outcomes import NO_STATUS, REFUSED
 from coordinator_client._transport.request_heads import RequestHeads
 
@@ -38,7 +39,7 @@ def framed(message: bytes) -> bytes:
     return message_prefix(len(message)) + message
 
 
-class Recorder:
+class Recorder(LastingReceiver):
     """Records what it receives."""
 
     def __init__(self) -> None:
@@ -304,6 +305,21 @@ def test_a_silent_server_is_pinged_and_then_abandoned() -> None:
         now = check_at
         assert now < 60
     assert now == pytest.approx(20.0 + ANSWER_S)
+
+
+@pytest.mark.parametrize(("needs", "silences"), [((False, False), 3), ((False, True), 1), ((), 1)])
+def test_a_ping_comes_later_if_no_stream_needs_it(needs: tuple[bool, ...], silences: int) -> None:
+    pair = Pair()
+    for need in needs:
+        pair.start()[1].needs_pings = need
+    pair.exchange()
+    pair.client.check(SILENCE_S)
+    pair.server.ping(b"any news")
+    now = pair.now = SILENCE_S
+    pair.exchange()
+    while now < 60 and (check_at := pair.client.check(now)) is not None:
+        now = check_at
+    assert now - pair.now == pytest.approx(silences * SILENCE_S + ANSWER_S)
 
 
 def test_a_pause_of_the_program_is_not_the_silence_of_the_server() -> None:
