@@ -54,4 +54,11 @@ MUTATIONS = [
         "if False:",
         "tests/unit/client/connection/test_crowd.py::test_a_view_needs_pings_and_a_registration_does_not",
     ),
+    Mutation(
+        "fleet-a-resumed-session-ignores-old-answers",
+        "client/coordinator_client/_model/keepalive_schedule.py",
+        "request.number <= entry.added_after",
+        "False",
+        "tests/unit/client/model/test_keepalive_schedule.py",
+    ),
 ]

@@ -105,9 +105,21 @@ class PresumedLifetime(Lifetime):
 class _Entry:
     """One session."""
 
-    __slots__ = ("due_s", "last_look_s", "life", "pending", "queued_s", "repeat", "tied", "untied")
+    __slots__ = (
+        "added_after",
+        "due_s",
+        "last_look_s",
+        "life",
+        "pending",
+        "queued_s",
+        "repeat",
+        "tied",
+        "untied",
+    )
 
-    def __init__(self, life: Lifetime, due_s: float, tied: bool) -> None:
+    def __init__(self, life: Lifetime, due_s: float, tied: bool, added_after: int) -> None:
+        self.added_after = added_after
+        """The number of the last message before it was added."""
         self.life = life
         self.due_s = due_s
         """When the next keep-alive is due."""
@@ -137,9 +149,10 @@ class _Entry:
 class _Request:
     """A message that was not answered yet."""
 
-    __slots__ = ("ids", "patience", "sent_s")
+    __slots__ = ("ids", "number", "patience", "sent_s")
 
-    def __init__(self, ids: list[int], sent_s: float, timeout_s: float) -> None:
+    def __init__(self, number: int, ids: list[int], sent_s: float, timeout_s: float) -> None:
+        self.number = number
         self.ids = ids
         self.sent_s = sent_s
         self.patience = Patience(timeout_s, sent_s)
@@ -153,6 +166,7 @@ class KeepAliveSchedule:
         """By session id, like all others here."""
         self._requests: deque[_Request] = deque()
         """Unanswered messages, the oldest first."""
+        self._sent_count = 0
         self._heap: list[tuple[float, int]] = []
         """When to look at which session. An item is outdated if its time is not the session's `queued_s`."""
         self._ready: dict[int, _Entry] = {}
@@ -217,7 +231,7 @@ class KeepAliveSchedule:
             self._separate()
         before_s = self._next_s()
         due_s = now_s if tied else now_s + life.until_next_s(now_s)
-        entry = self._entries[session_id] = _Entry(life, due_s, tied)
+        entry = self._entries[session_id] = _Entry(life, due_s, tied, self._sent_count)
         self._queue(session_id, entry)
         return entry.next_s < before_s
 
@@ -287,7 +301,8 @@ class KeepAliveSchedule:
             timeout_s = min(timeout_s, answer_s + spread_s, max(answer_s, left_s / 2), left_s)
             self._requeue(session_id, entry)
         ids = self._with_followers(due)
-        self._requests.append(_Request(ids, now_s, timeout_s))
+        self._sent_count += 1
+        self._requests.append(_Request(self._sent_count, ids, now_s, timeout_s))
         return ids
 
     def answered(
@@ -316,6 +331,8 @@ class KeepAliveSchedule:
         ended, alike = [], []
         for session_id in filter(self._entries.__contains__, request.ids):
             entry = self._entries[session_id]
+            if request.number <= entry.added_after:
+                continue  # It was lost and resumed since. So old a confirmation could end it again at once.
             entry.pending, entry.last_look_s = False, 0.0
             if session_id not in ttls_ms:
                 entry.due_s = now_s + entry.life.pause_s

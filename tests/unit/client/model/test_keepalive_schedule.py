@@ -27,6 +27,18 @@ def test_a_presumed_lifetime_counts_from_its_first_confirmed_keep_alive() -> Non
     assert (told, life.presumed, life.ends_s) == ([104], False, 110)
 
 
+def test_an_old_answer_does_not_end_a_resumed_session() -> None:
+    schedule = KeepAliveSchedule()
+    schedule.add(7, Lifetime(9, 0.0), 0.0)
+    assert schedule.due(0.0) == schedule.expired(9.0) == [7]
+    schedule.remove(7)
+    schedule.add(7, life := PresumedLifetime(9, 10.0, lambda: None), 10.0)
+    schedule.answered(alive(7), 10.0)
+    assert not schedule.expired(10.0) and schedule.due(10.0) == [7]
+    schedule.answered(alive(7), 11.0)
+    assert (life.presumed, life.ends_s) == (False, 19)
+
+
 def test_sessions_soon_share_messages() -> None:
     schedule = KeepAliveSchedule()
     lives = {i: Lifetime(9, 0.3 * i) for i in range(5)}
