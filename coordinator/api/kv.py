@@ -191,7 +191,7 @@ class KVService:
         self._convert.check_size(request)
         txn = self._convert.txn(request)
         request_id = self._convert.request_id(request, request.request)
-        if not writes(txn) and request_id is None:
+        if request_id is None and not writes(txn):
             return self._wait(call, _Read(txn, request))
         if request.local:
             raise invalid("local", "is only for transactions that do not write")

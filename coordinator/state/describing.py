@@ -11,7 +11,7 @@ from coordinator.state import commands as c
 from coordinator.state import model
 from coordinator.state.consul.sessions import record_key
 from coordinator.state.description import NEEDS_ACCOUNTS, Description, Proposer
-from coordinator.state.transaction import UNDECODABLE, nests_too_deep
+from coordinator.state.transaction import UNDECODABLE, nests_too_deep, put_with_compare
 from coordinator.state.view import with_prefix
 from coordinator.state.znodes import describing as znodes
 
@@ -28,9 +28,10 @@ def describe(command: c.Command, znode_prefix: bytes) -> Description | None:
 def _write(command: c.Write, _: bytes) -> Description:
     op, author, request = command.op, command.author, command.request
     numbered_in = 0 if request is None else request.session
-    if type(op) is c.Put and not op.sequence:  # Nearly all commands.
-        sessions = (op.session,) if op.session else ()
-        return Description(_USER, author, op, op, (op,), request, numbered_in, sessions)
+    only = put_with_compare(op) if type(op) is c.Txn else op
+    if type(only) is c.Put and not only.sequence:  # Nearly all commands.
+        sessions = (only.session,) if only.session else ()
+        return Description(_USER, author, op, op, (only,), request, numbered_in, sessions)
     puts = c.puts_in(op)
     detailed = isinstance(op, c.EntryTxn) or any(isinstance(put, c.DetailedPut) for put in puts)
     if isinstance(op, c.Txn) and nests_too_deep(op):

@@ -5,8 +5,22 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.json import encode
+from msgspec.structs import replace
 
-from coordinator.state.commands import Compare, Operator, Put, Range, Selector, Target, Txn
+from coordinator.state.commands import (
+    Compare,
+    DetailedPut,
+    Operator,
+    Put,
+    Range,
+    RequestId,
+    Selector,
+    Target,
+    Txn,
+    Write,
+)
+from coordinator.state.describing import describe
 from coordinator.state.keyspace import Keyspace
 from coordinator.state.results import Failure
 from coordinator.state.transaction import (
@@ -61,6 +75,18 @@ def test_a_put_after_a_compare_gives_the_same_result_as_in_a_transaction(
         batch = None if isinstance(result, Failure) else transaction.commit()
         assert run_put_with_compare(alone, {1}, compare, put) == (result, batch)
     assert alone.hash_of_history == within.hash_of_history and alone.revision == within.revision
+
+
+@pytest.mark.parametrize(
+    "put",
+    [Put(b"/a", b"x"), Put(b"/a", b"", 7), Put(b"/a", b"", sequence=True), DetailedPut(b"/a", b"")],
+)
+def test_a_put_after_a_compare_is_described_as_in_any_transaction(put: Put) -> None:
+    compare = Compare(Selector(b"/b"), Operator.EQUAL, Target.VERSION, 0)
+    op, request = Txn((compare,), (put,)), RequestId(3, 1)
+    general = describe(Write(Txn((compare, compare), (put,)), request, "ann"), b"")
+    expected = replace(general, access=op, effect=op)
+    assert encode(describe(Write(op, request, "ann"), b"")) == encode(expected)
 
 
 def test_other_transactions_do_not_take_the_faster_path() -> None:
