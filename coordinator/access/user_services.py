@@ -42,7 +42,8 @@ def _with_client(method: SplitMethod) -> SplitMethod:
         # A server may call this in a context that all its clients share. The task gets a copy.
         before = CLIENT.set(call.peer)
         try:
-            return asyncio.ensure_future(begin(call, request))
+            begun = begin(call, request)
+            return begun if isinstance(begun, asyncio.Future) else asyncio.ensure_future(begun)
         finally:
             CLIENT.reset(before)
 

@@ -13,6 +13,13 @@ def of_front(name: str, module: str, old: str, new: str, *tests: str) -> Mutatio
 
 MUTATIONS = [
     of_front(
+        "output-that-input-causes-is-written",
+        "connection",
+        "return self.http2.has_output or bool(",
+        "return bool(",
+        "connection",
+    ),
+    of_front(
         "a-deadline-that-passes-ends-the-call",
         "connection",
         "            server.deadlines.add(call, call.deadline)\n",

@@ -35,8 +35,13 @@ def _encoded_constants(cluster_id: int, member_id: int, term: int) -> bytes:
 
 def encoded_header(node: Node, revision: int) -> bytes:
     """Returns a header, encoded as field 1 of a reply."""
-    constant = _encoded_constants(node.state.cluster_id, node.member.id, node.term)
-    return field(1, constant + varint_field(3, revision))
+    return _encoded_header(node.state.cluster_id, node.member.id, node.term, revision)
+
+
+@lru_cache(maxsize=1)
+def _encoded_header(cluster_id: int, member_id: int, term: int, revision: int) -> bytes:
+    """All reads between two writes have the same header."""
+    return field(1, _encoded_constants(cluster_id, member_id, term) + varint_field(3, revision))
 
 
 def encoded_put(result: PutResult, header: bytes) -> EncodedMessage:

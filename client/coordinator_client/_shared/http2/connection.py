@@ -260,6 +260,11 @@ class Connection(ABC):
             self._fail(failure, events)
         return events
 
+    @property
+    def has_output(self) -> bool:
+        """Whether anything waits to be written, now or when a window opens."""
+        return bool(self._out or self._ready or self.unsent_total)
+
     def output(self) -> list[bytes]:
         """Returns and removes the bytes to write now, in order."""
         if not self.preface_received:

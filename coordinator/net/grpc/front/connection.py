@@ -122,7 +122,8 @@ class FrontConnection(asyncio.Protocol):
         self.server = server
         self.http2 = ServerConnection(server.http2_limits, server.statistics.abuse)
         self._transport = transport
-        self._peer = ""
+        self.peer = peer_of(transport)
+        self.peer_certificate = certificate_of(transport)
         self._user: str | None = None
         """For whom the connection and its calls count; None: not known yet, empty: it needs no user."""
         self.calls: dict[int, FrontCall] = {}
@@ -280,7 +281,7 @@ class FrontConnection(asyncio.Protocol):
                 return
         if self._waiting_for_window:
             self._resume_after_window()
-        if not self._flush_scheduled:
+        if not self._flush_scheduled and self.needs_flush():
             # Not yet, but after the tasks of new calls have run, so that their responses leave in the same write.
             self.server.loop.call_soon(self.schedule_flush)
 
@@ -331,18 +332,6 @@ class FrontConnection(asyncio.Protocol):
     def give_way(self) -> asyncio.Future[None]:
         """Returns a future for a sender to await after it has written much."""
         return self.server.scheduler.turn(self.user, Kind.LONG)
-
-    @property
-    def peer(self) -> str:
-        """The client's address, formatted as in gRPC."""
-        if not self._peer:
-            self._peer = peer_of(self._transport)
-        return self._peer
-
-    @property
-    def peer_certificate(self) -> Mapping[str, Any] | None:
-        """The client's certificate as from `ssl.SSLSocket.getpeercert`; None if it has none."""
-        return certificate_of(self._transport)
 
     def expect_acknowledgements(self, timeout_s: float) -> None:
         """See `WatchedStream`."""
@@ -585,6 +574,10 @@ class FrontConnection(asyncio.Protocol):
             self.stop_waiting(call)
 
     # --- writing --------------------------------------------------------------------------------------
+
+    def needs_flush(self) -> bool:
+        """Returns whether there is output, or a reply that waits until the client has read."""
+        return self.http2.has_output or bool(self._finished_calls or self._large_replies)
 
     def schedule_flush(self) -> None:
         """Writes the output at the end of this turn of the event loop."""
@@ -1114,7 +1107,8 @@ class StreamCall(FrontCall):
         owed, self._unreturned = self._unreturned, 0
         if owed:
             self.connection.http2.consume(self.stream_id, owed)
-            self.connection.schedule_flush()
+            if self.connection.needs_flush():
+                self.connection.schedule_flush()
 
     def _wake(self) -> None:
         arrival = self._message_arrived

@@ -57,6 +57,19 @@ async def test_refusals_are_one_block(
         assert server.statistics.calls_open == 0  # type: ignore[union-attr]  # a front server
 
 
+async def test_input_that_needs_no_answer_causes_no_flush(monkeypatch) -> None:
+    async with serving() as (front, _, port), connected(port) as client:
+        await client.call(ECHO, framed(put(b"x")))
+        await idle(0.01)
+        schedule_flush = Mock()
+        with monkeypatch.context() as patched:
+            patched.setattr(connection.FrontConnection, "schedule_flush", schedule_flush)
+            client.send(client.open(call_fields(COLLECT)), framed(put(b"x")))
+            await until(lambda: front.statistics.calls_open)  # type: ignore[union-attr]  # a front server
+            await idle(0.01)
+        schedule_flush.assert_not_called()
+
+
 async def test_a_call_that_is_refused_early_ends_for_its_client() -> None:
     async with serving() as (_, _, port), connected(port) as client:
         stream_id = client.open(call_fields("/nobody/Nothing"))
