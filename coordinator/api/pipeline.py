@@ -11,7 +11,13 @@ from typing import Any
 import structlog
 
 from coordinator.errors import INTERNAL_MESSAGE, RequestError, Status
-from coordinator.net.protobuf import PartlyEncoded, field_head, parts_of, varint_field
+from coordinator.net.protobuf import (
+    EncodedMessage,
+    PartlyEncoded,
+    field_head,
+    parts_of,
+    varint_field,
+)
 from coordinator.net.rpc import (
     Bidi,
     Call,
@@ -253,7 +259,7 @@ class _Pipeline:
                 if kind == "range" and scheduler.worked_s - ready_at > READ_WAIT_S_MAX:
                     raise overloaded(round(1000 * READ_WAIT_S_MAX))
                 reply = self._methods[kind].finish(result)
-                if isinstance(reply, PartlyEncoded):  # As most are.
+                if isinstance(reply, (EncodedMessage, PartlyEncoded)):  # As most are.
                     self._queue_reply(number, kind, reply.parts())
                 else:
                     self._queue_reply(number, kind, parts_of(await complete_reply(reply)))

@@ -6,7 +6,7 @@ import struct
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 
-from coordinator.net.protobuf import PartlyEncoded, field, varint_field
+from coordinator.net.protobuf import EncodedMessage, PartlyEncoded, field, varint_field
 from coordinator.node.interface import Node
 from coordinator.node.reads.watches import MatchedBatch
 from coordinator.state.model import (
@@ -66,7 +66,7 @@ def encoded_header(node: Node, revision: int, *, local: bool = False, nonce: int
     return field(1, constant + varint_field(3, revision))
 
 
-def encoded_put_response(result: PutResult, header: bytes) -> PartlyEncoded:
+def encoded_put_response(result: PutResult, header: bytes) -> EncodedMessage:
     """Returns the reply to a put, with its encoded header.
 
     This is the most frequent reply, so it is encoded by hand.
@@ -74,10 +74,7 @@ def encoded_put_response(result: PutResult, header: bytes) -> PartlyEncoded:
     encoded = header + field(2, result.key)
     if result.prev is not None:
         encoded += field(3, key_value(result.prev).SerializeToString())
-    return PartlyEncoded(_EMPTY, (encoded,))
-
-
-_EMPTY = kv_pb2.PutResponse()
+    return EncodedMessage(encoded)
 
 
 def encoded_txn_response(result: TxnResult, header: bytes) -> PartlyEncoded:

@@ -47,6 +47,7 @@ from coordinator.consensus.segments import (
 )
 from coordinator.errors import FatalError
 
+_FIRST_SEGMENT = segment_name(1)
 _RECORD = struct.Struct("<BQQI")
 ENTRY, CUT, BASE, CLEAR, STATE, COMMIT = range(1, 7)
 
@@ -359,8 +360,8 @@ class Journal:
         self.synced_mark, self.synced_index = self._running_mark, self._running_last
         self._synced_first = self._running_first
         obsolete: list[str] = []
-        small = self.size_bytes < self._segment_size_bytes
-        if small and self._closed and self._closed[0].name == segment_name(1):
+        whole = self._closed and self._closed[0].name == _FIRST_SEGMENT
+        if whole and self.size_bytes < self._segment_size_bytes:
             return obsolete  # A journal with all entries can make up for a damaged snapshot.
         while self._closed and self._closed[0].last_index < self._synced_first:
             segment = self._closed.pop(0)

@@ -38,7 +38,8 @@ def varint_field(number: int, value: int) -> bytes:
 
 def field(number: int, content: bytes) -> bytes:
     """Returns a field that holds bytes or a message."""
-    return field_head(number, len(content)) + content
+    tag, length = number << 3 | _LENGTH_DELIMITED, len(content)
+    return (_pack_two(tag, length) if tag | length < 0x80 else field_head(number, length)) + content
 
 
 def field_head(number: int, length: int) -> bytes:
@@ -68,6 +69,10 @@ class EncodedMessage:
     def SerializeToString(self) -> bytes:
         """Returns the encoded message, always the same object."""
         return self._content
+
+    def parts(self) -> Sequence[bytes]:
+        """See `PartlyEncoded`."""
+        return (self._content,)
 
     def ByteSize(self) -> int:
         """Returns the size of the encoded message."""
