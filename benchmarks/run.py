@@ -16,11 +16,21 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import msgspec
 
-from benchmarks.comparison.document import machine, version_of, write
-from benchmarks.comparison.plan import Scale, measure, systems_for, units
+from benchmarks.comparison.document import SUMMARY, machine, version_of, write
+from benchmarks.comparison.plan import Scale, cells, measure, units
 from benchmarks.comparison.registries import INSTALLERS, install
-from benchmarks.comparison.report import table
-from benchmarks.comparison.runs import Conditions, Run, check_alike, facts_of, joined
+from benchmarks.comparison.report import OURS, table
+from benchmarks.comparison.runs import (
+    KEYS,
+    ROUNDS,
+    SECONDS,
+    Conditions,
+    Run,
+    check_alike,
+    check_publishable,
+    facts_of,
+    joined,
+)
 from benchmarks.comparison.systems import JAR, SYSTEMS, etcd_program
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -43,22 +53,26 @@ def make_parser() -> argparse.ArgumentParser:
         "--workloads",
         help="run only workloads whose names contain one of these texts, separated by semicolons",
     )
-    parser.add_argument("--rounds", type=int, default=3, help="0: only report the runs of --add")
+    parser.add_argument(
+        "--rounds", type=int, default=ROUNDS, help="0: only report the runs of --add"
+    )
     parser.add_argument(
         "--seconds",
         type=float,
-        default=5.0,
+        default=SECONDS,
         help="length of each loop; faults and idle periods last a multiple of it",
     )
     parser.add_argument("--quick", action="store_true", help="run one short round")
     parser.add_argument(
         "--keys",
         type=int,
-        default=1_000_000,
+        default=KEYS,
         help="number of keys for memory and recovery, which are not measured with --quick",
     )
     parser.add_argument(
-        "--write", action="store_true", help="write the figures and plots of the manual"
+        "--write",
+        action="store_true",
+        help="write the figures and plots of the manual; refuses less than the defaults",
     )
     parser.add_argument("--json", metavar="FILE", help="also write the samples to FILE")
     parser.add_argument(
@@ -85,7 +99,7 @@ def chosen(
     rows = [row for row in unit_of if any(word in row for word in words)]
     if not rows:
         parser.error(f"unknown workload; choose from: {'; '.join(unit_of)}")
-    needed = systems_for(rows, options.quick, options.keys)
+    needed = {name for row, name in cells(options.quick, options.keys) if row in rows}
     systems = [name for name in systems if name in needed]
     for name in [name for name in systems if not installed(name)]:
         print(
@@ -109,6 +123,14 @@ def measure_rounds(run: Run, rows: list[str]) -> None:
                 run.samples.setdefault(row, {}).setdefault(system, []).extend(samples)
 
 
+def check_writable(runs: list[Run], rows: list[str]) -> None:
+    """Raises ValueError unless the runs will fill the manual's tables once the last has measured `rows`."""
+    possible = cells(False, runs[0].conditions.keys)
+    planned = [(row, name) for row, name in possible if row in rows and name in runs[-1].versions]
+    # Some rows of the summary are not possible without h2load.
+    check_publishable(runs, [*((row, OURS) for row in SUMMARY), *possible], planned)
+
+
 def main() -> None:
     parser = make_parser()
     options = parser.parse_args()
@@ -130,6 +152,8 @@ def main() -> None:
         runs.append(Run(conditions, versions, f"{datetime.now(UTC):%Y-%m-%d}", options.rounds, {}))
     try:
         check_alike(runs)
+        if options.write:
+            check_writable(runs, rows)
     except ValueError as error:
         parser.error(str(error))
     if rows:

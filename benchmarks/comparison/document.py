@@ -17,7 +17,8 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from statistics import median
 
-from benchmarks.comparison.report import Results, shown_median, table
+from benchmarks.comparison.report import Results, shown_spread, table
+from benchmarks.comparison.runs import KEYS
 from benchmarks.comparison.systems import JAR, etcd_program
 from coordinator import __version__
 from tests.clients.packages import CACHE
@@ -40,28 +41,28 @@ GAPS = {
     "gap of writes, leader killed": "Writes resume after the leader is killed",
     "gap of writes, leader paused": "Writes resume after the leader hangs",
 }
-SAME_CLIENT = "unary put, 64 callers, h2load"
+SAME_CLIENT = {
+    "unary put, 64 callers, h2load": "Writes, 64 callers, the same client for both",
+    "unary linearizable get, 64 callers, h2load": "Linearizable reads, 64 callers, the same client for both",
+}
 SUMMARY = {
     **RATES,
-    SAME_CLIENT: "Writes, 64 callers, both through etcd's API with the same client, h2load",
+    **SAME_CLIENT,
     "put to event, 1,000 watchers, 2 puts/s": "A change reaches the median of 1,000 watchers",
     "events to 1,000 watchers": "Throughput to 1,000 watchers",
     "cores while 5,000 sessions are held": "Processor use with 5,000 sessions",
     **GAPS,
     "leader's disk hangs": "Writes resume after the leader's disk hangs",
     "leader's disk is slow": "Writes are fast again after the leader's disk slows down",
-    **{
-        f"recovery of a node with {count:,} keys": f"Restart of a node with {count:,} keys"
-        for count in (100_000, 300_000, 1_000_000)
-    },
+    f"recovery of a node with {KEYS:,} keys": f"Restart of a node with {KEYS:,} keys",
     "memory per node, 100,000 keys of 128 B": "Memory of a node with 100,000 keys",
     "idle CPU of three nodes": "Processor use of three idle nodes",
 }
-"""The rows that users choose by, with their titles in the manual. A run has only one of the rows on recovery."""
+"""The rows that users choose by, with their titles in the manual."""
 HEADLINES = (
     "put, 64 callers",
-    SAME_CLIENT,
     "linearizable get, 64 callers",
+    *SAME_CLIENT,
     "put to event, 1,000 watchers, 2 puts/s",
     "gap of writes, leader killed",
     "memory per node, 100,000 keys of 128 B",
@@ -139,16 +140,12 @@ def machine() -> list[str]:
     ]
 
 
-def _rounds(count: int) -> str:
-    return f"{count} round{'' if count == 1 else 's'}"
-
-
 def summary(results: Results, units: Mapping[str, str], rows: Mapping[str, str]) -> str:
-    """Returns a table of the medians of some rows, with a column for each system."""
+    """Returns a table of some rows, with a column for each system."""
     lines = [f"| | {' | '.join(SYSTEMS.values())} |", "|---|" + "---:|" * len(SYSTEMS)]
     for row, title in rows.items():
         if row in results:
-            cells = (shown_median(results[row].get(system, ())) for system in SYSTEMS)
+            cells = (shown_spread(results[row].get(system, ())) for system in SYSTEMS)
             lines.append(f"| {title} ({units[row]}) | {' | '.join(cells)} |")
     return "\n".join(lines)
 
@@ -187,19 +184,16 @@ def draw(results: Results, plot: Plot, folder: Path) -> None:
 
 
 def write_pages(results: Results, units: Mapping[str, str], facts: list[str], root: Path) -> None:
-    """Replaces the figures in the pages below the root of the project."""
-    run = "\n".join(f"- {fact}" for fact in facts)
+    """Replaces the figures in the pages below the root of the project. `facts`: those of `facts_of`."""
+    run = "\n".join(f"- {fact}" for fact in facts[:-1])
     plots = [f"![{plot.title}](../images/benchmarks/{plot.file})" for plot in FIGURES]
     headlines = summary(results, units, {row: SUMMARY[row] for row in HEADLINES})
-    rounds = len(_values(results, HEADLINES[0], "coordinator"))
     peers = " and ".join(fact for fact in facts if fact.startswith(("etcd ", "ZooKeeper ")))
+    caption = f"Medians, with the lowest and the highest result, beside {peers}.\nMeasured on {facts[-1]}."
     for name, parts in {
-        "README.md": [
-            f"From {_rounds(rounds)}{', as medians' * (rounds > 1)}, beside {peers}:",
-            headlines,
-        ],
-        "docs/operate/performance.md": [summary(results, units, SUMMARY), *plots, run],
-        "docs/reference/benchmarks.md": [table(results, units, targets=False)],
+        "README.md": [caption, headlines],
+        "docs/operate/performance.md": [caption, summary(results, units, SUMMARY), *plots, run],
+        "docs/reference/benchmarks.md": [caption, table(results, units, targets=False)],
     }.items():
         before, rest = (root / name).read_text(encoding="utf-8").split(BEGIN)
         figures = "".join(f"\n{part}\n" for part in parts)

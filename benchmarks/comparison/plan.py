@@ -95,8 +95,6 @@ async def watched_apart(system: System, seconds: float) -> Sample:
 
 
 async def run_unary_calls(system: System, scale: Scale, rows: list[str]) -> Found:
-    if not system.etcd_endpoints:
-        return {}
     samples = await run_unary(system, scale.seconds, [row for row in rows if row != APART])
     found = {(row, system.name): [sample] for row, sample in samples.items()}
     if APART in rows:
@@ -283,10 +281,15 @@ def units(quick: bool, many_keys: int) -> dict[str, str]:
     return {row: unit for group in groups(quick, many_keys) for row, unit in group.units.items()}
 
 
-def systems_for(rows: list[str], quick: bool, many_keys: int) -> set[str]:
-    """Returns the systems on which some of these rows are measured."""
-    wanted = [group for group in groups(quick, many_keys) if group.units.keys() & set(rows)]
-    return {name for group in wanted for name in group.systems if measured(name, group)}
+def cells(quick: bool, many_keys: int) -> list[tuple[str, str]]:
+    """Returns each row with each system on which it is measured."""
+    return [
+        (row, name)
+        for group in groups(quick, many_keys)
+        for row in group.units
+        for name in group.systems
+        if measured(name, group) and (row, name) != (ECHO, "etcd")
+    ]
 
 
 def measured(name: str, group: Group) -> bool:
@@ -295,7 +298,9 @@ def measured(name: str, group: Group) -> bool:
         return False
     if group.run is run_users:
         return name == OURS
-    return name != CoordinatorOnGrpcio.name or group.run is run_unary_calls
+    if group.run is run_unary_calls:
+        return name != ZooKeeper.name
+    return name != CoordinatorOnGrpcio.name
 
 
 def measure(name: str, rows: list[str], scale: Scale) -> Found:

@@ -159,6 +159,12 @@ def shown_median(samples: Sequence[Sample]) -> str:
     return "over " * bound + shown(median(samples, "value"))
 
 
+def shown_spread(samples: Sequence[Sample]) -> str:
+    """Returns the median of the results, with the lowest and the highest."""
+    values = sorted(sample.value for sample in samples)
+    return f"{shown_median(samples)} ({shown(values[0])}-{shown(values[-1])})" if values else ""
+
+
 def table(results: Results, units: Mapping[str, str], *, targets: bool = True) -> str:
     """Returns all results as a Markdown table. `units` contains the unit of each row."""
     lines = [
@@ -169,13 +175,12 @@ def table(results: Results, units: Mapping[str, str], *, targets: bool = True) -
         for system, samples in by_system.items():
             if not samples:
                 continue
-            values = [sample.value for sample in samples]
             conflicts = median(samples, "conflicts")
             unit = units[row]
             cells = [
                 row,
                 system,
-                f"{shown_median(samples)} ({shown(min(values))}-{shown(max(values))})",
+                shown_spread(samples),
                 unit if conflicts is None else f"{unit}; {conflicts:.2f} conflicts each",
                 shown(median(samples, "p50_ms")),
                 shown(median(samples, "p99_ms")),

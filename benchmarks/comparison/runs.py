@@ -8,6 +8,9 @@ from dataclasses import dataclass
 
 from benchmarks.comparison.report import Sample
 
+ROUNDS, SECONDS, KEYS = 3, 5.0, 1_000_000
+"""The defaults, which are also the least for figures that are published."""
+
 
 @dataclass(frozen=True)
 class Conditions:
@@ -35,12 +38,43 @@ class Run:
 def check_alike(runs: Sequence[Run]) -> None:
     """Raises ValueError unless the samples of the runs can stand in one table."""
     versions: dict[str, str] = {}
-    for run in runs:
+    for number, run in enumerate(runs):
+        if run.samples and run in runs[:number]:
+            raise ValueError("the same run is added twice")
         if run.conditions != runs[0].conditions:
             raise ValueError(f"the runs differ: {runs[0].conditions}, and {run.conditions}")
         for system, version in run.versions.items():
             if versions.setdefault(system, version) != version:
                 raise ValueError(f"the runs differ: {versions[system]}, and {version}")
+
+
+def _rounds_of(runs: Sequence[Run]) -> Counter[tuple[str, str]]:
+    """Returns the number of rounds by row and system."""
+    rounds: Counter[tuple[str, str]] = Counter()
+    for run in runs:
+        rounds.update({(row, name): run.rounds for row, by in run.samples.items() for name in by})
+    return rounds
+
+
+def check_publishable(
+    runs: Sequence[Run], needed: Iterable[tuple[str, str]], planned: Iterable[tuple[str, str]] = ()
+) -> None:
+    """Raises ValueError if runs that are alike measure less than the defaults.
+
+    `needed`: rows and systems. `planned`: those that the last run is about to measure.
+    """
+    given = runs[0].conditions
+    if given.quick or given.seconds < SECONDS or given.keys < KEYS:
+        raise ValueError(
+            f"--write needs at least --seconds {SECONDS:g} and --keys {KEYS}, without --quick"
+        )
+    rounds = _rounds_of(runs) + Counter(dict.fromkeys(planned, runs[-1].rounds))
+    if short := [cell for cell in dict.fromkeys(needed) if rounds[cell] < ROUNDS]:
+        some = "; ".join(f'"{row}" on {name} has {rounds[row, name]}' for row, name in short[:5])
+        raise ValueError(
+            f"--write needs {ROUNDS} rounds of every workload on every system, "
+            f"and lacks them for {len(short)}: {some}"
+        )
 
 
 def joined(runs: Sequence[Run], rows: Iterable[str]) -> dict[str, dict[str, list[Sample]]]:
@@ -55,9 +89,7 @@ def joined(runs: Sequence[Run], rows: Iterable[str]) -> dict[str, dict[str, list
 
 def facts_of(runs: Sequence[Run]) -> list[str]:
     """Returns the versions, the machine, and the one command that measures as much as the runs together."""
-    rounds: Counter[tuple[str, str]] = Counter()
-    for run in runs:
-        rounds.update({(row, name): run.rounds for row, by in run.samples.items() for name in by})
+    rounds = _rounds_of(runs)
     least, most = min(rounds.values(), default=0), max(rounds.values(), default=0)
     extent = f"{least} to " * (least < most) + f"{most} round" + "s" * (most != 1)
     given = runs[0].conditions

@@ -6,9 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from benchmarks.comparison.plan import units
+from benchmarks.comparison.document import BEGIN, END, write_pages
+from benchmarks.comparison.plan import cells, units
 from benchmarks.comparison.report import TARGETS, Sample, median, shown_median, verdict
-from benchmarks.comparison.runs import Conditions, Run, check_alike, facts_of, joined
+from benchmarks.comparison.runs import KEYS, SECONDS, Conditions, Run, check_alike, facts_of, joined
+from benchmarks.run import NAMES, check_writable
 
 PUT = "put, 64 callers"
 
@@ -91,3 +93,52 @@ def test_runs_under_other_conditions_are_not_joined() -> None:
     for other in (replace(run, conditions=longer), replace(run, versions={"etcd": "etcd 2"})):
         with pytest.raises(ValueError, match="the runs differ"):
             check_alike([run, other])
+
+
+@pytest.fixture
+def rounds(monkeypatch) -> list[Run]:
+    """Three runs, each with one round of everything."""
+    monkeypatch.setattr("shutil.which", lambda command: command)
+    conditions = Conditions(["2 cores"], SECONDS, KEYS, quick=False)
+    versions = {name: f"{name} 1" for name in NAMES}
+    runs = [Run(conditions, versions, "2026-01-01", 1, {}) for _ in range(3)]
+    for rate, run in zip((200, 100, 400), runs, strict=True):
+        for row, name in cells(False, KEYS):
+            run.samples.setdefault(row, {})[name] = samples(rate)
+    return runs
+
+
+@pytest.mark.parametrize("less", [{"seconds": 4.0}, {"keys": 100_000}, {"quick": True}])
+def test_shorter_or_smaller_runs_are_not_published(rounds, less) -> None:
+    runs = [replace(run, conditions=replace(run.conditions, **less)) for run in rounds]
+    with pytest.raises(ValueError, match="needs at least"):
+        check_writable(runs, [])
+
+
+def test_only_three_rounds_of_everything_are_published(rounds, monkeypatch) -> None:
+    rows, planned = list(units(False, KEYS)), replace(rounds[0], samples={})
+    check_writable(rounds, [])
+    check_writable([*rounds[:2], planned], rows)
+    for last, measured in ((planned, rows[1:]), (replace(planned, versions={"etcd": ""}), rows)):
+        with pytest.raises(ValueError, match="needs 3 rounds"):
+            check_writable([*rounds[:2], last], measured)
+    del rounds[1].samples[PUT]["etcd"]
+    with pytest.raises(ValueError, match=f'for 1: "{PUT}" on etcd has 2'):
+        check_writable(rounds, [])
+    with pytest.raises(ValueError, match="added twice"):
+        check_alike([*rounds, rounds[0]])
+    monkeypatch.setattr("shutil.which", lambda command: None)
+    with pytest.raises(ValueError, match="h2load"):
+        check_writable([replace(planned, rounds=3)], rows)
+
+
+def test_pages_state_the_run_the_spread_and_both_rows_of_the_same_client(rounds, tmp_path) -> None:
+    names = "README.md", "docs/operate/performance.md", "docs/reference/benchmarks.md"
+    for name in names:
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(BEGIN + END)
+    unit_of = units(False, KEYS)
+    write_pages(joined(rounds, unit_of), unit_of, facts_of(rounds), tmp_path)
+    pages = [(tmp_path / name).read_text() for name in names]
+    assert all("3 rounds, 5 s for each loop" in page and "200 (100-400)" in page for page in pages)
+    assert [page.count("the same client") for page in pages[:2]] == [2, 2]
