@@ -1,12 +1,15 @@
-"""Offers three nodes more than they can do: `python benchmarks/overload.py`.
+"""Offers the leader of three nodes more than it can do, on each port: `python benchmarks/overload.py`.
 
-For each kind of load, the study starts a cluster with live instances, and measures the rate that the nodes serve when
-callers wait for their answers. Then it begins requests at three times that rate, whatever becomes of them. It exits
-with 1 if there is an election, if a live instance is removed, or if a node is still slow five seconds later.
+For each kind of load, the study starts a cluster with live instances, and measures the leader's capacity with a few
+callers. Two floods follow:
 
-The load comes from one process on the same machine. If that can't begin as many requests, because the nodes don't read
-them or it lacks processor time, `offered_per_s` shows it. Requests with a socket of their own are given up when too
-many newer ones wait.
+- Thousands of patient callers wait for their answers, and ask again at once, or shortly after a refusal.
+- Impatient callers begin requests at three times the capacity, whatever becomes of them. A request with a socket of its
+  own is given up when too many newer ones wait.
+
+All rates are per second of the leader's processor time, since the load comes from a process on the same machine.
+`share` is the served rate divided by the capacity. The study exits with 1 if that is under a half, if there is an
+election, if a live instance is removed, or if a node is still slow five seconds later.
 """
 
 from __future__ import annotations
@@ -16,90 +19,132 @@ import asyncio
 import contextlib
 import json
 import multiprocessing
+import os
 import resource
 import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Sequence
-from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
+from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import uvloop
 
 from benchmarks.comparison import floods
-from benchmarks.comparison.usage import peak_resident_mib
+from benchmarks.comparison.usage import cpu_s, peak_resident_mib
 from coordinator_client import Put, aio, errors
 from tests.cluster.harness import Cluster
 
 assert sys.platform == "linux"  # as in floods.py
 
-LOADS: dict[str, tuple[Callable[[Sequence[str], floods.Ended], floods.Flood], int]] = {
-    "views": (partial(floods.Calls, floods.VIEW), 60),
-    "ranges": (partial(floods.Calls, floods.RANGE), 60),
-    "writes": (partial(floods.Calls, floods.PUT), 600),
-    "connections": (floods.Connections, 60),
-    "consul": (floods.BlockingQueries, 900),
+QUERY = f"/v1/health/service/{floods.CHANGING}?index={{index}}&wait=5s"
+LOADS: dict[str, tuple[str, floods.Flood, int]] = {
+    "views": ("client", floods.Calls(floods.VIEW), 30),
+    "ranges": ("client", floods.Calls(floods.RANGE), 30),
+    "writes": ("client", floods.Calls(floods.PUT), 300),
+    "gets": ("client", floods.Gets(reuse=True), 60),
+    "connections": ("client", floods.Gets(reuse=False), 60),
+    "rest": ("http", floods.Http(f"/api/v1/services/{floods.CHANGING}"), 60),
+    "consul": ("consul", floods.Http(QUERY), 300),
+    "eureka": ("eureka", floods.Http(f"/eureka/apps/{floods.CHANGING}"), 60),
+    "zookeeper": ("zookeeper", floods.Znodes(), 60),
+    "redis": ("redis", floods.Messages(), 60),
+    "dns": ("dns", floods.DnsDatagrams(), 60),
+    "dns-tcp": ("dns", floods.DnsStreams(), 60),
 }
-"""Each with the number of callers that keep the nodes busy."""
+"""Each with its port, and the number of callers that keep a node busy."""
 INSTANCES, LIVE, CHANGING = 1_000, 30, 10
-"""Of the service that views and ranges read; of live programs; and of the service that Consul's queries follow."""
+"""Of the service that views and ranges read; of live programs; and of the service that the gateways read."""
 CHANGE_PAUSE_S = 0.05
 CAPACITY_S = 2.0
 TICK_S = 0.005
-BEGUN_PER_TICK_MAX = 2_000
+BEGUN_PER_TICK_MAX = 100
+WAITING_MAX = 3_000
+"""Of the requests of impatient callers."""
+RETRY_S = 0.2
+SHARE_MIN = 0.5
 RECOVERY_S = 5.0
 NORMAL_S = 0.25
 """The longest time for a put, a get and a new watch together after the recovery."""
 DEFINITION = '{"address":"127.0.0.1","port":80}'
 
 
+class Callers:
+    """The callers of one flood at the node with a process id."""
+
+    def __init__(self, flood: floods.Flood, pid: int) -> None:
+        self._flood, self._pid = flood, pid
+        self._counts = Counter[str]()
+        self._patient = True
+
+    def ended(self, served: bool) -> None:
+        self._counts["served" if served else "refused"] += 1
+        if served:
+            self._ask_again()
+        elif self._patient:
+            asyncio.get_running_loop().call_later(RETRY_S, self._ask_again)
+
+    def _ask_again(self) -> None:
+        if self._patient:
+            self._flood.begin()
+
+    async def add_patient(self, count: int) -> None:
+        for number in range(count):
+            self._flood.begin()
+            if number % 20 == 0:
+                await asyncio.sleep(TICK_S)
+
+    async def be_impatient(self, per_cpu_s: float) -> None:
+        """Begins requests for ever; fewer if this process can't keep up."""
+        self._patient, used_s, due = False, cpu_s([self._pid]), 0.0
+        while True:
+            await asyncio.sleep(0 if due >= 1 else TICK_S)
+            before_s, used_s = used_s, cpu_s([self._pid])
+            due = min(due + per_cpu_s * (used_s - before_s), WAITING_MAX)
+            for _ in range(min(int(due), BEGUN_PER_TICK_MAX)):
+                self._flood.begin()
+                due -= 1
+            self._counts["given_up"] += self._flood.give_up(WAITING_MAX)
+
+    async def rates(self, seconds: float) -> dict[str, float]:
+        """Lets the load settle for half of this time, and then measures for all of it."""
+        await asyncio.sleep(seconds / 2)
+        self._counts = Counter(served=0, refused=0)
+        began, before_s = time.monotonic(), cpu_s([self._pid])
+        await asyncio.sleep(seconds)
+        used_s = max(cpu_s([self._pid]) - before_s, TICK_S)
+        rates = {name: round(count / used_s) for name, count in self._counts.items()}
+        return {**rates, "cores": round(used_s / (time.monotonic() - began), 2)}
+
+
 async def offer(
-    load: str, addresses: list[str], seconds: float, factor: float, pipe: Connection
+    load: str, address: str, pid: int, options: argparse.Namespace, pipe: Connection
 ) -> None:
     """Sends the figures when the load ends. The requests stay open until the process is ended."""
-    counts, waiting = Counter[bool](), True
-
-    def ended(served: bool) -> None:
-        counts[served] += 1
-        if waiting:
-            flood.begin()
-
-    make, callers = LOADS[load]
-    flood = make(addresses, ended)
-    await flood.open()
-    for _ in range(callers):
-        flood.begin()
-    await asyncio.sleep(CAPACITY_S / 2)
-    counts.clear()
-    began = time.monotonic()
-    await asyncio.sleep(CAPACITY_S)
-    capacity, waiting = counts[True] / (time.monotonic() - began), False
-    counts.clear()
-    began, due, offered = time.monotonic(), 0, 0
-    while (passed_s := time.monotonic() - began) < seconds:
-        before, due = due, round(factor * capacity * passed_s)
-        offered += sum(flood.begin() for _ in range(min(due - before, BEGUN_PER_TICK_MAX)))
-        await asyncio.sleep(TICK_S)
-    rates = {"offered": offered, "served": counts[True], "refused": counts[False]}
-    rates["given_up"] = flood.given_up
-    pipe.send(
-        {"capacity_per_s": round(capacity)}
-        | {f"{name}_per_s": round(count / passed_s) for name, count in rates.items()}
-    )
+    _, flood, few = LOADS[load]
+    callers = Callers(flood, pid)
+    await flood.open(address, callers.ended)
+    await callers.add_patient(few)
+    capacity = (await callers.rates(CAPACITY_S))["served"]
+    await callers.add_patient(options.callers - few)
+    found = {"patient": await callers.rates(options.seconds)}
+    task = asyncio.create_task(callers.be_impatient(options.factor * capacity))
+    found["impatient"] = await callers.rates(options.seconds)
+    task.cancel()
+    for rates in found.values():
+        rates["share"] = round(rates["served"] / capacity, 2) if capacity else 0
+    pipe.send({"capacity": capacity, **found})
     await asyncio.Event().wait()
 
 
-def run_offer(
-    load: str, addresses: list[str], seconds: float, factor: float, pipe: Connection
-) -> None:
+def run_offer(*arguments: Any) -> None:
     """The process that offers the load."""
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    uvloop.run(offer(load, addresses, seconds, factor, pipe))
+    uvloop.run(offer(*arguments))
 
 
 async def fill(client: aio.Client, service: str, count: int) -> None:
@@ -148,7 +193,7 @@ def term_of(cluster: Cluster) -> int:
     return max(status.term for status in cluster.statuses().values())
 
 
-async def measure(cluster: Cluster, load: str, seconds: float, factor: float) -> dict[str, float]:
+async def measure(cluster: Cluster, load: str, options: argparse.Namespace) -> dict[str, Any]:
     """Returns the figures of one kind of load."""
     endpoints, waits_s = cluster.endpoints, list[float]()
     async with contextlib.AsyncExitStack() as stack:
@@ -163,12 +208,13 @@ async def measure(cluster: Cluster, load: str, seconds: float, factor: float) ->
 
         context = multiprocessing.get_context("spawn")
         pipe, other = context.Pipe()
-        addresses = [n.gateways["consul"] if load == "consul" else n.client for n in cluster.nodes]
-        process = context.Process(target=run_offer, args=(load, addresses, seconds, factor, other))
+        leader = cluster.nodes[await asyncio.to_thread(cluster.leader) - 1]
+        arguments = load, leader.addresses[LOADS[load][0]], leader.pid, options, other
+        process = context.Process(target=run_offer, args=arguments)
         process.start()
         stack.callback(process.kill)
         other.close()
-        figures: dict[str, float] = await asyncio.to_thread(pipe.recv)
+        figures: dict[str, Any] = await asyncio.to_thread(pipe.recv)
 
         await asyncio.sleep(RECOVERY_S)
         after_s = max([await answer_s(endpoint) for endpoint in endpoints])
@@ -181,30 +227,46 @@ async def measure(cluster: Cluster, load: str, seconds: float, factor: float) ->
         }
 
 
+def limit_connections(flooded: str) -> None:
+    """Leaves the open files to one port. With too few for all, a node would lower all its limits."""
+    for port in ("client", "http", "consul", "eureka", "zookeeper", "redis"):
+        name = f"COORDINATOR_LIMITS_{port.upper()}_CONNECTIONS_MAX".replace("CLIENT_", "")
+        if port == flooded:
+            os.environ.pop(name, None)
+        else:
+            os.environ[name] = "200"
+
+
 def main() -> None:
     """Prints a line for each kind of load; exits with 1 if one misses a target."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument(
         "loads", nargs="*", metavar="LOAD", help=f"{', '.join(LOADS)}; default: all"
     )
-    parser.add_argument("--seconds", type=float, default=60.0, help="how long each load lasts")
+    parser.add_argument("--seconds", type=float, default=15.0, help="how long a flood is measured")
+    parser.add_argument("--callers", type=int, default=6_000, help="the number of patient callers")
     parser.add_argument(
-        "--factor", type=float, default=3.0, help="times the rate that the nodes serve"
+        "--factor",
+        type=float,
+        default=3.0,
+        help="impatient callers offer so many times the capacity",
     )
     options = parser.parse_args()
     if unknown := set(options.loads) - set(LOADS):
         parser.error(f"no such load: {', '.join(sorted(unknown))}")
     missed = False
     for load in options.loads or LOADS:
+        limit_connections(LOADS[load][0])
         with tempfile.TemporaryDirectory() as folder:
             cluster = Cluster(Path(folder) / "cluster")
             try:
                 cluster.start(3)
-                found = uvloop.run(measure(cluster, load, options.seconds, options.factor))
+                found = uvloop.run(measure(cluster, load, options))
             finally:
                 cluster.close()
         print(json.dumps({"load": load} | found), flush=True)
-        missed |= bool(found["elections"] or found["removed"]) or not found["capacity_per_s"]
+        missed |= bool(found["elections"] or found["removed"])
+        missed |= min(found[each]["share"] for each in ("patient", "impatient")) < SHARE_MIN
         missed |= found["answer_after_s"] > NORMAL_S
     sys.exit(missed)
 

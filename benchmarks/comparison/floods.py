@@ -13,9 +13,12 @@ import socket
 import struct
 import sys
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import cast
 
+import dns.message
+
+from benchmarks.comparison.zookeeper_client import GET_DATA
 from coordinator_client._shared.http2 import frames
 from coordinator_client._shared.http2.errors import ErrorCode
 from coordinator_client._shared.http2.header_compression import encode_block
@@ -30,8 +33,6 @@ LARGE, CHANGING = "large", "changing"
 CONNECTIONS = 30
 UNSENT_BYTES_MAX = 1 << 20
 """A connection with more to send gets no further request."""
-SOCKETS_MAX = 3_000
-"""Of a flood that needs one for each request. With more, it gives up the oldest, as an impatient caller does."""
 SMALL_BYTES_MAX = 200
 """Longer messages of a watch are parts of its snapshot."""
 
@@ -49,6 +50,8 @@ _INDEX = re.compile(rb"x-consul-index: (\d+)")
 
 Ended = Callable[[bool], None]
 """Called for each request, with whether it was served."""
+Outcome = tuple[bool, bool] | None
+"""Whether a request was served, and whether its socket is used again; None: more must arrive."""
 
 
 class Call:
@@ -177,34 +180,33 @@ class _Http2(asyncio.Protocol):
 
 
 class Flood:
-    """Requests of one kind, to all nodes in turn."""
+    """Requests of one kind to one port."""
 
-    def __init__(self, addresses: Sequence[str], ended: Ended) -> None:
-        parts = (address.rpartition(":") for address in addresses)
-        self._addresses = itertools.cycle([(host, int(port)) for host, _, port in parts])
-        self._ended = ended
-        self.given_up = 0
-        """Requests whose answer was not awaited any longer."""
-
-    async def open(self) -> None:
+    async def open(self, address: str, ended: Ended) -> None:
         """Prepares what requests share."""
+        host, _, port = address.rpartition(":")
+        self._address, self._ended = (host, int(port)), ended
 
     def begin(self) -> bool:
-        """Begins a request; returns False if the nodes don't read what was sent before."""
+        """Begins a request; returns False if the node doesn't read what was sent before."""
         raise NotImplementedError
+
+    def give_up(self, waiting_max: int) -> int:
+        """Closes the sockets of the oldest unanswered requests, if each has its own; returns how many."""
+        return 0
 
 
 class Calls(Flood):
-    """A gRPC call on connections that stay open."""
+    """A gRPC call on a few connections that all callers share."""
 
-    def __init__(self, call: Call, addresses: Sequence[str], ended: Ended) -> None:
-        super().__init__(addresses, ended)
+    def __init__(self, call: Call) -> None:
         self._call = call
 
-    async def open(self) -> None:
+    async def open(self, address: str, ended: Ended) -> None:
+        await super().open(address, ended)
         connect, made = asyncio.get_running_loop().create_connection, []
-        for address in itertools.islice(self._addresses, CONNECTIONS):
-            made.append((await connect(lambda: _Http2(self._call, self._ended), *address))[1])
+        for _ in range(CONNECTIONS):
+            made.append((await connect(lambda: _Http2(self._call, ended), *self._address))[1])
         self._connections = itertools.cycle(made)
 
     def begin(self) -> bool:
@@ -212,41 +214,51 @@ class Calls(Flood):
 
 
 class _Exchange:
-    """A request on a socket of its own."""
+    """A request on a socket of its own, which has carried `earlier` ones."""
 
-    __slots__ = ("received", "socket", "unsent")
+    __slots__ = ("earlier", "received", "socket", "unsent")
 
-    def __init__(self, connection: socket.socket, request: bytes) -> None:
-        self.socket, self.unsent, self.received = connection, request, b""
+    def __init__(self, connection: socket.socket, earlier: int, request: bytes) -> None:
+        self.socket, self.earlier, self.unsent, self.received = connection, earlier, request, b""
 
 
 class _SocketFlood(Flood):
-    """Requests that need a socket each. It uses plain ones, as asyncio's transports cost as much as a node's answer."""
+    """Requests that need a socket each: an idle one, or else a new one.
 
-    async def open(self) -> None:
+    It uses plain sockets, as asyncio's transports cost as much as a node's answer.
+    """
+
+    _KIND = socket.SOCK_STREAM
+
+    async def open(self, address: str, ended: Ended) -> None:
+        await super().open(address, ended)
         self._poll = select.epoll()
         self._waiting: OrderedDict[int, _Exchange] = OrderedDict()
-        self._idle: list[socket.socket] = []
+        self._idle: list[tuple[socket.socket, int]] = []
         asyncio.get_running_loop().add_reader(self._poll.fileno(), self._serve)
 
-    def _request(self) -> bytes:
+    def _request(self, earlier: int) -> bytes:
         raise NotImplementedError
 
-    def _outcome(self, received: bytes) -> tuple[bool, bool] | None:
-        """Returns whether the request was served, and whether its socket is used again; None: more must arrive."""
+    def _outcome(self, received: bytes) -> Outcome:
         raise NotImplementedError
+
+    def give_up(self, waiting_max: int) -> int:
+        self._serve()  # An answer that has arrived counts, however late this process is.
+        excess = max(len(self._waiting) - waiting_max, 0)
+        for _ in range(excess):
+            self._waiting.popitem(last=False)[1].socket.close()
+        return excess
 
     def begin(self) -> bool:
-        if len(self._waiting) >= SOCKETS_MAX:
-            self._waiting.popitem(last=False)[1].socket.close()
-            self.given_up += 1
         if self._idle:
-            connection = self._idle.pop()
+            connection, earlier = self._idle.pop()
         else:
-            connection = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+            connection, earlier = socket.socket(type=self._KIND | socket.SOCK_NONBLOCK), 0
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
-            connection.connect_ex(next(self._addresses))
-        exchange = self._waiting[connection.fileno()] = _Exchange(connection, self._request())
+            connection.connect_ex(self._address)
+        exchange = _Exchange(connection, earlier, self._request(earlier))
+        self._waiting[connection.fileno()] = exchange
         try:
             self._send(exchange)
         except OSError:
@@ -261,7 +273,7 @@ class _SocketFlood(Flood):
 
     def _serve(self) -> None:
         ended = []
-        for number, _ in self._poll.poll(0):
+        for number, _ in self._poll.poll(0, len(self._waiting) + 1):
             exchange = self._waiting[number]
             if (outcome := self._continue(exchange)) is None:
                 continue
@@ -269,7 +281,7 @@ class _SocketFlood(Flood):
             served, reusable = outcome
             if reusable:
                 self._poll.unregister(number)
-                self._idle.append(exchange.socket)
+                self._idle.append((exchange.socket, exchange.earlier + 1))
             else:
                 exchange.socket.close()
             ended.append(served)
@@ -277,7 +289,7 @@ class _SocketFlood(Flood):
         for served in ended:
             self._ended(served)
 
-    def _continue(self, exchange: _Exchange) -> tuple[bool, bool] | None:
+    def _continue(self, exchange: _Exchange) -> Outcome:
         try:
             if exchange.unsent:
                 self._send(exchange)
@@ -290,37 +302,37 @@ class _SocketFlood(Flood):
         return self._outcome(exchange.received) if data else (False, False)
 
 
-class Connections(_SocketFlood):
-    """A new connection for each get."""
+class Gets(_SocketFlood):
+    """Gets over gRPC. Without `reuse`, each has a new connection."""
 
-    _REQUEST = _GREETING + GET.on(1)
+    def __init__(self, *, reuse: bool) -> None:
+        self._reuse = reuse
 
-    def _request(self) -> bytes:
-        return self._REQUEST
+    def _request(self, earlier: int) -> bytes:
+        return (b"" if earlier else _GREETING + frames.SETTINGS_ACK) + GET.on(2 * earlier + 1)
 
-    def _outcome(self, received: bytes) -> tuple[bool, bool] | None:
-        position = 0
+    def _outcome(self, received: bytes) -> Outcome:
+        position, served = 0, False
         while len(received) - position >= frames.FRAME_HEADER_SIZE_BYTES:
             word, flags, stream_id = frames.FRAME_HEADER.unpack_from(received, position)
             position += frames.FRAME_HEADER_SIZE_BYTES + (word >> 8)
-            kind = word & 0xFF
-            if stream_id and (
-                kind in (frames.DATA, frames.RST_STREAM) or flags & frames.END_STREAM
-            ):
-                return kind == frames.DATA, False
+            served |= word & 0xFF == frames.DATA
+            if stream_id and (word & 0xFF == frames.RST_STREAM or flags & frames.END_STREAM):
+                return served, self._reuse and position <= len(received)
         return None
 
 
-class BlockingQueries(_SocketFlood):
-    """Consul's queries for the next change of a service, each on an idle connection or a new one."""
+class Http(_SocketFlood):
+    """GET of a path, in which `{index}` stands for the latest index that Consul's API has returned."""
 
-    _index = 1
+    def __init__(self, path: str) -> None:
+        self._path, self._index = path, 1
 
-    def _request(self) -> bytes:
-        path = f"/v1/health/service/{CHANGING}?index={self._index}&wait=5s"
+    def _request(self, earlier: int) -> bytes:
+        path = self._path.format(index=self._index)
         return f"GET {path} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n".encode()
 
-    def _outcome(self, received: bytes) -> tuple[bool, bool] | None:
+    def _outcome(self, received: bytes) -> Outcome:
         if (end := received.find(b"\r\n\r\n")) < 0:
             return None
         head = received[:end].lower()
@@ -330,3 +342,58 @@ class BlockingQueries(_SocketFlood):
         if index := _INDEX.search(head):
             self._index = max(self._index, int(index[1]))
         return head.startswith(b"http/1.1 200"), bool(length) and b"connection: close" not in head
+
+
+class Znodes(_SocketFlood):
+    """Reads of ZooKeeper's root. Each connection opens a session."""
+
+    _CONNECT = struct.pack("!iiqiqi16s?", 45, 0, 0, 30_000, 0, 16, bytes(16), False)
+    _READ = struct.pack("!iiii1s?", 14, 1, GET_DATA, 1, b"/", False)
+
+    def _request(self, earlier: int) -> bytes:
+        return self._READ if earlier else self._CONNECT + self._READ
+
+    def _outcome(self, received: bytes) -> Outcome:
+        while len(received) >= (end := 4 + int.from_bytes(received[:4])):
+            xid, _, error = struct.unpack_from("!iqi", received, 4)
+            if xid == 1:
+                return not error, True
+            received = received[end:]
+        return None
+
+
+class Messages(_SocketFlood):
+    """Redis's PUBLISH."""
+
+    def _request(self, earlier: int) -> bytes:
+        return b"*3\r\n$7\r\nPUBLISH\r\n$5\r\nflood\r\n$1\r\nx\r\n"
+
+    def _outcome(self, received: bytes) -> Outcome:
+        served = received.startswith(b":")
+        return (served, served) if received.endswith(b"\r\n") else None
+
+
+class DnsDatagrams(_SocketFlood):
+    """Queries for the addresses of a service, over UDP."""
+
+    _KIND = socket.SOCK_DGRAM
+    _QUERY = dns.message.make_query(f"{CHANGING}.service.coordinator.", "A").to_wire()
+
+    def _request(self, earlier: int) -> bytes:
+        return self._QUERY
+
+    def _outcome(self, received: bytes) -> Outcome:
+        return not received[3] & 0xF, True
+
+
+class DnsStreams(DnsDatagrams):
+    """The same over TCP."""
+
+    _KIND = socket.SOCK_STREAM
+
+    def _request(self, earlier: int) -> bytes:
+        return len(self._QUERY).to_bytes(2) + self._QUERY
+
+    def _outcome(self, received: bytes) -> Outcome:
+        whole = len(received) >= 2 + int.from_bytes(received[:2])
+        return super()._outcome(received[2:]) if whole else None
