@@ -25,6 +25,7 @@ from coordinator.catalog.index import Index
 from coordinator.catalog.instances import ROOT, Instance
 from coordinator.catalog.subscriptions import revoked
 from coordinator.errors import RequestError, Status
+from coordinator.work.lock import TurnLock
 from coordinator.work.scheduler import Kind, current_scheduler
 from coordinator.work.steps import Pace
 from coordinator_client._shared.service_rules import usable as usable
@@ -97,7 +98,7 @@ class EndpointList:
         """What the service published when the endpoints were last chosen."""
         self.rendered: dict[Hashable, object] = {}
         """A cache for interfaces, shared by all followers of this list."""
-        self._lock = asyncio.Lock()
+        self._lock = TurnLock()
         self._pieces: dict[Encoder, dict[str, tuple[Instance, bytes]]] = (
             {} if former is None else former._pieces
         )
@@ -105,7 +106,9 @@ class EndpointList:
 
     async def encoded(self, encode: Encoder, user: str, separator: bytes = b"") -> bytes:
         """Returns all endpoints, each encoded by a function. The first caller does the work, in slices."""
-        async with self._lock:
+        if isinstance(known := self.rendered.get(encode), bytes):
+            return known
+        async with self._lock.held(user):
             known = self.rendered.get(encode)
             if not isinstance(known, bytes):
                 old, new, pace = self._pieces.get(encode, {}), {}, Pace(user)

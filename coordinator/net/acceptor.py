@@ -24,6 +24,8 @@ WAIT_S_MAX = 0.1
 """From then on, until the queue is empty, connections that have waited for longer are refused."""
 REFUSED_PER_TURN = 256
 """Each takes four system calls."""
+SHORT_BACKLOG = 128
+"""The length of the queue while refusing is too slow. The system then ignores further attempts, at no cost."""
 REQUEST_BYTES_MAX = 16 * 1024
 """So much is read from a refused connection: closing it with unread input would reset it, and lose the refusal."""
 TLS_HANDSHAKE = b"\x16"
@@ -65,6 +67,7 @@ class Acceptor:
         timeout_s: float,
         full: Excess,
         *,
+        backlog: int,
         http2: bool = True,
         refusal: bytes = b"",
         try_again: Callable[[bytes], bytes] | None = None,
@@ -75,6 +78,7 @@ class Acceptor:
         `full`: for the log, about a connection beyond the limit. `refusal`: sent to its client, if there is no TLS.
         `http2`: offer HTTP/2 in the handshake. `try_again` returns the reply to the input of a connection that has
         waited for too long; None: `refusal`. `busy` returns whether requests of accepted connections are waiting.
+        `backlog`: the length of the socket's queue.
         """
         self._busy = busy
         self._try_again = try_again or (lambda _: refusal)
@@ -85,6 +89,11 @@ class Acceptor:
         """How many of the connections that waited at that time still do."""
         self.refused_at = -math.inf
         """When a connection was last refused for having waited too long."""
+        self._refused = 0
+        """How many were refused since the last break of `STANDING_S`."""
+        self._backlog = backlog
+        self._shortened: asyncio.TimerHandle | None = None
+        """Runs while the queue has the length `SHORT_BACKLOG`."""
         self._full = full
         self._http2 = http2
         self._refusal = refusal if encryption is None else b""
@@ -113,12 +122,15 @@ class Acceptor:
 
     def _refuse_marked(self, now: float) -> None:
         """Without this, each client might give up just before its turn, and none would be served."""
+        if now - self.refused_at >= STANDING_S:
+            self._refused = 0
         for _ in range(min(self._marked, REFUSED_PER_TURN)):
             try:
                 accepted, _address = self._socket.accept()
             except OSError:
                 return
             self._marked, self.refused_at = self._marked - 1, now
+            self._refused += 1
             with accepted, contextlib.suppress(OSError):
                 accepted.setblocking(False)
                 received = accepted.recv(REQUEST_BYTES_MAX)
@@ -139,8 +151,7 @@ class Acceptor:
                 self._retry = self._loop.call_later(RETRY_S, self._listen)
                 return
             self._marked -= 1
-            if not self._sheds and now - self._standing_since > STANDING_S:
-                self._sheds = has_given_up(accepted)
+            self._notice_flood(accepted, now)
             accepted.setblocking(False)
             connection = self._make_connection()
             if not connection.register():
@@ -151,6 +162,23 @@ class Acceptor:
             task = self._loop.create_task(self._establish(accepted, connection))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
+
+    def _notice_flood(self, accepted: socket.socket, now: float) -> None:
+        # A flood is not over just because refusals have emptied the queue.
+        refuses = now - self.refused_at < STANDING_S
+        if (refuses or now - self._standing_since > STANDING_S) and has_given_up(accepted):
+            self._sheds = True
+            # After a whole queue of refusals, this client came while they went on, and they did not help it.
+            if refuses and self._refused >= self._backlog and self._shortened is None:
+                self._socket.listen(SHORT_BACKLOG)
+                self._shortened = self._loop.call_later(STANDING_S, self._lengthen)
+
+    def _lengthen(self) -> None:
+        if self._loop.time() - self.refused_at < STANDING_S or waiting_connections(self._socket):
+            self._shortened = self._loop.call_later(STANDING_S, self._lengthen)
+        else:
+            self._shortened = None
+            self._socket.listen(self._backlog)
 
     async def _establish(self, accepted: socket.socket, connection: Accepted) -> None:
         try:
@@ -192,8 +220,9 @@ class Acceptor:
 
     def stop_accepting(self) -> None:
         """Accepts no more connections; handshakes in progress go on."""
-        if self._retry is not None:
-            self._retry.cancel()
+        for timer in (self._retry, self._shortened):
+            if timer is not None:
+                timer.cancel()
         self._loop.remove_reader(self._socket)
 
     def close(self) -> None:

@@ -174,6 +174,7 @@ class MemberNode:
         self._client_address = client_address
         self._loop = asyncio.get_running_loop()
         self._scheduler = current_scheduler()
+        self._scheduler.fit_to_elections(timing.election_timeout_ms_min / 1000)
         self._started_at = self._loop.time()
         self.shares = Shares(self.state)
         self._admission = Admission(self.state, limits, self.shares, LEAST_SHARE)

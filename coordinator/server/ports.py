@@ -181,6 +181,7 @@ class TcpPort:
                     self.encryption,
                     self.greeting_s,
                     self.users.full,
+                    backlog=BACKLOG,
                     http2=False,
                     refusal=self.endpoint.refusal,
                     busy=lambda: bool(current_scheduler().queues),

@@ -174,7 +174,8 @@ class HttpSite:
             raise self._freshness.error()
         client = await self._identify(request, user)
         reads = reads or request.method == hdrs.METH_GET
-        self._scheduler.admit(client.node.user, reads=reads, begun=False)
+        if self._scheduler.queues:
+            await self._scheduler.refuse_slowly(client.node.user, reads=reads)
         if not self._scheduler.has_time():
             await self._scheduler.turn(client.node.user, Kind.REQUESTS)
         client.accepts_stale = stale

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import enum
+import math
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from contextvars import Context, copy_context
@@ -25,6 +26,11 @@ from coordinator.thresholds import LAG_S
 
 TURN_S = 0.004
 """The budget of a turn. A piece of work that has begun is not interrupted."""
+BACKLOG_FACTOR = 3
+"""While admitted requests pile up, the budget is so many times what the rest of the turn took."""
+TURN_S_MAX = 0.04
+TURNS_PER_ELECTION = 15
+"""The budget grows to at most that time, and at most this part of the shortest election timeout."""
 SLICE_S = 0.002
 """How long one queue is served before the next one."""
 OVERRUN_S = 0.016
@@ -34,6 +40,8 @@ READ_WAIT_S_MAX = 1.0
 """A user's new reads and watches are refused while they would have to wait for longer."""
 WAIT_S_MAX = 2.5
 """The same for all of its requests."""
+EXCESS_PER_SLICE = 4
+"""A slice refuses only so many requests, as most of their cost comes later, when their callers ask again."""
 
 DELAY_S_MAX = 0.05
 """Other work and pauses of the process count as delaying a slice by no more than this."""
@@ -62,14 +70,23 @@ class Kind(enum.IntEnum):
     """Sending new changes to a subscriber."""
     LONG = enum.auto()
     """Slices of listings, snapshots, replays and other long work."""
+    LOCKED = enum.auto()
+    """Continuing with a `TurnLock` that has become free."""
+    EXCESS_READS = enum.auto()
+    """Refusing a read; see `Scheduler.refuse_slowly`."""
+    EXCESS_WRITES = enum.auto()
+    """Refusing another request, which may be a keep-alive."""
 
 
+_EXCESS = (Kind.EXCESS_READS, Kind.EXCESS_WRITES)
 _OF_READS = (Kind.READS, Kind.LONG)
 _AHEAD = {
     Kind.REQUESTS: (Kind.REQUESTS, *_OF_READS),
     Kind.WATCHES: (Kind.WATCHES, Kind.RESUMED, *_OF_READS),
 }
 """The queues that a new call may have to pass, by its first one."""
+_BACKLOG_S = {Kind.REQUESTS: LAG_S, Kind.READS: LAG_S, Kind.LONG: READ_WAIT_S_MAX / 2}
+"""The waits from which the budget grows. Not for watches: when a crowd returns, its keep-alives come first."""
 
 
 class Turn(asyncio.Future[ValueT]):
@@ -143,8 +160,15 @@ class Scheduler:
         self._ends_at = 0.0
         self._budget_given = False
         """Whether the budget that ends at `_ends_at` may have begun in this turn of the loop."""
+        self._budget_s_max = TURN_S_MAX
+        self._left_at = 0.0
+        """When the queues were last served."""
         self.worked_s = 0.0
         """A clock that only runs while the queues are served."""
+
+    def fit_to_elections(self, timeout_s: float) -> None:
+        """Keeps the budget far below the shortest election timeout."""
+        self._budget_s_max = min(timeout_s / TURNS_PER_ELECTION, TURN_S_MAX)
 
     def has_time(self) -> bool:
         """Returns whether a piece of work may begin at once."""
@@ -173,7 +197,14 @@ class Scheduler:
         """Queues a future that has waited for something else so far. It gets the result `value`."""
         if self._later is not None:
             self._later.append((user, kind, turn, value))
-            return
+        else:
+            self._add(user, kind, turn, value)
+
+    def hand_over(self, turn: Turn[None], user: str) -> None:
+        """Queues the next holder of a lock, which may still run in this turn of the loop."""
+        self._add(user, Kind.LOCKED, turn, None)
+
+    def _add(self, user: str, kind: Kind, turn: Turn[ValueT], value: ValueT) -> None:
         turn.value = value
         queue = self.queues.get((user, kind))
         if queue is None:
@@ -183,14 +214,20 @@ class Scheduler:
 
     # --- too much work ------------------------------------------------------------------------------
 
-    def admit(self, user: str, *, reads: bool = False, begun: bool = True) -> None:
-        """Raises RequestError if a new request would wait for too long. Call it before the request has any effect.
-
-        `begun` False: a read still has to pass the queue of new requests.
-        """
-        wait_ms = self.retry_after_ms(user, reads=reads)
-        if wait_ms := wait_ms or (self.retry_after_ms(user) if reads and not begun else 0):
+    def admit(self, user: str, *, reads: bool = False) -> None:
+        """Raises RequestError if a new request would wait for too long. Call it before the request has any effect."""
+        if wait_ms := self.retry_after_ms(user, reads=reads):
             raise overloaded(wait_ms)
+
+    async def refuse_slowly(self, user: str, *, reads: bool) -> None:
+        """Like `admit`, for a request that has yet to pass the queue of new ones, and that occupies its connection.
+
+        The refusal waits for its turn. Otherwise, callers that ask again at once would take all the time.
+        """
+        if self.retry_after_ms(user, reads=reads) or self.retry_after_ms(user):
+            await self.turn(user, Kind.EXCESS_READS if reads else Kind.EXCESS_WRITES)
+            self.admit(user, reads=reads)
+            self.admit(user)
 
     def retry_after_ms(self, user: str, start: Kind = Kind.REQUESTS, *, reads: bool = False) -> int:
         """Returns when a new request should be sent again; 0: it may wait here. `start`: its first queue."""
@@ -208,7 +245,7 @@ class Scheduler:
         """Whether keep-alives may be late or refused that come over HTTP, or behind much else on their connection."""
         return any(
             kind is Kind.INPUT
-            or (kind in (Kind.REQUESTS, Kind.WATCHES) and queue.wait_s > LAG_S)
+            or (kind in (Kind.REQUESTS, Kind.WATCHES, Kind.EXCESS_WRITES) and queue.wait_s > LAG_S)
             or (kind in _OF_READS and queue.wait_s > WAIT_S_MAX)
             for (_, kind), queue in self.queues.items()
         )
@@ -225,25 +262,37 @@ class Scheduler:
         queues = self.queues
         if queues:
             now = perf_counter()
-            self._ends_at, self._budget_given = now + TURN_S, True
+            self._ends_at, self._budget_given = now + self._budget_s(now), True
             later = self._later = []
             try:
                 while queues and now < self._ends_at:
                     now = self._serve_next(now)
             finally:
-                self._later = None
+                self._later, self._left_at = None, now
                 for each in later:
-                    self.release(*each)
+                    self._add(*each)
                 if queues:
                     self._schedule()
+            # What is left of a grown budget is not for new input.
+            self._ends_at = min(self._ends_at, now + TURN_S)
         self._budget_given = bool(queues)
+
+    def _budget_s(self, now: float) -> float:
+        """Accepting, parsing and refusing happen outside of the queues, and must not take most of the time."""
+        grown_s = min(BACKLOG_FACTOR * (now - self._left_at), self._budget_s_max)
+        grows = grown_s > TURN_S and any(
+            queue.wait_s > _BACKLOG_S.get(kind, math.inf)
+            for (_, kind), queue in self.queues.items()
+        )
+        return grown_s if grows else TURN_S
 
     def _serve_next(self, began: float) -> float:
         """Gives the next queue its slice; returns the time at its end."""
         key, queue = next(iter(self.queues.items()))
         turns, pieces = queue.turns, 0
         now, ends_at = began, min(began + SLICE_S, self._ends_at)
-        while turns and now < ends_at:
+        pieces_max = EXCESS_PER_SLICE if key[1] in _EXCESS else math.inf
+        while turns and now < ends_at and pieces < pieces_max:
             try:
                 turns.popleft().give()
             except Exception as error:

@@ -24,6 +24,7 @@ from coordinator.gateways.kit.bodies import PART_SIZE_BYTES, Body
 from coordinator.node.reads.watches import Filter, Watcher
 from coordinator.state.accounts import Concerned
 from coordinator.state.commands import Selector
+from coordinator.work.lock import TurnLock
 from coordinator.work.scheduler import Kind, Turn, current_scheduler
 from coordinator.work.steps import Pace
 
@@ -127,7 +128,7 @@ class Answer:
         elif isinstance(document, LongList):
             document = Pieces(document.parts(), document.around)
         if isinstance(document, Pieces):
-            self._rest, self._lock, document = document, asyncio.Lock(), document.around[0]
+            self._rest, self._lock, document = document, TurnLock(), document.around[0]
         self._body = Body(encoded(document))
         self.size_bytes = self._body.size_bytes + items * ITEM_SIZE_BYTES
         """Of what is encoded so far, and of what that is made from."""
@@ -155,7 +156,7 @@ class Answer:
             parts = self._streamed.stream(Pace(user))
             return web.Response(body=parts, status=self.status, headers=headers)
         if self._rest is not None:
-            async with self._lock:
+            async with self._lock.held(user):
                 if self._rest is not None:
                     await self._encode(self._rest, Pace(user))
         if self._failure is not None:

@@ -33,6 +33,7 @@ from coordinator.gateways.eureka.recent_changes import WHOLE_SERVICE, RecentChan
 from coordinator.gateways.interface import User
 from coordinator.gateways.kit.bodies import Body
 from coordinator.state.model import SYSTEM
+from coordinator.work.lock import TurnLock
 from coordinator.work.steps import Pace
 
 DELTA_MS = 180_000
@@ -99,9 +100,9 @@ class Registry:
         """That of all `_services`, when an update is complete."""
         self._replies: dict[Hashable, Body] = {}
         self._size_bytes = 0
-        self._lock = asyncio.Lock()
+        self._lock = TurnLock()
         """Held for all work, so that nothing changes under it, and no reply is encoded twice."""
-        self._locks = WeakValueDictionary[str, asyncio.Lock]()
+        self._locks = WeakValueDictionary[str, TurnLock]()
         """By user. Only one request of each waits for `_lock`, so users take turns."""
         self._pace = Pace(SYSTEM)
         """Not that of a user, as others wait for the same lock and the same replies."""
@@ -118,7 +119,8 @@ class Registry:
         key = self._widened(question), format, compressed, viewer, step
         if self._revision >= wanted and key in self._replies:
             return self._replies[key]
-        async with self._locks.setdefault(user.node.user, asyncio.Lock()), self._lock:
+        name = user.node.user
+        async with self._locks.setdefault(name, TurnLock()).held(name), self._lock.held(name):
             if self._accounts_revision != (accounts := self._node.state.accounts.revision):
                 self._accounts_revision, self._revision = accounts, -1
             if self._revision < wanted:

@@ -125,8 +125,12 @@ class Connection(asyncio.Protocol):
             return
         self.active_at = self._loop.time()
         self._reader.feed(data)
+        if self._scheduler.is_overrun():
+            self._schedule()
         if not self._scheduled:
             self._work()
+        elif self._reader.unread_bytes > UNREAD_BYTES:
+            self._set_reading(False)
 
     def pause_writing(self) -> None:
         self._full = True

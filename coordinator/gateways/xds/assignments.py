@@ -6,7 +6,6 @@ locality. Clients also reject a whole assignment for one host name, or one addre
 
 from __future__ import annotations
 
-import asyncio
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -16,6 +15,7 @@ from coordinator.catalog.instances import Instance
 from coordinator.gateways.xds import resources
 from coordinator.gateways.xds.reports import Reports
 from coordinator.net.protobuf import EncodedMessage
+from coordinator.work.lock import TurnLock
 from coordinator.work.steps import Pace
 from coordinator_client._shared.service_rules import WEIGHT_DEFAULT
 
@@ -77,7 +77,7 @@ class _Assignments:
 
     def __init__(self, instances: tuple[Instance, ...]) -> None:
         self._instances = instances
-        self._lock = asyncio.Lock()
+        self._lock = TurnLock()
         self._endpoints: list[_Endpoint] | None = None
         self._preferred: set[str] = set()
         """The zones with enough endpoints for their own callers."""
@@ -87,7 +87,7 @@ class _Assignments:
         return self._made.get(zone if zone in self._preferred else "")
 
     async def make(self, zone: str, user: str, reports: Reports) -> Assignment:
-        async with self._lock:
+        async with self._lock.held(user):
             if self._endpoints is None:
                 self._endpoints = await _endpoints_of(self._instances, Pace(user), reports)
                 self._preferred = _preferred(self._endpoints)

@@ -40,6 +40,7 @@ UNSENT_BYTES = 256 << 10
 """With more data on the way to a client, no further requests are read."""
 UNSENT_EVENTS_BYTES_MAX = 16 << 20
 """A client that lets more events pile up is disconnected."""
+PING_BYTES = 12
 UNREAD_BYTES = 64 << 10
 """With more data that is not read yet, the client has to wait before it sends more."""
 ANONYMOUS_FRAME_BYTES_MAX = 8 << 10
@@ -130,8 +131,13 @@ class Connection(asyncio.Protocol):
         self._frames.feed(data)
         self.heard_at = now = self._loop.time()
         self._service.sessions.touch(self.client, now)
+        if len(data) > PING_BYTES and self._scheduler.is_overrun():
+            self.schedule()
         if not self._scheduled:
             self._work()
+        elif self._frames.unread_bytes > UNREAD_BYTES and not self._paused:
+            self._paused = True
+            self._transport.pause_reading()
 
     def pause_writing(self) -> None:
         self._full = True

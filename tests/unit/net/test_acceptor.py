@@ -192,3 +192,29 @@ async def test_a_flooded_port_accepts_slowly_while_requests_wait(sheds, busy, co
                 stack.enter_context(socket.create_connection(("127.0.0.1", port)))
             one._accept_some(asyncio.get_running_loop().time())
             assert front.statistics.connections_accepted == count
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems don't report the queue")
+@pytest.mark.parametrize("impatient", [False, True])
+async def test_the_queue_is_short_while_clients_give_up_despite_refusals(monkeypatch, impatient):
+    loop: Any = asyncio.get_running_loop()
+    monkeypatch.setattr(server, "BACKLOG", 80)
+    async with serving() as (front, _, port):
+        (one,), lengths = front._acceptors, []
+        monkeypatch.setattr(socket.socket, "listen", lambda _, length: lengths.append(length))
+        # Only the first wave has to stand for a second.
+        for wait_s in (acceptor.STANDING_S, acceptor.WAIT_S_MAX):
+            for _ in range(80):
+                socket.create_connection(("127.0.0.1", port)).close()
+            one._accept()
+            loop.jump(1.1 * wait_s)
+            one._accept()
+            one._accept()
+        assert not lengths
+        with socket.create_connection(("127.0.0.1", port)) as client:
+            if impatient:
+                client.close()
+            one._accept()
+        assert lengths == [acceptor.SHORT_BACKLOG] * impatient
+        loop.jump(2 * acceptor.STANDING_S)
+        await until(lambda: lengths == [acceptor.SHORT_BACKLOG, 80] * impatient)

@@ -124,6 +124,7 @@ class FrontServer:
                 self._encryption,
                 handshake_timeout_s,
                 state.users.connections.full,
+                backlog=BACKLOG,
                 try_again=try_again,
             )
             for bound in self._sockets

@@ -1,0 +1,82 @@
+"""Many connections with a request each leave time for admitted work and for consensus, whatever their protocol."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+import pytest
+
+from coordinator.gateways.redis.requests import RequestReader
+from coordinator.gateways.zookeeper import requests
+from coordinator.gateways.zookeeper.protocol import Op
+from coordinator.server.sites import HttpSite
+from coordinator.settings.core import Limits
+from coordinator.work.scheduler import (
+    OVERRUN_S,
+    SLICE_S,
+    TURN_S,
+    WAIT_S_MAX,
+    Kind,
+    current_scheduler,
+)
+from tests.unit.gateways.consul import conftest as consul
+from tests.unit.gateways.redis import conftest as redis
+from tests.unit.gateways.zookeeper import conftest as zookeeper
+from tests.zookeeper.messages import read
+
+TURN_S_MAX = 2 * (OVERRUN_S + TURN_S)
+
+
+@pytest.mark.parametrize("method", [b"GET", pytest.param(b"PUT", marks=pytest.mark.ci)])
+async def test_refusals_over_http_leave_most_time_to_admitted_work(work_clock, monkeypatch, method):
+    refusals = []
+
+    async def ask(reader, writer) -> None:
+        with contextlib.closing(writer):
+            while True:
+                writer.write(method + b" /v1/kv/a HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+                refusals.append(await reader.readuntil(b"overloaded"))
+
+    async with consul.serving() as member:
+        streams = [await asyncio.open_connection("127.0.0.1", member.port) for _ in range(80)]
+        work_clock.charge(monkeypatch, HttpSite, "_check", SLICE_S / 5)
+        count = 200 + round(WAIT_S_MAX / SLICE_S)
+        admitted = [current_scheduler().turn("", Kind.REQUESTS) for _ in range(count)]
+        for turn in admitted:
+            turn.add_done_callback(lambda _: work_clock.spend(1.01 * SLICE_S))
+        await admitted[20]
+        callers = [asyncio.create_task(ask(*each)) for each in streams]
+        await admitted[40]
+        began = work_clock.now
+        await admitted[80]
+        share = 40 * SLICE_S / (work_clock.now - began)
+        for each in (*callers, *admitted):
+            each.cancel()
+        await asyncio.wait(callers)
+    assert share >= 0.5 and refusals
+
+
+async def test_many_redis_clients_make_no_turn_long(work_clock, monkeypatch, tmp_path):
+    async with redis.serving(tmp_path, Limits()) as members, contextlib.AsyncExitStack() as stack:
+        talks = [await stack.enter_async_context(members.talk()) for _ in range(40)]
+        await talks[-1].ask("PING")
+        work_clock.charge(monkeypatch, RequestReader, "next", SLICE_S)
+        with work_clock.turns() as turns_s:
+            for talk in talks:
+                talk.send("PING")
+            assert {await talk.read() for talk in talks} == {b"+PONG"}
+    assert max(turns_s) <= TURN_S_MAX
+
+
+async def test_many_zookeeper_clients_make_no_turn_long_and_no_ping_wait(work_clock, monkeypatch):
+    async with zookeeper.serving() as members:
+        *talks, quiet = [await members.connect() for _ in range(40)]
+        work_clock.charge(monkeypatch, requests, "decode_header", TURN_S)
+        with work_clock.turns() as turns_s:
+            for talk in talks:
+                talk.send(read(Op.GET_DATA, b"/"))
+            assert (await quiet.ask((Op.PING, b""))).error == 0
+            assert current_scheduler().queues
+            assert {(await talk.read()).error for talk in talks} == {0}
+    assert max(turns_s) <= TURN_S_MAX
