@@ -41,6 +41,7 @@ async def test_refusals_over_http_leave_most_time_to_admitted_work(work_clock, m
     async with consul.serving() as member:
         streams = [await asyncio.open_connection("127.0.0.1", member.port) for _ in range(80)]
         work_clock.charge(monkeypatch, HttpSite, "_check", SLICE_S / 5)
+        current_scheduler().fit_to_elections(TURN_S)  # The budget must not need to grow.
         count = 200 + round(WAIT_S_MAX / SLICE_S)
         admitted = [current_scheduler().turn("", Kind.REQUESTS) for _ in range(count)]
         for turn in admitted:
