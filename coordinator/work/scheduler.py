@@ -85,7 +85,12 @@ _AHEAD = {
     Kind.WATCHES: (Kind.WATCHES, Kind.RESUMED, *_OF_READS),
 }
 """The queues that a new call may have to pass, by its first one."""
-_BACKLOG_S = {Kind.REQUESTS: LAG_S, Kind.READS: LAG_S, Kind.LONG: READ_WAIT_S_MAX / 2}
+_BACKLOG_S = {
+    Kind.INPUT: READ_WAIT_S_MAX,
+    Kind.REQUESTS: LAG_S,
+    Kind.READS: LAG_S,
+    Kind.LONG: READ_WAIT_S_MAX / 2,
+}
 """The waits from which the budget grows. Not for watches: when a crowd returns, its keep-alives come first."""
 
 
@@ -235,10 +240,14 @@ class Scheduler:
             return 0
         kinds, most_s = (_OF_READS, READ_WAIT_S_MAX) if reads else (_AHEAD[start], WAIT_S_MAX)
         for kind in kinds:
-            queue = self.queues.get((user, kind))
-            if queue is not None and (wait_s := queue.wait_s) > most_s:
+            if (wait_s := self.wait_s(user, kind)) > most_s:
                 return round(1000 * wait_s)
         return 0
+
+    def wait_s(self, user: str, kind: Kind) -> float:
+        """Returns how long new work would wait in a queue."""
+        queue = self.queues.get((user, kind))
+        return 0.0 if queue is None else queue.wait_s
 
     @property
     def delays_requests(self) -> bool:

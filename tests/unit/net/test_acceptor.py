@@ -17,6 +17,7 @@ from coordinator.net import acceptor
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.front import server
 from coordinator.settings.core import Limits, Timing
+from coordinator.work.scheduler import TURN_S, Kind, current_scheduler
 from coordinator_client._shared.http2.frames import PREFACE, goaway, settings
 from tests.certificates import Authority, needs_openssl
 from tests.unit.net.grpc.echoing import put, serving
@@ -218,3 +219,16 @@ async def test_the_queue_is_short_while_clients_give_up_despite_refusals(monkeyp
         assert lengths == [acceptor.SHORT_BACKLOG] * impatient
         loop.jump(2 * acceptor.STANDING_S)
         await until(lambda: lengths == [acceptor.SHORT_BACKLOG, 80] * impatient)
+
+
+async def test_only_the_input_of_new_connections_makes_the_client_port_busy(work_clock) -> None:
+    async with serving() as (front, _, _):
+        found = []
+        for queue in (("", Kind.INPUT), ("ann", Kind.INPUT), ("", Kind.RESUMED)):
+            turns = [current_scheduler().turn(*queue) for _ in range(60)]
+            for turn in turns:
+                turn.add_done_callback(lambda _: work_clock.spend(TURN_S))
+            await turns[12]
+            found.append(front._acceptors[0]._busy())
+            await turns[-1]
+        assert found == [True, False, False]

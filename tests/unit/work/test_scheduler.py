@@ -151,7 +151,7 @@ async def test_a_pause_of_the_process_has_no_request_refused(work_clock: WorkClo
 async def budget_s(clock: WorkClock, kind: Kind, other_s: float) -> float:
     """Returns the time that a long queue gets in a turn, if other work takes `other_s` of each."""
     done = []
-    turns = queue(clock, "a", kind, 1_000, PIECE_S, done)
+    turns = queue(clock, "a", kind, 1_500, PIECE_S, done)
     for _ in range(12):
         done.clear()
         clock.spend(other_s)
@@ -161,13 +161,13 @@ async def budget_s(clock: WorkClock, kind: Kind, other_s: float) -> float:
     return len(done) * PIECE_S
 
 
-@pytest.mark.parametrize("kind", [Kind.REQUESTS, Kind.READS, Kind.LONG])
+@pytest.mark.parametrize("kind", [Kind.INPUT, Kind.REQUESTS, Kind.READS, Kind.LONG])
 @pytest.mark.parametrize("other_s", [0.001, 0.005, 0.02])
 async def test_input_leaves_most_time_to_admitted_requests(work_clock, kind, other_s) -> None:
     assert 1.5 * other_s < await budget_s(work_clock, kind, other_s) < 3 * other_s + TURN_S
 
 
-@pytest.mark.parametrize("kind", [Kind.INPUT, Kind.WATCHES, Kind.RESUMED, Kind.EVENTS])
+@pytest.mark.parametrize("kind", [Kind.WATCHES, Kind.RESUMED, Kind.EVENTS])
 async def test_watches_of_a_crowd_take_no_time_from_its_keep_alives(work_clock, kind) -> None:
     assert await budget_s(work_clock, kind, 0.02) < TURN_S + PIECE_S
 

@@ -11,7 +11,7 @@ import structlog
 from grpc_health.v1 import health_pb2
 
 from coordinator.errors import RequestError, listen_error
-from coordinator.net.acceptor import STANDING_S, Acceptor
+from coordinator.net.acceptor import STANDING_S, WAIT_S_MAX, Acceptor
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc import health, reflection
 from coordinator.net.grpc.common import STOP_EXCESS_S
@@ -23,6 +23,7 @@ from coordinator.net.grpc.front.users import Users
 from coordinator.net.listening import listen, waiting_connections
 from coordinator.net.rpc import Service
 from coordinator.settings.core import Limits, Timing
+from coordinator.work.scheduler import Kind
 
 BACKLOG = 4096
 """How many connections the system queues until they are accepted."""
@@ -126,6 +127,8 @@ class FrontServer:
                 state.users.connections.full,
                 backlog=BACKLOG,
                 try_again=try_again,
+                # Only the queue of new connections: waiting watches must not keep a returning crowd out.
+                busy=lambda: state.scheduler.wait_s("", Kind.INPUT) > WAIT_S_MAX,
             )
             for bound in self._sockets
         ]
