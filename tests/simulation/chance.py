@@ -65,7 +65,9 @@ def determined(seed: int, loop: SimLoop, *, busy: bool = False) -> Iterator[None
             mock.patch.object(syncobj, "monotonicTime", loop.read_clock),
             mock.patch.object(time, "time", loop.wall_time),
             mock.patch.object(time, "time_ns", lambda: round(loop.wall_time() * 1e9)),
-            mock.patch.object(JournalThread, "run_within", lambda _, wait_s, call: call()),
+            mock.patch.object(
+                JournalThread, "run_within", lambda thread, _, call: loop.run_next(thread, call)
+            ),
             mock.patch.object(scheduler, "_schedulers", _OfEachProcess()),
             mock.patch.object(scheduler, "perf_counter", work_clock),
             mock.patch.object(steps, "perf_counter", work_clock),

@@ -308,6 +308,12 @@ class SimLoop(asyncio.BaseEventLoop):
         self.after(start - self.now + before_s, life, run)
         return future
 
+    def run_next(self, executor: Executor, call: Callable[[], None]) -> asyncio.Future[None] | None:
+        """Runs a function at once, unless it would overtake others of the executor. Then it returns a future."""
+        if self._busy_until.get(executor, 0.0) >= self.now:
+            return self.run_in_executor(executor, call)
+        return call()
+
     # The end.
 
     def _record_error(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

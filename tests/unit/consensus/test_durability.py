@@ -486,6 +486,18 @@ async def test_the_journal_thread_runs_calls_in_order() -> None:
     thread.shutdown()
 
 
+async def test_a_sync_for_which_the_loop_waits_overtakes_no_call() -> None:
+    """Otherwise an older record of the journal's end could overwrite that of the sync."""
+    thread, held, seen = JournalThread(), threading.Event(), []
+    thread.submit(held.wait)
+    thread.submit(seen.append, "record")
+    unfinished = thread.run_within(0, lambda: seen.append("sync"))
+    held.set()
+    await unfinished
+    thread.shutdown()
+    assert seen == ["record", "sync"]
+
+
 async def test_the_journal_thread_returns_exceptions_and_continues() -> None:
     thread, loop = JournalThread(), asyncio.get_running_loop()
 
