@@ -44,7 +44,6 @@ from coordinator.gateways.rest.keys import (
     write_key,
 )
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
-from coordinator.gateways.rest.subtrees import Imported
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put, Range, Selector
 from coordinator.state.model import Access
@@ -172,9 +171,12 @@ class WrittenFlag(Written, kw_only=True):
     ) = UNSET
 
 
-class ImportedFlags(Imported, kw_only=True):
+class ImportedFlags(Struct, kw_only=True):
     """The result of an import of flags."""
 
+    revision: int
+    written: int
+    deleted: int
     left_out: (
         Annotated[list[str], Meta(description="What the file says, and the flags don't.")]
         | UnsetType
