@@ -58,6 +58,13 @@ MUTATIONS = [
         "tests/unit/gateways/test_floods.py",
     ),
     Mutation(
+        "a-redis-client-may-hang-up",
+        "coordinator/gateways/redis/connection.py",
+        "self._loop.time() - self.active_at < HANG_UP_S",
+        "False",
+        "tests/unit/gateways/test_floods.py::test_a_redis_client_may_publish_and_hang_up",
+    ),
+    Mutation(
         "a-flood-of-zookeeper-waits",
         "coordinator/gateways/zookeeper/connection.py",
         "self._scheduler.is_overrun()",

@@ -24,6 +24,8 @@ UNANSWERED_MAX = 1_000
 """Requests without a reply so far; with more, no further ones are read."""
 UNSENT_BYTES = 256 << 10
 """With more data on the way to a client, its messages wait, and no further requests are read."""
+HANG_UP_S = 0.2
+"""A client that closes so soon after its request has not given up on it: it wants no reply."""
 UNREAD_BYTES = 64 << 10
 """With more data that is not read yet, the client has to wait before it sends more."""
 AT_ONCE_MAX = 100
@@ -131,6 +133,11 @@ class Connection(asyncio.Protocol):
             self._work()
         elif self._reader.unread_bytes > UNREAD_BYTES:
             self._set_reading(False)
+
+    def eof_received(self) -> None:
+        # The connection closes before its turn comes.
+        if self._scheduled and self._loop.time() - self.active_at < HANG_UP_S:
+            self._work()
 
     def pause_writing(self) -> None:
         self._full = True

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 
 import pytest
 
+from coordinator.gateways.redis import connection
 from coordinator.gateways.redis.requests import RequestReader
 from coordinator.gateways.zookeeper import requests
 from coordinator.gateways.zookeeper.protocol import Op
@@ -68,6 +70,24 @@ async def test_many_redis_clients_make_no_turn_long(work_clock, monkeypatch, tmp
                 talk.send("PING")
             assert {await talk.read() for talk in talks} == {b"+PONG"}
     assert max(turns_s) <= TURN_S_MAX
+
+
+@pytest.mark.parametrize(("hang_up_s", "first"), [(math.inf, b"early"), (0, b"late")])
+async def test_a_redis_client_may_publish_and_hang_up(monkeypatch, tmp_path, hang_up_s, first):
+    monkeypatch.setattr(connection, "HANG_UP_S", hang_up_s)
+    async with redis.serving(tmp_path, Limits()) as members, members.talk() as listener:
+        await listener.ask("SUBSCRIBE", "news")
+        async with members.talk() as hasty, members.talk() as patient:
+            await hasty.ask("PING")
+            await patient.ask("PING")
+            with monkeypatch.context() as flooded:
+                flooded.setattr(current_scheduler(), "is_overrun", lambda: True)
+                flooded.setattr(connection.Connection, "_continue", lambda *_: None)
+                hasty.send("PUBLISH", "news", "early")
+                hasty.writer.write_eof()
+                await hasty.read()
+            await patient.ask("PUBLISH", "news", "late")
+        assert await listener.read() == [b"message", b"news", first]
 
 
 async def test_many_zookeeper_clients_make_no_turn_long_and_no_ping_wait(work_clock, monkeypatch):
