@@ -51,8 +51,11 @@ SILENCE_S = 4.0
 """A node that has sent nothing for so long gets a PING, so that one that disappeared is noticed."""
 ANSWER_S = 3.0
 """How long the node may then take to send anything."""
-SKIPPED_PINGS_MAX = 2
-"""So many PINGs in a row are left out while no stream needs them."""
+SKIPPED_PINGS_MAX = 1
+"""So many PINGs in a row are left out while no stream needs them.
+
+The client must still leave a silent path before the node gives it up, which can start the disconnect grace.
+"""
 PING = b"are-you?"
 CONNECTIONS_MAX = 16
 """Up to so many connections are opened to an endpoint that allows too few streams on one, as proxies do."""

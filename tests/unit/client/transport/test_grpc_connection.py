@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
+from coordinator.net.grpc.common import KEEP_ALIVE_S, KEEP_ALIVE_TIMEOUT_S
 from coordinator_client._shared.http2 import (
     Content,
     Counters,
@@ -307,7 +308,7 @@ def test_a_silent_server_is_pinged_and_then_abandoned() -> None:
     assert now == pytest.approx(20.0 + ANSWER_S)
 
 
-@pytest.mark.parametrize(("needs", "silences"), [((False, False), 3), ((False, True), 1), ((), 1)])
+@pytest.mark.parametrize(("needs", "silences"), [((False, False), 2), ((False, True), 1), ((), 1)])
 def test_a_ping_comes_later_if_no_stream_needs_it(needs: tuple[bool, ...], silences: int) -> None:
     pair = Pair()
     for need in needs:
@@ -320,6 +321,7 @@ def test_a_ping_comes_later_if_no_stream_needs_it(needs: tuple[bool, ...], silen
     while now < 60 and (check_at := pair.client.check(now)) is not None:
         now = check_at
     assert now - pair.now == pytest.approx(silences * SILENCE_S + ANSWER_S)
+    assert now - pair.now + ANSWER_S < KEEP_ALIVE_S + KEEP_ALIVE_TIMEOUT_S, "no time to move"
 
 
 def test_a_pause_of_the_program_is_not_the_silence_of_the_server() -> None:
