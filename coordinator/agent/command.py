@@ -67,7 +67,7 @@ def _settings_in(given: dict[str, Any]) -> dict[str, Any]:
     return found
 
 
-@click.command("agent")
+@click.command("agent", short_help="Takes the place of `consul agent` on a host.")
 @click.option(
     "--nodes",
     default="",

@@ -42,7 +42,7 @@ def show_names(field: str, names: tuple[str, ...]) -> None:
 # --- log-in ---------------------------------------------------------------------------------------
 
 
-@click.command()
+@click.command(short_help="Logs in, so that later commands need no password.")
 @click.argument("name", type=arguments.text, required=False)
 @password_file
 @shared_options
@@ -67,7 +67,7 @@ def login(name: str | None, password_file: BinaryIO | None) -> None:
     report(f"logged in as {name} until {expires}", user=name, expires=expires, path=str(path))
 
 
-@click.command()
+@click.command(short_help="Deletes the token that `login` stored.")
 @shared_options
 def logout() -> None:
     """Deletes the token that `login` stored for the nodes in --endpoints."""
@@ -118,7 +118,7 @@ def auth_status() -> None:
     )
 
 
-@auth.command("explain")
+@auth.command("explain", short_help="Shows whether a user may access keys, and why.")
 @click.argument("name", type=arguments.text)
 @click.argument("access", type=ACCESS, required=False)
 @click.argument("key", type=arguments.key, required=False)
@@ -282,7 +282,7 @@ def list_roles() -> None:
     show_names("roles", found)
 
 
-@role.command("get")
+@role.command("get", short_help="Shows what a role may do.")
 @click.argument("name", type=arguments.text)
 @shared_options
 def get_role(name: str) -> None:
@@ -299,7 +299,7 @@ def get_role(name: str) -> None:
         printer.line(line)
 
 
-@role.command("grant")
+@role.command("grant", short_help="Lets a role access keys.")
 @click.argument("name", type=arguments.text)
 @click.argument("access", type=ACCESS, required=False)
 @click.argument("key", type=arguments.key, required=False)

@@ -52,7 +52,7 @@ def since(value: str) -> int:
         ) from None
 
 
-@click.command()
+@click.command(short_help="Shows log-ins, denials and administrative calls.")
 @click.option(
     "--user",
     default="",

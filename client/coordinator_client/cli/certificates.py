@@ -29,7 +29,7 @@ def cert() -> None:
     """Revokes certificates on all nodes. `coordinator certs` creates them."""
 
 
-@cert.command("revoke")
+@cert.command("revoke", short_help="Revokes certificates for good, and ends their connections.")
 @click.argument("files", metavar="[FILE]...", nargs=-1, type=click.Path(path_type=Path))
 @click.option(
     "--serial",

@@ -12,7 +12,7 @@ from coordinator_client.cli.options import options, shared_options
 from coordinator_client.cli.signals import closing_on_interrupt
 
 
-@click.command()
+@click.command(short_help="Sends a message to the subscribers of a channel.")
 @click.argument("channel", type=arguments.key)
 @click.argument("message", required=False, type=arguments.raw)
 @shared_options
@@ -27,7 +27,7 @@ def publish(channel: bytes, message: bytes | None) -> None:
     options().printer.result({"receivers": receivers}, f"delivered to {receivers}")
 
 
-@click.command()
+@click.command(short_help="Prints the messages of channels as they come.")
 @click.argument("channels", metavar="[CHANNEL]...", nargs=-1, type=arguments.key)
 @click.option(
     "--pattern",
@@ -68,7 +68,7 @@ def show_message(message: ChannelMessage) -> None:
     )
 
 
-@click.command("channels")
+@click.command("channels", short_help="Lists the channels that are in use.")
 @click.argument("pattern", required=False, type=arguments.key)
 @shared_options
 def list_channels(pattern: bytes | None) -> None:

@@ -74,7 +74,7 @@ def add(name: str, peer_address: str) -> None:
     show_added("added", added, "start its node with")
 
 
-@member.command("replace")
+@member.command("replace", short_help="Replaces a member that lost its data.")
 @click.argument("member", type=arguments.text, shell_complete=completion.members)
 @click.argument("peer_address", type=arguments.text, required=False)
 @shared_options
@@ -153,7 +153,9 @@ def remove(member: str, force: bool) -> None:
     options().printer.result({"removed": member}, f"removed {member}")
 
 
-@member.command("update-address")
+@member.command(
+    "update-address", short_help="Changes the address where other members reach a member."
+)
 @click.argument("member", type=arguments.text, shell_complete=completion.members)
 @click.argument("peer_address", type=arguments.text)
 @shared_options
@@ -183,7 +185,7 @@ def move_leader(target: str | None) -> None:
     options().printer.result({"leader_name": leader}, f"leader {leader}")
 
 
-@click.group()
+@click.group(short_help="Completes an upgrade that has kept the old format.")
 def upgrade() -> None:
     """Completes an upgrade during which the setting hold_format has kept the old format."""
 
@@ -219,7 +221,7 @@ def snapshot() -> None:
     """Saves snapshots of the cluster. `coordinator restore` creates a new cluster from one."""
 
 
-@snapshot.command("save")
+@snapshot.command("save", short_help="Saves the state of the cluster to a file.")
 @click.argument("file", type=click.Path(dir_okay=False))
 @shared_options
 def save(file: str) -> None:

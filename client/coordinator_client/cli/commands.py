@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import sys
 from collections import UserDict
 from typing import Any
 
@@ -14,60 +15,78 @@ from coordinator_client._version import __version__
 from coordinator_client.cli.completion import Bash
 from coordinator_client.cli.options import ErrorExits, prefer_own, shared_options
 
-COMMANDS = {
-    "put": "keys:put",
-    "get": "keys:get",
-    "ls": "keys:ls",
-    "del": "keys:delete",
-    "undo": "subtrees.undo:undo",
-    "edit": "editor:edit",
-    "du": "sizes:du",
-    "watch": "keys:watch",
-    "history": "keys:history",
-    "txn": "keys:txn",
-    "export": "subtrees.commands:export",
-    "import": "subtrees.commands:import_keys",
-    "cp": "subtrees.commands:cp",
-    "mv": "subtrees.commands:mv",
-    "diff": "subtrees.commands:diff",
-    "config": "config:config",
-    "publish": "channels:publish",
-    "subscribe": "channels:subscribe",
-    "channels": "channels:list_channels",
-    "flag": "flags:flag",
-    "webhook": "webhooks:webhook",
-    "session": "sessions:session",
-    "lock": "locks:lock",
-    "register": "services:register",
-    "services": "services:services",
-    "subscribers": "subscribers:subscribers",
-    "proxies": "services:proxies",
-    "drain": "services:drain",
-    "maintenance": "services:maintenance",
-    "deregister": "services:deregister",
-    "dismiss": "services:dismiss",
-    "machine": "machines:machine",
-    "xds": "xds:xds",
-    "context": "contexts:context",
-    "login": "accounts:login",
-    "logout": "accounts:logout",
-    "user": "accounts:user",
-    "role": "accounts:role",
-    "token": "tokens:token",
-    "cert": "certificates:cert",
-    "auth": "accounts:auth",
-    "quota": "quotas:quota",
-    "top": "quotas:top",
-    "status": "health:status",
-    "doctor": "health:doctor",
-    "members": "cluster:members",
-    "member": "cluster:member",
-    "move-leader": "cluster:move_leader",
-    "upgrade": "cluster:upgrade",
-    "snapshot": "cluster:snapshot",
-    "audit": "audit:audit",
+TASKS = {
+    "Keys": {
+        "put": "keys:put",
+        "get": "keys:get",
+        "ls": "keys:ls",
+        "del": "keys:delete",
+        "edit": "editor:edit",
+        "watch": "keys:watch",
+        "history": "keys:history",
+        "undo": "subtrees.undo:undo",
+        "txn": "keys:txn",
+    },
+    "Trees of keys": {
+        "cp": "subtrees.commands:cp",
+        "mv": "subtrees.commands:mv",
+        "diff": "subtrees.commands:diff",
+        "export": "subtrees.commands:export",
+        "import": "subtrees.commands:import_keys",
+        "du": "sizes:du",
+    },
+    "Services": {
+        "register": "services:register",
+        "deregister": "services:deregister",
+        "services": "services:services",
+        "subscribers": "subscribers:subscribers",
+        "drain": "services:drain",
+        "maintenance": "services:maintenance",
+        "dismiss": "services:dismiss",
+        "machine": "machines:machine",
+        "proxies": "services:proxies",
+        "xds": "xds:xds",
+    },
+    "Configuration and flags": {
+        "config": "config:config",
+        "flag": "flags:flag",
+    },
+    "Locks and sessions": {
+        "lock": "locks:lock",
+        "session": "sessions:session",
+    },
+    "Messages": {
+        "publish": "channels:publish",
+        "subscribe": "channels:subscribe",
+        "channels": "channels:list_channels",
+        "webhook": "webhooks:webhook",
+    },
+    "Connecting": {
+        "context": "contexts:context",
+        "login": "accounts:login",
+        "logout": "accounts:logout",
+    },
+    "Access and quotas": {
+        "auth": "accounts:auth",
+        "user": "accounts:user",
+        "role": "accounts:role",
+        "token": "tokens:token",
+        "cert": "certificates:cert",
+        "audit": "audit:audit",
+        "quota": "quotas:quota",
+        "top": "quotas:top",
+    },
+    "Cluster": {
+        "status": "health:status",
+        "doctor": "health:doctor",
+        "members": "cluster:members",
+        "member": "cluster:member",
+        "move-leader": "cluster:move_leader",
+        "snapshot": "cluster:snapshot",
+        "upgrade": "cluster:upgrade",
+    },
 }
-"""The module and the function of each command."""
+"""The module and the function of each command, under its heading in the help."""
 PARTS = {
     "config": (
         "config_files.commands:push",
@@ -98,12 +117,27 @@ class _Commands(UserDict[str, Any]):
         return self.data[name]
 
 
+class _ByTask(ErrorExits):
+    """Lists the commands by task in the help."""
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, self.commands))
+        for heading, names in TASKS.items():
+            # A narrow terminal wraps the sentences instead of cutting them.
+            rows = [
+                (name.ljust(width), self.commands[name].get_short_help_str(sys.maxsize))
+                for name in names
+            ]
+            with formatter.section(heading):
+                formatter.write_dl(rows)
+
+
 add_completion_class(Bash)
 
 
 @click.group(
-    cls=ErrorExits,
-    commands=_Commands(COMMANDS),
+    cls=_ByTask,
+    commands=_Commands(entry for task in TASKS.values() for entry in task.items()),
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 @click.version_option(with_commit(__version__), prog_name="coordctl")

@@ -58,7 +58,7 @@ def _label_option(command: Any) -> Any:
     )
 
 
-@click.group()
+@click.group(short_help="Shows and changes the configuration of programs.")
 def config() -> None:
     """Shows and changes the configuration of programs (docs/guides/app-settings.md)."""
 
@@ -117,7 +117,7 @@ def list_documents(application: str | None) -> None:
     )
 
 
-@config.command()
+@config.command(short_help="Prints the values that a program gets, and their sources.")
 @click.argument("application", type=arguments.text)
 @click.option(
     "-p",
@@ -169,7 +169,7 @@ def show(
         )
 
 
-@config.command()
+@config.command(short_help="Lists programs that can't use their configuration, and why.")
 @click.argument("application", type=arguments.text)
 @shared_options
 def faults(application: str) -> None:
@@ -269,7 +269,7 @@ def _find_document(client: Client, application: str, profile: str, label: str) -
     return found[0]
 
 
-@config.command()
+@config.command(short_help="Gives a document a JSON Schema.")
 @click.argument("application", type=arguments.text)
 @click.argument("file", type=click.File("rb"), required=False)
 @_profile_option
@@ -288,7 +288,7 @@ def schema(application: str, file: BinaryIO | None, profile: str, label: str, de
             _written(key, put_keeping_session(client, key, _read_schema(file)).revision)
 
 
-@config.command()
+@config.command(short_help="Gives a new version of a document to some programs first.")
 @click.argument("application", type=arguments.text)
 @click.argument("file", type=click.File("rb"), required=False)
 @_profile_option

@@ -87,7 +87,7 @@ def _watched_batches(client: Client, application: str) -> Iterator[EventBatch]:
                 yield batch
 
 
-@click.command()
+@click.command(short_help="Prints who changed a configuration, when, and what.")
 @click.argument("application", type=arguments.text)
 @shared_options
 def history(application: str) -> None:
@@ -114,7 +114,7 @@ def history(application: str) -> None:
     )
 
 
-@click.command()
+@click.command(short_help="Prints what differs between two revisions.")
 @click.argument("application", type=arguments.text)
 @click.argument("before", type=arguments.number)
 @click.argument("after", type=arguments.number, default=0)
@@ -157,7 +157,7 @@ class _Rollback(click.Command):
         return super().parse_args(ctx, args)
 
 
-@click.command(cls=_Rollback)
+@click.command(cls=_Rollback, short_help="Restores an application as it was at a revision.")
 @click.argument("application", type=arguments.text)
 @click.argument("revision", type=arguments.number)
 @_document_option

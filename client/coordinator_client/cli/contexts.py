@@ -13,12 +13,12 @@ from coordinator_client.cli.options import complete_context, given_options, prin
 from coordinator_client.errors import InvalidArgument
 
 
-@click.group()
+@click.group(short_help="Stores how to connect to a cluster under a name.")
 def context() -> None:
     """Stores the endpoints, certificates and user of a cluster under a name, for --context."""
 
 
-@context.command("set")
+@context.command("set", short_help="Creates or changes a context.")
 @click.argument("name", type=arguments.text, shell_complete=complete_context)
 @shared_options
 def set_context(name: str) -> None:
@@ -46,7 +46,7 @@ def set_context(name: str) -> None:
     _report("set", name)
 
 
-@context.command("use")
+@context.command("use", short_help="Chooses the default context.")
 @click.argument("name", type=arguments.text, required=False, shell_complete=complete_context)
 @shared_options
 def use(name: str | None) -> None:

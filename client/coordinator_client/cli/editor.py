@@ -35,7 +35,7 @@ NAME_LENGTH_MAX = 64
 _LINE_END = re.compile(rb"\r?\n")
 
 
-@click.command()
+@click.command(short_help="Opens the value of a key in your editor.")
 @click.argument("key", type=arguments.key, shell_complete=completion.keys)
 @shared_options
 def edit(key: bytes) -> None:

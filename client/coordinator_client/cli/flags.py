@@ -210,7 +210,7 @@ def show(name: str) -> None:
         print(json_text(document), end="")
 
 
-@flag.command("put")
+@flag.command("put", short_help="Creates a flag, or replaces its definition.")
 @click.argument("name", type=arguments.text)
 @click.argument("definition", required=False, type=arguments.text)
 @shared_options
@@ -262,7 +262,7 @@ def rollout(name: str, percent: float, variant: str | None) -> None:
     change(name, edit)
 
 
-@flag.command("disable")
+@flag.command("disable", short_help="Disables a flag, so that programs use their own defaults.")
 @click.argument("name", type=arguments.text)
 @shared_options
 def disable(name: str) -> None:
@@ -331,7 +331,7 @@ def delete(name: str) -> None:
     show_written(name, result.revision)
 
 
-@flag.command("import")
+@flag.command("import", short_help="Writes the flags of a file in flagd's format.")
 @click.argument("file", type=click.File("rb"))
 @shared_options
 def import_flags(file: BinaryIO) -> None:
@@ -394,7 +394,7 @@ def report_left_out(descriptions: Iterable[str]) -> None:
         print_error(f"left out: {each}")
 
 
-@flag.command("export")
+@flag.command("export", short_help="Prints or saves all flags in flagd's format.")
 @click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default="-")
 @shared_options
 def export(file: str) -> None:

@@ -31,7 +31,7 @@ EXIT_UNKNOWN = 3
 """These are the codes of Nagios's plugins, which most monitoring systems understand."""
 
 
-@click.command()
+@click.command(short_help="Shows the status of every member.")
 @click.option("--digest", is_flag=True, help="Also show the digest of each member's state.")
 @shared_options
 def status(digest: bool) -> None:

@@ -429,7 +429,7 @@ def show_batch(batch: EventBatch, author: bool = False) -> None:
         printer.line(f"{batch.revision}  {shown}{before}{by}", style=style)
 
 
-@click.command()
+@click.command(short_help="Prints who changed a key, when, and to what.")
 @click.argument("key", type=arguments.key, shell_complete=completion.keys)
 @click.option("--limit", type=arguments.number, default=0, help="Print at most this many changes.")
 @click.option("--local", is_flag=True, help=LOCAL_HELP)

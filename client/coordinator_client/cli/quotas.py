@@ -66,7 +66,7 @@ def owner_of(kind: str, name: bytes) -> tuple[bytes, str]:
     return b"", arguments.text(name.decode(errors="surrogateescape"))
 
 
-@click.group()
+@click.group(short_help="Limits what a prefix or a user may use.")
 def quota() -> None:
     """Limits the keys below a prefix, and the sessions, watches and writes of a user."""
 
@@ -124,7 +124,7 @@ def delete_quota(kind: str, name: bytes) -> None:
     )
 
 
-@quota.command("list")
+@quota.command("list", short_help="Lists the quotas and their use.")
 @shared_options
 def list_quotas() -> None:
     """Lists the quotas and their use; without the role root, your own and those of prefixes that you may read."""
@@ -158,7 +158,7 @@ def cell(resource: str, amount: int | None) -> int | str | None:
     return size_text(amount) if amount is not None and resource.endswith("_bytes") else amount
 
 
-@click.command()
+@click.command(short_help="Shows how much each user uses.")
 @click.option(
     "--sort",
     type=click.Choice(tuple(COLUMNS)),

@@ -67,7 +67,7 @@ class Measurement:
             yield size
 
 
-@click.command()
+@click.command(short_help="Shows which prefixes take the space.")
 @click.argument("prefix", type=arguments.key, default=b"", shell_complete=completion.keys)
 @click.option(
     "--depth",

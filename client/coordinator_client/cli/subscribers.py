@@ -18,7 +18,7 @@ LIST = method_of(pb.ListSubscribersRequest, pb.ListSubscribersResponse)
 DEPENDENCIES = method_of(pb.DependenciesRequest, pb.DependenciesResponse)
 
 
-@click.command()
+@click.command(short_help="Shows who uses a service.")
 @click.argument("service", required=False, type=arguments.text, shell_complete=completion.services)
 @shared_options
 def subscribers(service: str | None) -> None:

@@ -13,12 +13,12 @@ from coordinator_client.cli.options import options, shared_options
 from coordinator_client.cli.passwords import read_password
 
 
-@click.group()
+@click.group(short_help="Creates and revokes API tokens.")
 def token() -> None:
     """Creates and revokes API tokens: long-lived ones, for programs that can't log in, such as Consul's clients."""
 
 
-@token.command("create")
+@token.command("create", short_help="Creates a token that acts as a user, and prints its secret.")
 @click.argument("name", metavar="USER", type=arguments.text)
 @click.option("--description", type=arguments.text, default="", help="What the token is for.")
 @click.option(

@@ -17,7 +17,7 @@ def webhook() -> None:
     """Sends changes of keys to URLs. Without the role root, you see and change only your own webhooks."""
 
 
-@webhook.command("add")
+@webhook.command("add", short_help="Creates a webhook, and prints its id and secret.")
 @with_url
 @click.option(
     "--prefix",

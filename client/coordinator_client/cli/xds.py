@@ -25,12 +25,12 @@ from coordinator_client.errors import InvalidArgument
 ONE_NAME = "give --server a name with the addresses of all nodes, or that of a load balancer"
 
 
-@click.group()
+@click.group(short_help="Lets gRPC programs find and balance services.")
 def xds() -> None:
     """Lets gRPC programs in any language find and balance services, with targets like xds:///payments."""
 
 
-@xds.command()
+@xds.command(short_help="Prints the bootstrap file for gRPC programs.")
 @click.option(
     "--server",
     type=arguments.text,

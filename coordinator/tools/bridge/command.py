@@ -69,7 +69,7 @@ def _check_name(context: click.Context, parameter: click.Parameter, name: str) -
     return name
 
 
-@click.command("bridge-consul")
+@click.command("bridge-consul", short_help="Shares instances with a running Consul, both ways.")
 @click.option(
     "--from", "source", required=True, help="HTTP addresses of Consul's agents, host:port,..."
 )
@@ -111,7 +111,7 @@ def bridge_consul(
     run(Consul, theirs, access(OURS, "--to", target, our_tls, with_token(token)), ttl_s)
 
 
-@click.command("bridge-eureka")
+@click.command("bridge-eureka", short_help="Shares instances with a running Eureka, both ways.")
 @click.option(
     "--from",
     "source",

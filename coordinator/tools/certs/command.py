@@ -101,7 +101,12 @@ in_folder = click.argument("folder", metavar="DIR", type=click.Path(path_type=Pa
 force = click.option("--force", is_flag=True, help="Replace existing files.")
 
 
-@click.group("certs", cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(
+    "certs",
+    cls=Verbs,
+    context_settings={"help_option_names": ["-h", "--help"]},
+    short_help="Creates an authority and certificates.",
+)
 def certs() -> None:
     """Creates an authority, and certificates for nodes, users and services.
 
@@ -109,7 +114,7 @@ def certs() -> None:
     """
 
 
-@certs.command("ca")
+@certs.command("ca", short_help="Creates the authority that signs all certificates.")
 @in_folder
 @_validity(AUTHORITY_DAYS)
 @force
@@ -171,7 +176,7 @@ def service_command(
     _issue(folder, "service", name, (name, *hosts), days, force)
 
 
-@certs.command("show")
+@certs.command("show", short_help="Shows whom certificates name, and when they expire.")
 @click.argument(
     "paths", metavar="DIR|FILE...", nargs=-1, required=True, type=click.Path(path_type=Path)
 )
@@ -200,7 +205,7 @@ def show_command(paths: tuple[Path, ...]) -> None:
             click.echo(visible("  ".join(columns)))
 
 
-@certs.command("renew")
+@certs.command("renew", short_help="Replaces certificates and their keys by new ones.")
 @in_folder
 @click.argument("names", metavar="[NAME]...", nargs=-1)
 @click.option(
@@ -254,7 +259,7 @@ def _describe(file: Path) -> Described:
         raise ConfigError(f"{file} is not a certificate in PEM") from None
 
 
-@certs.command("revoke")
+@certs.command("revoke", short_help="Adds certificates to a revocation list in a file.")
 @in_folder
 @click.argument("files", metavar="[FILE]...", nargs=-1, type=click.Path(path_type=Path))
 @click.option(
@@ -281,7 +286,7 @@ def revoke_command(folder: Path, files: tuple[Path, ...], serial_numbers: tuple[
     click.echo(visible(f"{changed}  for the files of authorities of all nodes"))
 
 
-@certs.command("replace-authority")
+@certs.command("replace-authority", short_help="Replaces the authority of a running cluster.")
 @in_folder
 @click.argument("step", type=click.Choice(("trust", "switch", "finish")))
 @click.option(

@@ -149,7 +149,7 @@ def stop_command(cluster: LocalCluster) -> None:
     cluster.stop()
 
 
-@cluster.command("status")
+@cluster.command("status", short_help="Shows the state of each process and its node.")
 @in_folder
 def status_command(cluster: LocalCluster) -> None:
     """Shows the state of each process, and the status that its node reports."""
@@ -219,7 +219,7 @@ def join_command(cluster: LocalCluster, node: int | None) -> None:
     )
 
 
-@cluster.command("forget")
+@cluster.command("forget", short_help="Deletes a removed node from the list.")
 @in_folder
 @of_node
 def forget_command(cluster: LocalCluster, node: int) -> None:

@@ -231,7 +231,7 @@ def import_consul(**given: Any) -> None:
     run(consul, "Consul", given, importing=True)
 
 
-@click.command("export-consul")
+@click.command("export-consul", short_help="Copies Consul's keys back into a running Consul.")
 @click.option("--from", "ours", required=True, help="The `consul_address` of nodes, host:port,...")
 @click.option("--to", "theirs", required=True, help="HTTP addresses of the Consul, host:port,...")
 @CONSUL

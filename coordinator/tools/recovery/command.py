@@ -74,7 +74,7 @@ def force_command(data_dir: str, peer_address: str | None, bump_revision: int) -
     _print(new_cluster_lines(reborn, data_dir))
 
 
-@click.command("restore")
+@click.command("restore", short_help="Creates a node's data folder from a snapshot.")
 @click.argument("snapshot", metavar="FILE")
 @click.option("--config", "file", metavar="FILE", help="TOML file with the node's settings.")
 @click.option("--name", help="Name of this node.  [default: n1]")
@@ -166,7 +166,7 @@ def inspect_command(path: str, others: tuple[str, ...], as_json: bool, planning:
         sys.exit(EXIT_FAILED)
 
 
-@click.command("salvage")
+@click.command("salvage", short_help="Saves what is readable in damaged data folders.")
 @click.argument("sources", metavar="DATA_DIR... [BACKUP]...", nargs=-1, required=True)
 @click.option("--output", metavar="FILE", required=True, help="Snapshot file to create.")
 @click.option(

@@ -28,7 +28,7 @@ REPLY_S = 60.0
 PAUSE_S = 0.05
 
 
-@click.command("regain-root")
+@click.command("regain-root", short_help="Gives a user a new password and the role root.")
 @click.option(
     "--data-dir",
     required=True,

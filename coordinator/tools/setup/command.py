@@ -37,7 +37,7 @@ SETUP_DIR = click.option(
 )
 
 
-@click.command("init")
+@click.command("init", short_help="Prepares a cluster with TLS and authentication.")
 @click.argument("hosts", metavar="[NAME=]HOST...", nargs=-1, required=True)
 @click.option(
     "--dir",
@@ -77,7 +77,7 @@ def init(hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...]) -> None
     _print(lines)
 
 
-@click.group("setup")
+@click.group("setup", short_help="Grows and shrinks a cluster from `coordinator init`.")
 def setup() -> None:
     """Grows and shrinks a running cluster from `coordinator init`.
 
@@ -86,7 +86,7 @@ def setup() -> None:
     """
 
 
-@setup.command("add")
+@setup.command("add", short_help="Adds members, and writes their folders.")
 @click.argument("hosts", metavar="[NAME=]HOST...", nargs=-1, required=True)
 @SETUP_DIR
 def add(hosts: tuple[str, ...], folder: Path) -> None:
@@ -102,7 +102,7 @@ def remove(names: tuple[str, ...], folder: Path) -> None:
     _print(Setup(folder).remove(names))
 
 
-@setup.command("update")
+@setup.command("update", short_help="Makes the folder agree with the members of the cluster.")
 @SETUP_DIR
 def update(folder: Path) -> None:
     """Makes the folder agree with the cluster, after its members were changed in another way."""
@@ -120,7 +120,7 @@ def systemd() -> None:
     logs.configure("error", "text")
 
 
-@systemd.command("install")
+@systemd.command("install", short_help="Installs and starts this machine's node.")
 @click.argument("folder", metavar="DIR")
 @click.option(
     "--rejoin",
@@ -145,7 +145,7 @@ def install(folder: str, rejoin: bool, force: bool, allow_outage: bool) -> None:
     _print(Service().install(files, rejoin=rejoin, force=force, allow_outage=allow_outage))
 
 
-@systemd.command("switch")
+@systemd.command("switch", short_help="Restarts the installed node with another version.")
 @click.argument("environment", metavar="[DIR]", required=False)
 @ALLOW_OUTAGE
 def switch(environment: str | None, allow_outage: bool) -> None:
@@ -158,7 +158,7 @@ def switch(environment: str | None, allow_outage: bool) -> None:
     _print(Service().switch(Path(python), allow_outage=allow_outage))
 
 
-@systemd.command("restore")
+@systemd.command("restore", short_help="Restarts the installed node with the data of a snapshot.")
 @click.argument("snapshot", metavar="FILE")
 @click.option(
     "--cluster",
@@ -179,7 +179,7 @@ def restore(snapshot: str, cluster: str | None, bump_revision: int) -> None:
         raise stale.advising(given_command("coordinator systemd restore", snapshot)) from None
 
 
-@systemd.command("uninstall")
+@systemd.command("uninstall", short_help="Takes a removed node off this machine.")
 def uninstall() -> None:
     """Takes a node that was removed from its cluster off this machine.
 

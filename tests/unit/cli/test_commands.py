@@ -63,3 +63,29 @@ def test_no_command_defines_an_option_twice(program, name) -> None:
             (context.command_path, key) for key, count in (flags | names).items() if count > 1
         ]
     assert twice == []
+
+
+def listed(context) -> dict[str, list[str]]:
+    """Returns the lines about commands in the help at 80 columns, by their heading."""
+    formatter = click.HelpFormatter(width=78)  # click leaves two columns free.
+    context.command.format_commands(context, formatter)
+    sections = (section.splitlines() for section in formatter.getvalue().split("\n\n"))
+    return {heading: lines for heading, *lines in sections}
+
+
+@pytest.mark.parametrize(("program", "name"), [(root, "coordctl"), (main, "coordinator")])
+def test_help_has_one_whole_line_for_each_command(program, name) -> None:
+    for context in contexts(program, name):
+        if isinstance(group := context.command, click.Group):
+            lines = [line for section in listed(context).values() for line in section]
+            names = group.list_commands(context)
+            shown = [each for each in names if not group.get_command(context, each).hidden]
+            assert sorted(line.split()[0] for line in lines) == sorted(shown), lines
+            cut = [line for line in lines if line.endswith("...") or not line.endswith(".")]
+            assert not cut, f"give these commands of `{context.command_path}` a short_help"
+
+
+def test_help_groups_the_commands_by_task() -> None:
+    sections = listed(click.Context(root))
+    assert sections["Keys:"][0].split()[0] == "put"
+    assert all(2 <= len(lines) <= 12 for lines in sections.values())

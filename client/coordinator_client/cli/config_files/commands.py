@@ -144,7 +144,7 @@ def _report(changes: Iterable[Change], dry_run: bool, revision: int | None = Non
 # --- push -------------------------------------------------------------------------------------------
 
 
-@click.command()
+@click.command(short_help="Writes the documents of a folder in one transaction.")
 @click.argument(
     "directory", metavar="DIR", type=click.Path(exists=True, file_okay=False, path_type=Path)
 )
@@ -330,7 +330,7 @@ def _commit(
 # --- pull -------------------------------------------------------------------------------------------
 
 
-@click.command()
+@click.command(short_help="Saves the documents to a folder.")
 @click.argument("directory", metavar="DIR", type=click.Path(file_okay=False, path_type=Path))
 @click.option("--prune", is_flag=True, help="Also delete the files whose documents don't exist.")
 @click.option(

@@ -168,7 +168,7 @@ def _check_delete(source: Source, delete: bool, whole_prefix: bool) -> None:
         )
 
 
-@click.command()
+@click.command(short_help="Writes all keys with a prefix to a file.")
 @click.argument("prefix", type=arguments.key, shell_complete=completion.keys)
 @click.argument("file", type=click.Path(readable=False), default="-")
 @_revision
@@ -229,7 +229,7 @@ def _written(name: str) -> Iterator[BinaryIO]:
         yield stream
 
 
-@click.command("import")
+@click.command("import", short_help="Writes the keys of an export or a backup.")
 @click.argument("file", type=click.Path(readable=False))
 @click.option(
     "--prefix",
@@ -286,7 +286,7 @@ def _refuse_overlap(source: Source, cluster: Cluster, target: Selection) -> None
         raise click.UsageError("FROM and TO overlap, and are in the same cluster")
 
 
-@click.command()
+@click.command(short_help="Copies a key, or all keys below a prefix.")
 @click.argument("old", metavar="FROM", type=arguments.key, shell_complete=completion.keys)
 @click.argument("new", metavar="TO", type=arguments.key, shell_complete=completion.keys)
 @_revision
@@ -335,7 +335,7 @@ def cp(
         )
 
 
-@click.command()
+@click.command(short_help="Moves a key, or all keys below a prefix.")
 @click.argument("old", metavar="FROM", type=arguments.key, shell_complete=completion.keys)
 @click.argument("new", metavar="TO", type=arguments.key, shell_complete=completion.keys)
 @_other_cluster
@@ -367,7 +367,7 @@ def mv(
         Transfer(source, cluster, target, report, overwrite).move()
 
 
-@click.command()
+@click.command(short_help="Names the keys that differ between two sets of keys.")
 @click.argument("old", metavar="FROM", type=arguments.key, shell_complete=completion.keys)
 @click.argument(
     "new", metavar="[TO]", type=arguments.key, shell_complete=completion.keys, required=False

@@ -30,7 +30,7 @@ HINTED_KEYS_MAX = 5
 HINTED_REVISIONS_MAX = 20
 
 
-@click.command()
+@click.command(short_help="Reverts the changes of a revision.")
 @click.argument("revisions", metavar="REVISION…", type=arguments.number, nargs=-1, required=True)
 @click.option(
     "--prefix",
