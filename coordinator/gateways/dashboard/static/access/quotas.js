@@ -8,6 +8,7 @@ import { badge, below, part, table } from "../lib/table.js";
 import { inLine, number, showKey, size } from "../lib/text.js";
 import { isRoot } from "../server/account.js";
 import { change, read } from "../server/api.js";
+import { secondary } from "../server/secondary.js";
 import { filters, nothing } from "../views/listing.js";
 
 const ROWS_MAX = 100;
@@ -147,20 +148,24 @@ export const QUOTAS = {
         ),
       ),
     ),
-  read: async () => ({ ...(await read("/quotas")), ...(await read("/usage")) }),
+  read: async () => ({
+    ...(await read("/quotas")),
+    ...(await secondary("The usage", read("/usage"))),
+  }),
   draw({ quotas, users }, listing) {
     const search = listing.text("search");
     return [
       matching(quotas, textOf, search, (rows) => quotasOf(rows, listing.load), "No quotas."),
-      part(
-        "Usage",
-        matching(users, ({ user }) => user, search, usageOf, "Nothing is used."),
-        h(
-          "p",
-          { class: "quiet" },
-          "Watches, connections and writes are those of this node, the writes since it started.",
+      users &&
+        part(
+          "Usage",
+          matching(users, ({ user }) => user, search, usageOf, "Nothing is used."),
+          h(
+            "p",
+            { class: "quiet" },
+            "Watches, connections and writes are those of this node, the writes since it started.",
+          ),
         ),
-      ),
     ];
   },
 };

@@ -6,6 +6,7 @@ import { badge, table } from "../lib/table.js";
 import { inLine, number } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { change, read } from "../server/api.js";
+import { secondary } from "../server/secondary.js";
 import { backTo, nothing } from "../views/listing.js";
 import {
   heading,
@@ -188,7 +189,7 @@ export const ROLES = {
     head: () => backTo(linkTo("access/roles"), "All roles"),
     read: async (listing) => ({
       ...(await read("/roles", { ...named(listing.text("role")), grants: true })),
-      ...(await read("/purposes")),
+      ...(await secondary("The purposes", read("/purposes"), { purposes: [] })),
     }),
     draw({ roles: [role], purposes }, listing) {
       if (role) return rolePage(role, purposes, listing.load);

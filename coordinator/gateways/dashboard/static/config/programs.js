@@ -5,6 +5,7 @@ import { badge, below, table } from "../lib/table.js";
 import { ago, counted, inLine, number } from "../lib/text.js";
 import { mayReadAll } from "../server/account.js";
 import { read } from "../server/api.js";
+import { secondary } from "../server/secondary.js";
 import { keyFromText } from "../lib/keys.js";
 
 const ROWS_MAX = 200;
@@ -14,6 +15,7 @@ const ROWS_MAX = 200;
  * @property {any[] | null} programs null if the user may not read them
  * @property {any[]} faults
  * @property {boolean} known whether the user may read the faults
+ * @property {string} [missing] why the request failed
  */
 
 /** Returns the name of an application as it stands in keys. */
@@ -27,7 +29,12 @@ export const nameInKeys = (name) =>
  * @param {boolean} all false: programs only if there are faults
  * @returns {Promise<Reports>}
  */
-export async function readReports(application, all) {
+export function readReports(application, all) {
+  const unknown = { programs: null, faults: [], known: false };
+  return secondary("The reports of programs", askForReports(application, all), unknown);
+}
+
+async function askForReports(application, all) {
   const name = nameInKeys(application);
   const ask = async (kind) =>
     mayReadAll(`/system/config/${kind}/${name}/`)
@@ -67,8 +74,9 @@ export function refusals(documents, { programs, faults }) {
  * @param {string} application
  * @param {Reports} reports
  */
-export function showPrograms(application, { programs, faults }) {
+export function showPrograms(application, { programs, faults, missing }) {
   if (!programs) {
+    if (missing) return null;
     const prefix = h("code", null, inLine(`/system/config/programs/${application}/`));
     return h(
       "p",

@@ -45,6 +45,7 @@ export class Search {
         this.failure = failure.status === 403 ? "You may not read the keys here." : failure.message;
         draw();
       },
+      { withoutSlot: "stay" },
     );
   }
 

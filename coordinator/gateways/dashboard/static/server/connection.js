@@ -2,6 +2,7 @@
 
 import { Observable } from "../lib/observable.js";
 import { read, signs } from "./api.js";
+import { hasFewConnections } from "./slots.js";
 
 /** How often the node is asked about the cluster, and how long it may take. */
 const CHECK_MS = 2000;
@@ -9,6 +10,8 @@ const CHECK_MS_MAX = 8000;
 /** A restart that takes less is not worth a word. */
 const PATIENCE_MS = 700;
 const ANSWER_MS = 1500;
+const QUEUED =
+  "the node responds, but this page's requests wait. A browser has only six connections to a node, so close other pages of it.";
 
 /**
  * @typedef {{name: string, address: string, role: string, connected: boolean}} Member
@@ -55,12 +58,19 @@ class ConnectionState extends Observable {
   }
 
   async #check() {
+    const timeout = AbortSignal.timeout(CHECK_MS_MAX);
     try {
-      this.#take(await read("/cluster", {}, AbortSignal.timeout(CHECK_MS_MAX)));
+      this.#take(await read("/cluster", {}, timeout));
+      this.interrupt(this, "");
     } catch (error) {
       // A node that refuses the request still responds.
       const { status = 0 } = /** @type {import("./api.js").Failure} */ (error);
-      if (status === 0 || status >= 500) this.#doubt();
+      if (timeout.aborted && (await respondsBesideQueue())) {
+        if (this.value.state === "lost") this.set({ ...this.value, state: "connecting" });
+        this.interrupt(this, QUEUED);
+      } else if (status === 0 || status >= 500) {
+        this.#doubt();
+      }
     }
     if (this.value.state === "stale" || this.value.state === "lost") this.#search();
   }
@@ -133,6 +143,18 @@ class ConnectionState extends Observable {
 }
 
 const isClose = (one, other) => one && other && Math.abs(one - other) < CHECK_MS;
+
+/** Browsers send requests without credentials over other connections, so these don't wait behind the rest. */
+const respondsBesideQueue = async () =>
+  hasFewConnections &&
+  fetch("/livez", {
+    credentials: "omit",
+    cache: "no-store",
+    signal: AbortSignal.timeout(ANSWER_MS),
+  }).then(
+    ({ ok }) => ok,
+    () => false,
+  );
 
 /** @param {string} address */
 async function isReachable(address) {

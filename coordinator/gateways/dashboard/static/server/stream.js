@@ -5,14 +5,20 @@
 
 import { Failure, send } from "./api.js";
 import { connection } from "./connection.js";
+import { Slot } from "./slots.js";
 
 /** After a failure; then twice as long each time, up to the maximum. */
 const PAUSE_MS = 250;
 const PAUSE_MS_MAX = 3000;
 /** The node sends something every 15 seconds. */
 const SILENCE_MS_MAX = 40_000;
-/** How long a page in the background keeps its connection, of which browsers have only six for each host. */
+/** How long a page in the background keeps its connection. */
 const BACKGROUND_MS = 15_000;
+/** A stream without a slot stays connected for one turn, and then pauses. */
+const TURN_MS = 300;
+const TURN_PAUSE_MS = 2000;
+const NO_SLOT =
+  "Too many pages of this browser listen at this node. Stop listening in one of them.";
 
 /** Whether it is no use to try again: all errors of the request but "too slow" and "too many". */
 const isFinal = (status) => status >= 400 && status < 500 && status !== 408 && status !== 429;
@@ -24,20 +30,35 @@ export class Stream {
    * @param {string} url from `urlOf`
    * @param {(event: Event) => void} receive
    * @param {(failure: Failure) => void} refused called once if the node refuses the request; then the stream is closed
-   * @param {{silenceMs?: number}} [options]
+   * @param {object} [options]
+   * @param {number} [options.silenceMs]
+   * @param {"resume" | "restart" | "fail" | "stay"} [options.withoutSlot] what it does while others have all slots:
+   *   take turns that resume after the last event, or that restart at the present; fail, as a pause would lose events;
+   *   or stay connected, as it ends soon
    */
-  constructor(url, receive, refused, { silenceMs = SILENCE_MS_MAX } = {}) {
+  constructor(url, receive, refused, { silenceMs = SILENCE_MS_MAX, withoutSlot = "resume" } = {}) {
     this.url = url;
     this.receive = receive;
     this.refused = refused;
     this.silenceMs = silenceMs;
+    this.withoutSlot = withoutSlot;
+    this.slot = new Slot(withoutSlot === "fail");
     this.lastId = "";
+    /** Whether more events of the same revision follow. */
+    this.partial = false;
     this.closed = false;
     this.attempt = new AbortController();
     this.wake = () => {};
     this.hiding = 0;
     this.noteVisibility = () => this.#noteVisibility();
     document.addEventListener("visibilitychange", this.noteVisibility);
+    this.disconnect = () => {
+      this.attempt.abort();
+      this.slot.release();
+    };
+    window.addEventListener("pagehide", this.disconnect);
+    // A page may be opened in the background.
+    this.#noteVisibility();
     this.#run();
   }
 
@@ -45,14 +66,15 @@ export class Stream {
     this.closed = true;
     connection.interrupt(this, "");
     document.removeEventListener("visibilitychange", this.noteVisibility);
+    window.removeEventListener("pagehide", this.disconnect);
     clearTimeout(this.hiding);
-    this.attempt.abort();
+    this.disconnect();
     this.wake();
   }
 
   #noteVisibility() {
     clearTimeout(this.hiding);
-    if (document.hidden) this.hiding = setTimeout(() => this.attempt.abort(), BACKGROUND_MS);
+    if (document.hidden) this.hiding = setTimeout(this.disconnect, BACKGROUND_MS);
     else this.wake();
   }
 
@@ -74,25 +96,41 @@ export class Stream {
         if (error instanceof Failure && error.status) reason = error.message;
       }
       if (this.closed) return;
+      const yielded = this.attempt.signal.reason === NO_SLOT;
+      if (yielded && this.withoutSlot === "fail") {
+        this.close();
+        this.refused(new Failure(0, { error: NO_SLOT }));
+        return;
+      }
+      if (yielded && this.withoutSlot === "restart") this.lastId = "";
       if (document.hidden) {
         await new Promise((resolve) => (this.wake = () => resolve(undefined)));
+        continue;
+      }
+      if (yielded) {
+        await this.#pause(TURN_PAUSE_MS);
         continue;
       }
       connection.lose();
       // One failure is usual, when a node restarts.
       if (pauseMs > 2 * PAUSE_MS) connection.interrupt(this, reason);
-      await new Promise((resolve) => {
-        this.wake = () => resolve(undefined);
-        setTimeout(resolve, pauseMs * (0.5 + Math.random()));
-      });
+      await this.#pause(pauseMs);
       pauseMs = Math.min(2 * pauseMs, PAUSE_MS_MAX);
     }
+  }
+
+  #pause(averageMs) {
+    return new Promise((resolve) => {
+      this.wake = () => resolve(undefined);
+      setTimeout(resolve, averageMs * (0.5 + Math.random()));
+    });
   }
 
   /** Reads events until the connection ends. */
   async #read(connected) {
     const { signal } = this.attempt;
     let silence = setTimeout(() => this.attempt.abort(), this.silenceMs);
+    let turns = 0;
     try {
       /** @type {Record<string, string>} */
       const headers = this.lastId ? { "Last-Event-ID": this.lastId } : {};
@@ -101,10 +139,16 @@ export class Stream {
       const reader = /** @type {ReadableStream<Uint8Array>} */ (response.body).getReader();
       const decoder = new TextDecoder();
       let rest = "";
+      const endTurn = () => {
+        if (this.withoutSlot === "stay" || this.slot.hold()) return;
+        // Otherwise a large revision would begin again in each turn.
+        if (!rest && !this.partial) this.attempt.abort(NO_SLOT);
+      };
       for (;;) {
         const { done, value } = await reader.read();
         if (done || this.closed) return;
         connected();
+        turns ||= setInterval(endTurn, TURN_MS);
         connection.interrupt(this, "");
         clearTimeout(silence);
         silence = setTimeout(() => this.attempt.abort(), this.silenceMs);
@@ -113,6 +157,7 @@ export class Stream {
         for (const block of blocks) this.#take(block);
       }
     } finally {
+      clearInterval(turns);
       clearTimeout(silence);
     }
   }
@@ -129,6 +174,7 @@ export class Stream {
     const data = JSON.parse(fields.data);
     // The response to the next attempt says whether it is final, and whether the user must log in again.
     if (fields.event === "failed") throw new Failure(0, data);
+    this.partial = !!data.partial;
     this.receive({ kind: fields.event, data, id: fields.id });
   }
 }

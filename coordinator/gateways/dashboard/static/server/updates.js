@@ -54,7 +54,7 @@ export class Updates {
     let begun = false;
     const receive = ({ kind, data }) => {
       if (kind === "change") for (const each of data.changes) this.changes.keys.add(keyIn(each));
-      else if (!begun) this.changes.unknown = Math.max(this.changes.unknown, data.revision);
+      else this.changes.unknown = begun ? Infinity : Math.max(this.changes.unknown, data.revision);
       begun = true;
       settle();
     };
@@ -63,12 +63,13 @@ export class Updates {
       value_limit: 0,
       readable: 1,
     });
-    this.stream = new Stream(url, receive, (failure) => {
+    const refused = (failure) => {
       this.changes.unknown = Infinity;
       settle();
       if (failure.isGap) this.#follow(prefix);
       else this.#poll();
-    });
+    };
+    this.stream = new Stream(url, receive, refused, { withoutSlot: "restart" });
   }
 
   #poll() {

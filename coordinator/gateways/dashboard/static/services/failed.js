@@ -8,6 +8,7 @@ import { ago, counted, inLine, number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { mayWriteSome } from "../server/account.js";
 import { change, read } from "../server/api.js";
+import { secondary } from "../server/secondary.js";
 import { Updates } from "../server/updates.js";
 import { POLL_MS } from "../subscribers/coverage.js";
 import { causeOf } from "./wording.js";
@@ -16,13 +17,19 @@ const REFRESH_MS = 2000;
 const SHOWN_MAX = 5;
 const CALLERS_MAX = 6;
 
-/** @returns {Promise<Map<string, any>>} by name, each with its `health`; the dead ones first */
+/** Returns them as `failed`: by name, each with its `health`, the dead ones first. See `secondary` for `missing`. */
 export async function readFailed() {
-  const { dead, down } = await read("/dead-services");
-  return new Map([
+  const {
+    dead = [],
+    down = [],
+    missing,
+  } = await secondary("The list of dead services", read("/dead-services"));
+  /** @type {Map<string, any>} */
+  const failed = new Map([
     ...dead.map((each) => [each.name, { ...each, health: "dead" }]),
     ...down.map((name) => [name, { name, health: "down" }]),
   ]);
+  return { failed, missing };
 }
 
 /** Returns the name of the caller in a dependency. Only those of services have no space. */
@@ -44,6 +51,7 @@ export class FailedServices {
     this.changed = changed;
     /** @type {Map<string, any>} */
     this.all = new Map();
+    this.missing = /** @type {string | undefined} */ (undefined);
     /** @type {any[]} */
     this.dependencies = [];
     this.askAt = callers && mayWriteSome("/services/") ? 0 : Infinity;
@@ -58,14 +66,17 @@ export class FailedServices {
     this.changed = () => {};
   }
 
-  /** If the node doesn't answer, the last list stays, and the banner says why. */
+  /** If the request fails, the last list stays. */
   async load() {
     const mine = ++this.loads.begun;
-    const all = await readFailed().catch(() => null);
-    if (!all || mine < this.loads.shown) return;
+    const { failed, missing } = await readFailed();
+    if (mine < this.loads.shown) return;
     this.loads.shown = mine;
-    const differs = JSON.stringify([...all]) !== JSON.stringify([...this.all]);
+    const all = missing ? this.all : failed;
+    const differs =
+      missing !== this.missing || JSON.stringify([...all]) !== JSON.stringify([...this.all]);
     this.all = all;
+    this.missing = missing;
     if (differs) this.changed();
     if (!all.size || performance.now() < this.askAt) return;
     this.askAt = performance.now() + POLL_MS;

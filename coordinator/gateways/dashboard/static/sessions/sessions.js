@@ -9,6 +9,7 @@ import { counted, inLine, number, showKey, size } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { isRoot } from "../server/account.js";
 import { change, read } from "../server/api.js";
+import { secondary } from "../server/secondary.js";
 import { interfaceName } from "../services/wording.js";
 import { backTo, filters, nothing } from "../views/listing.js";
 import { lockLink, sessionLink } from "./links.js";
@@ -47,7 +48,8 @@ const SESSION = {
   async read(listing) {
     const { id } = listing.query("id");
     const session = await read(`/sessions/${id}`);
-    return { session, ...(await read("/locks", { session: id, contenders: 1 })) };
+    const locks = read("/locks", { session: id, contenders: 1 });
+    return { session, ...(await secondary("The locks of this session", locks, { locks: [] })) };
   },
   draw: ({ session, locks }) => [
     h(

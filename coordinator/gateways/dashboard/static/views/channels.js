@@ -36,6 +36,7 @@ export class ChannelsView extends SplitView {
     /** The newest first. */
     this.messages = /** @type {{number: number, time: Date, data: any}[]} */ ([]);
     this.received = 0;
+    this.readsItemAlone = false;
   }
 
   /** @param {import("../routes.js").Route} route */
@@ -212,6 +213,7 @@ export class ChannelsView extends SplitView {
           notify(failure.message, { failed: true });
           this.draw();
         },
+        { withoutSlot: "fail" },
       );
     }
     this.draw();

@@ -5,6 +5,7 @@ import { h, oncePerFrame, render } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { counted, duration, inLine, inPart, number, size, when } from "../lib/text.js";
 import { read, urlOf } from "../server/api.js";
+import { showMissing } from "../server/secondary.js";
 import { connection } from "../server/connection.js";
 import { Stream } from "../server/stream.js";
 import { FailedServices } from "../services/failed.js";
@@ -132,6 +133,7 @@ export class ClusterView {
     render(
       this.main,
       h("h1", { class: "only-read-aloud" }, "Cluster"),
+      showMissing(this.failed.missing),
       this.failed.panel(),
       this.#figures(),
       this.#findings(),

@@ -15,6 +15,7 @@ import { ago, counted, inLine, number, showKey, when } from "../lib/text.js";
 import { go, linkTo, textOf } from "../routes.js";
 import { mayReadAll, mayWrite, mayWriteAll, mayWriteSome } from "../server/account.js";
 import { change, read } from "../server/api.js";
+import { showMissing } from "../server/secondary.js";
 import { SplitView } from "./split_view.js";
 
 const PREFIX = "/config/";
@@ -120,8 +121,8 @@ export class ConfigView extends SplitView {
     const { item, loads } = this;
     if (this.showsTable && (loads.shown === loads.begun || this.failure)) this.load();
     if (!item) return;
-    // The banner says so if the node doesn't respond.
-    item.reports = await readReports(this.name, item.tab === "programs").catch(() => item.reports);
+    const reports = await readReports(this.name, item.tab === "programs");
+    item.reports = reports.missing ? { ...item.reports, missing: reports.missing } : reports;
     this.draw();
   }
 
@@ -136,8 +137,9 @@ export class ConfigView extends SplitView {
   }
 
   detail() {
-    const { faults } = this.item.reports;
+    const { faults, missing } = this.item.reports;
     return [
+      showMissing(missing),
       faults
         .slice(0, FAULTS_SHOWN)
         .map((fault) =>

@@ -164,7 +164,7 @@ const GRAPH = {
       last = { time: performance.now(), answer: read("/dependencies") };
     }
     const [answer, failed] = await Promise.all([last.answer, readFailed()]);
-    return { ...answer, failed };
+    return { ...answer, ...failed };
   },
   draw({ dependencies, total, coverage, failed }, listing) {
     const [chosen, search] = [listing.text("service"), listing.text("search").toLowerCase()];

@@ -5,6 +5,7 @@ import { icon } from "../lib/icons.js";
 import { counted, inLine } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { connection } from "../server/connection.js";
+import { secondary, showMissing } from "../server/secondary.js";
 import { Updates } from "../server/updates.js";
 import { Listing, nothing } from "./listing.js";
 
@@ -45,6 +46,9 @@ export class SplitView {
     /** The numbers of the last load that began, and of the last one that is shown. */
     this.loads = { begun: 0, shown: 0 };
     this.failure = "";
+    /** Whether `readItem` works without the list, and why the list is missing. */
+    this.readsItemAlone = true;
+    this.missing = "";
     this.shortcuts = [
       {
         keys: "/",
@@ -159,8 +163,13 @@ export class SplitView {
         if (isOld()) return;
         this.rows = rows;
       } else {
-        this.items = await this.readItems();
-        connection.gain();
+        const listed = this.readItems().then((items) => {
+          this.items = items;
+          connection.gain();
+          return {};
+        });
+        const list = name && this.readsItemAlone ? secondary("The list", listed) : listed;
+        this.missing = (await list).missing;
         if (this.closed) return;
         const item = name ? await this.readItem(name) : null;
         if (isOld()) return;
@@ -230,7 +239,8 @@ export class SplitView {
           },
         }),
       ),
-      !shown && h("p", { class: "empty" }, this.failure || "Loading …"),
+      showMissing(this.missing),
+      !shown && !this.missing && h("p", { class: "empty" }, this.failure || "Loading …"),
       shown?.length === 0 &&
         h("p", { class: "empty" }, this.filter ? "Nothing has such a name." : `No ${noun} yet.`),
       h(

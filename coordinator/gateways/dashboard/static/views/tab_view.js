@@ -3,6 +3,7 @@
 import { h, oncePerFrame, render } from "../lib/dom.js";
 import { linkTo } from "../routes.js";
 import { connection } from "../server/connection.js";
+import { showMissing } from "../server/secondary.js";
 import { Updates } from "../server/updates.js";
 import { Listing, nothing } from "./listing.js";
 
@@ -128,6 +129,7 @@ export class TabView {
           "div",
           { key: this.place, class: "stack" },
           page.head?.(listing),
+          showMissing(data?.missing),
           data ? page.draw(data, listing) : nothing(this.failure || "Loading …"),
         ),
       ),

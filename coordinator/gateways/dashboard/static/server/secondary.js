@@ -1,0 +1,29 @@
+/** Requests for what a view can do without. If one fails, the view shows the rest, and says what is missing. */
+
+import { h } from "../lib/dom.js";
+
+const WAIT_MS = 10_000;
+
+/**
+ * Returns the result of a request. If it fails or hangs, returns the fallback, with a sentence in `missing`.
+ *
+ * @param {string} subject of that sentence
+ * @param {Promise<any>} request
+ * @param {object} [fallback]
+ * @returns {Promise<any>}
+ */
+export function secondary(subject, request, fallback) {
+  return new Promise((resolve) => {
+    const fail = (error) => {
+      // Only the banner knows whether the node is at fault.
+      const reason = error?.status ? error.message : "the request got no response.";
+      resolve({ ...fallback, missing: `${subject} can't be read: ${reason}` });
+    };
+    const timer = setTimeout(fail, WAIT_MS);
+    request.then(resolve, fail).finally(() => clearTimeout(timer));
+  });
+}
+
+/** @param {string | undefined} missing from `secondary` */
+export const showMissing = (missing) =>
+  missing ? h("p", { key: "missing", class: "caution" }, missing) : null;
