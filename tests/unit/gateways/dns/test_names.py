@@ -1,4 +1,4 @@
-"""Names are parsed as docs/reference/dns.md specifies."""
+"""Names are parsed as docs/clients/dns.md specifies."""
 
 from __future__ import annotations
 

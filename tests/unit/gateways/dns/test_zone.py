@@ -1,4 +1,4 @@
-"""The answers of the zone, as docs/reference/dns.md specifies them."""
+"""The answers of the zone, as docs/clients/dns.md specifies them."""
 
 from __future__ import annotations
 
