@@ -43,7 +43,7 @@ def amounts(cell: str) -> list[float]:
 
 def documented() -> dict[str, list[float]]:
     """Returns the numbers of each row that has some, by its first cell."""
-    page = (ROOT / "docs/reference/questions.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/faq.md").read_text(encoding="utf-8")
     section = page.split("\n## Expiry and timeouts\n")[1].split("\n## ")[0]
     rows = re.findall(r"^\| (.*?) \| (.*?) \|", section, re.MULTILINE)
     return {what: amounts(default) for what, default in rows if amounts(default)}
