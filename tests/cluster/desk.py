@@ -12,6 +12,7 @@ from pathlib import Path
 
 from tests.cluster.harness import wait_until
 from tests.cluster.machines import Machine
+from tests.cluster.servers import EARLIER
 from tests.doc_blocks import Block, find_examples, script_of
 from tests.test_docs import BASH, BLOCKS, assert_matches, run_to_end
 
@@ -110,7 +111,9 @@ class Operator:
 
     def follow(self, *headings: str) -> None:
         """Runs the blocks below some headings, and checks their output."""
-        script, expected = script_and_output(*headings)
+        script, expected = (
+            text.replace("PREVIOUS", EARLIER) for text in script_and_output(*headings)
+        )
         assert_matches(self.run(script), expected)
         self.unread -= set(headings)
 
