@@ -12,7 +12,7 @@ from coordinator.access.account_changes import change_accounts
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.state import commands as c
-from coordinator.state.accounts import ROOT, Accounts
+from coordinator.state.accounts import NO_TOKEN, ROOT, Accounts
 from coordinator.state.model import REPLACEMENTS_VERSION, Access, Permission
 from coordinator.state.results import Code, Failure
 
@@ -65,10 +65,13 @@ async def make(node: Node, change: c.Replacement) -> None:
 async def _add_again(node: Node, change: c.ReplaceToken) -> None:
     """Proposes both commands in one turn, so that they share an entry of the log unless that is full."""
     steps = c.DeleteToken(change.token.id), c.AddToken(change.user, change.token)
+    await node.read(local=False, min_revision=0, deadline=node.timing.deadline())
+    if node.state.accounts.token(change.token.id) is None:
+        raise error_of(NO_TOKEN)
     proposals = (change_accounts(node, each, node.timing.deadline()) for each in steps)
     deleted, added = await asyncio.gather(*proposals, return_exceptions=True)
     if getattr(deleted, "reason", "") == Code.TOKEN_NOT_FOUND.name and isinstance(added, int):
-        # Somebody has revoked the token meanwhile.
+        # Somebody has revoked the token since the read. This format has no conditional command.
         await change_accounts(node, steps[0], node.timing.deadline())
     for result in deleted, added:
         if isinstance(result, BaseException):

@@ -639,7 +639,7 @@ class Accounts:
         found = self._tokens.get(change.id)
         user = None if found is None else self._users.get(found[0])
         if found is None or user is None:
-            return _NO_TOKEN
+            return NO_TOKEN
         place = user.tokens.index(found[1])
         self._set_tokens(user, user.tokens[:place] + user.tokens[place + 1 :], found[1], -1)
         return None
@@ -647,7 +647,7 @@ class Accounts:
     def _replace_token(self, change: ReplaceToken) -> Failure | None:
         user, token = change.user, change.token
         if self._token_ids.get(token.hash) != token.id:
-            return _NO_TOKEN
+            return NO_TOKEN
         if user not in self._users:
             return _NO_USER
         return self._delete_token(DeleteToken(token.id)) or self._add_token(AddToken(user, token))
@@ -779,7 +779,7 @@ _CHANGES: dict[type, Callable[[Accounts, Any], Failure | None]] = {
 
 _NO_USER = Failure(Code.USER_NOT_FOUND, "the user does not exist")
 _NO_ROLE = Failure(Code.ROLE_NOT_FOUND, "the role does not exist")
-_NO_TOKEN = Failure(Code.TOKEN_NOT_FOUND, "the token does not exist")
+NO_TOKEN = Failure(Code.TOKEN_NOT_FOUND, "the token does not exist")
 _INVALID_NAME = Failure(Code.INVALID_NAME, "a name must not be empty or contain the character NUL")
 _PROTECTED = Failure(
     Code.ROOT_PROTECTED,

@@ -21,6 +21,13 @@ MUTATIONS = [
         "replacements during_an_upgrade",
     ),
     of(
+        "a-revoked-token-is-not-replaced",
+        "access/replacements",
+        "if node.state.accounts.token(change.token.id) is None:",
+        "if False:",
+        "replacements during_an_upgrade",
+    ),
+    of(
         "a-revoked-token-is-not-added-again",
         "access/replacements",
         "and isinstance(added, int):",

@@ -109,12 +109,22 @@ async def test_a_refused_replacement_changes_nothing(consul):
         assert state.accounts.revision == revision and state.get(b"/note") is None
 
 
-async def test_during_an_upgrade():
+async def test_during_an_upgrade(monkeypatch):
     async with Bus("a", version=REPLACEMENTS_VERSION - 1, holding="a") as bus:
         node, adding = UserNode(bus.nodes[0], SYSTEM), c.SetRoles("ann", (), new=True)
         with pytest.raises(RequestError, match="upgrade is finalized"):
             await node.propose(c.ChangeAccounts(adding), soon())
         await replacements.make(node, adding)
+        revision = node.state.accounts.revision
+        with pytest.raises(RequestError, match="token does not exist"):
+            await replacements.make(node, c.ReplaceToken("ann", TOKEN))
+        assert node.state.accounts.revision == revision, "a revoked token does not return at all"
+
+        async def revoke_next(*_, **__):
+            node.offer(c.ChangeAccounts(c.DeleteToken(TOKEN.id)), soon())
+
+        await node.propose(c.ChangeAccounts(c.AddToken("ann", TOKEN)), soon())
+        monkeypatch.setattr(UserNode, "read", revoke_next)
         with pytest.raises(RequestError, match="token does not exist"):
             await replacements.make(node, c.ReplaceToken("ann", TOKEN))
         assert node.state.accounts.user("ann").tokens == (), "a revoked token stays revoked"
