@@ -21,6 +21,7 @@ from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.dns.messages import ServerInfo
 from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder
+from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.settings.core import Limits, Settings
@@ -58,7 +59,7 @@ class Teams:
     def __init__(self, bus: Bus, more: tuple[str, ...] = ()) -> None:
         self.node = bus.nodes[0]
         self.node.member = replace(self.node.member, address="127.0.0.1:1")
-        self.consul_port, self.redis_port, port = find_free_ports(3)
+        self.consul_port, self.redis_port, self.dns_port, port = find_free_ports(4)
         config = Settings().having(
             ConsulSettings(
                 consul_address=f"127.0.0.1:{self.consul_port}",
@@ -67,6 +68,7 @@ class Teams:
             ),
             ZooKeeperSettings(zookeeper_address=f"127.0.0.1:{port}"),
             RedisSettings(redis_address=f"127.0.0.1:{self.redis_port}"),
+            DnsSettings(dns_address=f"127.0.0.1:{self.dns_port}"),
             WebhookSettings(webhook_networks=("127.0.0.1/32",)),
         )
         self.hosted = Hosted(self.node, *self.gateways, *listed(*more), config=config)

@@ -8,6 +8,9 @@ import random
 import re
 from functools import partial
 
+import dns.asyncquery
+import dns.message
+import dns.rcode
 import pytest
 
 from coordinator.access.user_node import UserNode
@@ -22,6 +25,7 @@ from coordinator.work.workers import Workers
 from coordinator_client.pb import common_pb2, registry_pb2, watch_pb2
 from tests.clients.xds.wire import XdsStream
 from tests.unit.access.teams import HASH, sharing
+from tests.unit.agent.conftest import Agent
 from tests.unit.gateways.redis.conftest import Talk
 from tests.waiting import until
 from tests.zookeeper import messages
@@ -137,15 +141,40 @@ def is_right(seen, before, after, version):
     return before & after <= seen <= before | after if version == HELD else seen in (before, after)
 
 
-async def listed(teams, secret, path, index=0):
+async def listed(teams, secret, path, index=0, port=0):
     """Returns the names in a list, and its index."""
-    port = teams.consul_port if path.startswith("/v1/") else teams.hosted.port
+    port = port or (teams.consul_port if path.startswith("/v1/") else teams.hosted.port)
     headers = {"Authorization": f"Bearer {secret}", "Accept": "application/json"}
     url = f"http://127.0.0.1:{port}{path}" + (f"&index={index}" if index else "")
     async with teams.client.get(url, headers=headers) as reply:
         text = await reply.text()
         assert reply.status == 200, (path, reply.status, text)
         return set(re.findall("|".join(NAMES), text.lower())), reply.headers.get("X-Consul-Index")
+
+
+async def resolved(port, name, _index=0):
+    """Like `listed`, through DNS. It asks for only one name that can change, as each takes a query."""
+    found = set()
+    for each in name, "it-kept":
+        query = dns.message.make_query(f"{each}.service.consul", "A")
+        reply = await dns.asyncquery.udp(query, "127.0.0.1", port=port, timeout=20)
+        assert reply.rcode() in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN)
+        found |= {each} if reply.answer else set()
+    return found, 0
+
+
+@contextlib.asynccontextmanager
+async def asking(teams, secrets, folder):
+    """Yields functions that each ask for a list: at the node and at an agent, over HTTP and DNS."""
+    await teams.change(c.AddUser("dns"), c.GrantRole("dns", "consul-policy:p"))
+    agent = Agent(folder, teams.consul_port, ttl_s=60)
+    agent.write("acl", acl={"tokens": {"agent": teams.token("agent"), "dns": secrets[0]}})
+    async with agent.running():
+        yield [
+            *(partial(listed, teams, *each) for each in itertools.product(secrets, LISTS)),
+            *(partial(listed, teams, secrets[0], path, port=agent.port) for path in LISTS[:4]),
+            *(partial(resolved, at.dns_port, name) for at in (teams, agent) for name in NAMES[:2]),
+        ]
 
 
 async def touch(teams, mark, name="it-kept", port=80):
@@ -210,23 +239,23 @@ async def receive(read, mark):
 @pytest.mark.parametrize(
     "count", [pytest.param(8, marks=pytest.mark.ci), pytest.param(60, marks=pytest.mark.full)]
 )
-async def test_each_answer_is_right_before_or_after_a_change(version, count):
+async def test_each_answer_is_right_before_or_after_a_change(version, count, tmp_path):
     async with (
-        sharing(version, "Redis clients", "xDS") as teams,
+        sharing(version, "Redis clients", "xDS", "DNS") as teams,
         contextlib.AsyncExitStack() as lasting,
     ):
         operator = await Operator(teams, SEED).begin()
         for name in NAMES:
             await touch(teams, b"first", name)
         others = [await lasting.enter_async_context(watching_as(teams, each)) for each in "pqr"]
-        questions = [*itertools.product(operator.tokens, LISTS)]
+        questions = await lasting.enter_async_context(asking(teams, [*operator.tokens], tmp_path))
 
         async def answers():
-            return {each: await listed(teams, *each) for each in questions}
+            return {each: await each() for each in questions}
 
         async def follow(question, index, seen):
             while True:
-                names, index = await listed(teams, *question, index)
+                names, index = await question(index)
                 seen.append((question, names))
 
         after = await answers()
