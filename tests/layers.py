@@ -174,7 +174,8 @@ PACKAGES = {
     ),
     "features.configuration": allow(
         f"net.http net.outbound access checks features.webhooks schemas state.schemas {GATEWAY}",
-        "aiohttp msgspec structlog yaml coordinator_client._shared.configuration",
+        "aiohttp msgspec structlog yaml coordinator_client._shared.configuration "
+        "coordinator_client._shared.webhook_keys",
     ),
     "features.dead_services": allow(
         f"access.changes api.render audit gateways.rest.services {GATEWAY}",
@@ -192,7 +193,8 @@ PACKAGES = {
     ),
     "features.webhooks": allow(
         f"metrics net.outbound net.rpc access api.render audit.entries checks gateways.rest.watch {GATEWAY}",
-        "aiohttp msgspec prometheus_client structlog yarl coordinator_client.pb",
+        "aiohttp msgspec prometheus_client structlog yarl "
+        "coordinator_client._shared.webhook_keys coordinator_client.pb",
     ),
     "gateways": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
     "features": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),

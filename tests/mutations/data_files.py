@@ -64,7 +64,7 @@ MUTATIONS = [
     Mutation(
         "edit-refuses-records",
         "client/coordinator_client/cli/editor.py",
-        "value_checks.require_editable(key)",
+        "value_checks.require_editable(client, key)",
         "pass",
         "tests/unit/cli/test_editor.py",
     ),

@@ -45,8 +45,8 @@ def edit(key: bytes) -> None:
     that editors add is removed. Feature flags, documents and services are checked as by their own commands. If your
     text can't be written, it stays in a file, which the error names.
     """
-    value_checks.require_editable(key)
     with options().connect() as client:
+        value_checks.require_editable(client, key)
         found = client.range(key)
         if not found.kvs:
             raise errors.NotFound(f"no key {output.key(key)}; `coordctl put` creates one")

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from coordinator_client import errors
+import msgspec
+
+from coordinator_client import Client, errors
 from coordinator_client._shared import quota_keys, service_reader
 from coordinator_client._shared import service_rules as rules
+from coordinator_client._shared import webhook_keys as webhooks
 from coordinator_client._shared.check_definitions import parse_check
 from coordinator_client._shared.configuration import review
 from coordinator_client._shared.configuration.keys import place_of
@@ -16,15 +19,22 @@ from coordinator_client._shared.flags import table
 from coordinator_client._shared.flags.evaluation import new_definition
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.subtrees.items import Item
-from coordinator_client._shared.subtrees.kinds import WEBHOOKS, Kind, kind_of
+from coordinator_client._shared.subtrees.kinds import Kind, kind_of
 from coordinator_client.cli import output
 
 
-def require_editable(key: bytes) -> None:
-    """Raises InvalidArgument for a key whose value only the nodes can check, in the requests of its feature."""
-    if key.startswith(WEBHOOKS) or kind_of(Item(key, b"")) in (Kind.RECORD, Kind.ACL_TEXT):
-        way = "`coordctl webhook`" if key.startswith(WEBHOOKS) else "the API of its feature"
-        raise errors.InvalidArgument(f"`edit` can't check {output.key(key)}: use {way}")
+def require_editable(client: Client, key: bytes) -> None:
+    """Raises InvalidArgument for a record of the cluster, and for a webhook that would get the caller's rights."""
+    if kind_of(Item(key, b"")) in (Kind.RECORD, Kind.ACL_TEXT):
+        raise errors.InvalidArgument(
+            f"`edit` can't check {output.key(key)}: use the API of its feature"
+        )
+    if key.startswith(webhooks.DEFINITIONS) and (status := client.auth_status()).enabled:
+        for each in client.webhooks():
+            if webhooks.definition_key(each.id) == key and each.owner != status.user:
+                raise errors.InvalidArgument(
+                    f"`edit` would make you the owner of {output.key(key)}: use `coordctl webhook`"
+                )
 
 
 def check(key: bytes, value: bytes) -> None:
@@ -48,7 +58,9 @@ def check(key: bytes, value: bytes) -> None:
             _check_quota(value, quota_keys.PrefixQuota)
         elif key.startswith(quota_keys.USERS):
             _check_quota(value, quota_keys.UserQuota)
-    except (ValueError, Fault) as error:
+        elif key.startswith(webhooks.DEFINITIONS):
+            _check_webhook(value)
+    except (ValueError, Fault, msgspec.DecodeError) as error:
         raise errors.InvalidArgument(f"{output.key(key)} was not written: {error}") from None
 
 
@@ -63,6 +75,16 @@ def _check_quota(value: bytes, kind: type[quota_keys.QuotaT]) -> None:
     names = kind.__struct_fields__
     if _object(value).keys() - names or quota_keys.read_quota(value, kind) is None:
         raise ValueError(f"this quota has only whole numbers for {', '.join(names)}")
+
+
+def _check_webhook(value: bytes) -> None:
+    if unknown := _object(value).keys() - webhooks.Definition.__struct_fields__:
+        raise ValueError(f"a webhook has no field {min(unknown)!r}")
+    found = msgspec.json.decode(value, type=webhooks.Definition)
+    if sum(each is not None for each in (found.prefix, found.key, found.service)) > 1:
+        raise ValueError("a webhook has only one of prefix, key and service")
+    webhooks.parse_url(found.url)
+    found.signing_key()
 
 
 def _check_state(fields: dict[str, Any], words: tuple[str, ...]) -> None:

@@ -15,7 +15,6 @@ import structlog
 from coordinator.catalog.instances import Instance, portable_service
 from coordinator.catalog.interface import Services
 from coordinator.features.configuration.settings import RefreshSettings
-from coordinator.features.webhooks.definitions import parse_url
 from coordinator.features.webhooks.sender import NotDelivered, Sender
 from coordinator.features.webhooks.settings import WebhookSettings
 from coordinator.gateways.interface import Background, Host
@@ -29,6 +28,7 @@ from coordinator.state.model import SYSTEM
 from coordinator.state.view import with_prefix
 from coordinator_client._shared.check_definitions import InvalidCheck
 from coordinator_client._shared.configuration.keys import ROOT, SHARED, place_of
+from coordinator_client._shared.webhook_keys import parse_url
 
 PATH = "refresh"
 """The name in the metadata of an instance."""
@@ -123,7 +123,7 @@ class Refresher:
         path = instance.metadata[PATH].removeprefix("/")
         fault = ""
         try:
-            target = parse_url(f"http://{host}:{port}/{path}", self._settings.limits)
+            target = parse_url(f"http://{host}:{port}/{path}")
             timeout_s = self._settings.of(WebhookSettings).webhook_request_ms / 1000
             sender = Sender(target, b"", self._resolver, timeout_s)
             try:

@@ -22,40 +22,28 @@ from coordinator.settings.core import Limits
 from coordinator.state.commands import UNREADABLE, Put, Range, Selector
 from coordinator.state.model import SYSTEM, KeyValue
 from coordinator.state.results import RangeResult
-from coordinator_client._shared.check_definitions import HttpTarget, InvalidCheck, parse_check
+from coordinator_client._shared.check_definitions import HttpTarget
+from coordinator_client._shared.webhook_keys import (
+    DEFINITIONS,
+    SECRET_BYTES,
+    SECRET_PREFIX,
+    Count,
+    Definition,
+    definition_key,
+    parse_url,
+)
 
 ROOT = WEBHOOKS
 """Changes below it are never delivered: they contain secrets, and each delivery makes some."""
-DEFINITIONS = ROOT + b"definitions/"
 # "0" is the character after "/".
 ALL_DEFINITIONS = Selector(DEFINITIONS, DEFINITIONS[:-1] + b"0")
 PROGRESS = ROOT + b"progress/"
 
-SECRET_PREFIX = "whsec_"
-SECRET_BYTES = 32
 DELIVERIES_MAX = 10
 """How many of a webhook's last requests are kept."""
 
 # With bounds, as clients may write these keys, too.
-Count = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 TimeMs = Annotated[int, msgspec.Meta(ge=0, lt=1 << 47)]
-
-
-class Definition(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The value of the key that defines a webhook. Bytes are in base64."""
-
-    url: str
-    secret: str
-    owner: str = ""
-    """The user whose rights determine what it delivers; only valid in keys that a member wrote."""
-    prefix: bytes | None = None
-    key: bytes | None = None
-    service: str | None = None
-    start: Count | None = None
-    """The first revision to deliver; None: the one after its creation."""
-    paused: bool = False
-    gone: bool = False
-    """Whether it was paused because its target answered 410."""
 
 
 class Sent(msgspec.Struct, frozen=True, array_like=True):
@@ -125,20 +113,6 @@ def new_secret() -> str:
     return SECRET_PREFIX + base64.b64encode(secrets.token_bytes(SECRET_BYTES)).decode()
 
 
-def parse_url(url: str, limits: Limits) -> HttpTarget:
-    """Returns the target of a URL. Raises InvalidCheck."""
-    if not url.startswith(("http://", "https://")):
-        raise InvalidCheck("url is neither http://… nor https://…")
-    target = parse_check({"kind": "http", "url": url}, "", 0, limits.check_interval_ms_min).target
-    assert isinstance(target, HttpTarget)
-    return target
-
-
-def definition_key(id: str) -> bytes:
-    """Returns the key that defines a webhook."""
-    return DEFINITIONS + id.encode()
-
-
 def progress_key(id: str) -> bytes:
     """Returns the key with the progress of a webhook."""
     return PROGRESS + id.encode()
@@ -177,12 +151,9 @@ def _read(kv: KeyValue, limits: Limits) -> Webhook | None:
         id = kv.key.removeprefix(DEFINITIONS).decode()
         definition = msgspec.json.decode(kv.value, type=Definition)
         selector = select(limits, definition.prefix, definition.key, definition.service)
-        target = parse_url(definition.url, limits)
-        secret = definition.secret.removeprefix(SECRET_PREFIX)
-        signing_key = base64.b64decode(secret, validate=True)
+        target = parse_url(definition.url)
+        signing_key = definition.signing_key()
     except (*UNREADABLE, RequestError):
-        return None
-    if len(signing_key) != SECRET_BYTES:
         return None
     author = "" if kv.stamp is None else kv.stamp.author
     owner, owned_at = author, kv.mod_revision

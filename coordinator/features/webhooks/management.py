@@ -19,13 +19,10 @@ from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.webhooks.definitions import (
     ALL_DEFINITIONS,
-    Definition,
     Progress,
     Sent,
     Webhook,
-    definition_key,
     new_secret,
-    parse_url,
     progress_key,
     read_progress,
     read_webhook,
@@ -54,6 +51,7 @@ from coordinator.state.commands import (
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure, RangeResult, TxnResult
 from coordinator_client._shared.check_definitions import InvalidCheck
+from coordinator_client._shared.webhook_keys import Definition, definition_key, parse_url
 
 ATTEMPTS_MAX = 10
 """How often a change is tried again because somebody else made one at the same time."""
@@ -212,7 +210,7 @@ class WebhookManager:
         """Raises RequestError if nothing may be sent to a URL. A host that can't be resolved yet is no error."""
         self._require_networks()
         try:
-            target = parse_url(url, self._limits)
+            target = parse_url(url)
         except InvalidCheck as error:
             raise invalid("url", str(error).removeprefix("url ")) from None
         with contextlib.suppress(TimeoutError, Unreachable):
@@ -265,7 +263,7 @@ class WebhookManager:
 
     def _record(self, client: Client, action: str, id: str, url: str, *, paused: bool) -> None:
         """Writes to the audit log where changes go. The rest of the URL may be secret."""
-        target = parse_url(url, self._limits).authority
+        target = parse_url(url).authority
         event = change(action, webhook=id, target=target, paused=str(paused).lower())
         self._audit.record(
             msgspec.structs.replace(event, user=client.node.user, client=client.address)

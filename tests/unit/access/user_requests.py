@@ -10,11 +10,12 @@ from urllib.parse import quote
 
 import msgspec
 
-from coordinator.features.webhooks.definitions import Definition, definition_key, new_secret
+from coordinator.features.webhooks.definitions import new_secret
 from coordinator.gateways.etcd.pb import cluster_pb2 as etcd_cluster
 from coordinator.gateways.etcd.pb import concurrency_pb2, lease_pb2, maintenance_pb2
 from coordinator.gateways.etcd.pb import kv_pb2 as etcd_kv
 from coordinator.state.view import prefix_end
+from coordinator_client._shared.webhook_keys import Definition, definition_key
 from coordinator_client.pb import (
     auth_pb2,
     cluster_pb2,

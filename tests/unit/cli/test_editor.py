@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import tempfile
+from types import SimpleNamespace
 
 import pytest
 
@@ -110,6 +111,8 @@ def test_line_ends_stay_as_they_were():
 
 INSTANCE = '{"address": "a", "port": 80, "checks": {"c": {"kind": "tcp"}}}'
 FLAG = '{"variants": {"on": true, "off": false}, "defaultVariant": "off"}'
+HOOK_KEY = "/system/webhooks/definitions/a"
+HOOK = f'{{"url": "http://a/", "secret": "{"A" * 43}=", "service": "a", "paused": true}}'
 MISTAKES = [
     ("/flags/a", FLAG, '"off"}', '"of"}'),
     ("/flags/a", FLAG, "{", '{"stat": "DISABLED", '),
@@ -123,6 +126,11 @@ MISTAKES = [
     ("/services/a/settings", '{"proxies": [{"address": "a", "port": 80}]}', "port", "prot"),
     ("/system/quotas/prefixes//a/", '{"keys": 5}', "keys", "key"),
     ("/system/quotas/users/a", '{"sessions": 5}', "5", "-5"),
+    (HOOK_KEY, HOOK, "http", "ftp"),
+    (HOOK_KEY, HOOK, "AAAA", ""),
+    (HOOK_KEY, HOOK, "service", "servcie"),
+    (HOOK_KEY, HOOK, "true", '"yes"'),
+    (HOOK_KEY, HOOK, "{", '{"prefix": "", '),
 ]
 
 
@@ -144,6 +152,17 @@ def test_an_emptied_document_gets_a_warning(live):
     assert "an empty file replaces" in done.stderr
 
 
-def test_what_only_the_nodes_can_check_is_refused_before_the_editor_opens(live):
-    for key, way in (("webhooks/a", "coordctl webhook"), ("consul/sessions/1", "its feature")):
-        assert way in live.run("edit", f"/system/{key}", env={"EDITOR": "false"}, code=2).stderr
+def test_a_record_is_refused_before_the_editor_opens(live):
+    done = live.run("edit", "/system/consul/sessions/1", env={"EDITOR": "false"}, code=2)
+    assert "its feature" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("owner", "code", "said"), [("ann", 2, "the owner"), ("root", 1, "no key")]
+)
+def test_only_its_owner_edits_a_webhook(coordctl, owner, code, said):
+    coordctl.client.answers |= {
+        "auth_status": SimpleNamespace(enabled=True, user="root"),
+        "webhooks": [SimpleNamespace(id="a", owner=owner), SimpleNamespace(id="b", owner="bob")],
+    }
+    assert said in coordctl.run("edit", HOOK_KEY, code=code).stderr

@@ -13,14 +13,13 @@ from aiohttp import web
 
 from coordinator.features.webhooks.definitions import (
     DELIVERIES_MAX,
-    Definition,
-    definition_key,
     new_secret,
     progress_key,
 )
 from coordinator.features.webhooks.sender import retry_after_s, sign
 from coordinator.state.commands import GrantPermission, Put, Write
 from coordinator.state.model import Access, Permission
+from coordinator_client._shared.webhook_keys import Definition, definition_key
 from tests.unit.features.webhooks.conftest import open_stage
 from tests.waiting import idle, soon, until
 

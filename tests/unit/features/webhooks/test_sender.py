@@ -13,12 +13,11 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from coordinator.features.webhooks.definitions import parse_url
 from coordinator.features.webhooks.sender import NotDelivered, Sender, sign
 from coordinator.net.outbound import resolver as resolver_module
 from coordinator.net.outbound.networks import WebhookNetworks
 from coordinator.net.outbound.resolver import Address, Resolver
-from coordinator.settings.core import Limits
+from coordinator_client._shared.webhook_keys import parse_url
 from tests.certificates import Authority
 from tests.loopback import need_addresses
 from tests.ports import NOWHERE
@@ -32,7 +31,7 @@ async def open_sender(
     url: str, networks: tuple[str, ...] = ("127.0.0.0/8",), timeout_s: float = 5.0
 ) -> AsyncIterator[Sender]:
     resolver = Resolver(WebhookNetworks(networks), "webhooks")
-    sender = Sender(parse_url(url, Limits()), KEY, resolver, timeout_s)
+    sender = Sender(parse_url(url), KEY, resolver, timeout_s)
     try:
         yield sender
     finally:
