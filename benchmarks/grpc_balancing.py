@@ -32,7 +32,7 @@ from coordinator_client import aio
 from tests.cluster import echo_server
 from tests.cluster.echo_server import DRAIN_S, SAY, SERVICE
 from tests.cluster.harness import Cluster
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 ROOT = Path(__file__).resolve().parent.parent
 FACES = ("blocking", "asyncio")

@@ -28,7 +28,7 @@ from coordinator.tools.localcluster.layout import plan_next_node
 from coordinator_client import aio
 from coordinator_client._transport import crowd
 from tests.cluster.harness import Cluster
-from tests.waiting import until
+from tests.support.waiting import until
 
 VOTERS, LEARNERS = 3, 2
 TIMEOUT_S = 60.0

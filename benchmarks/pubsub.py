@@ -25,7 +25,7 @@ import uvloop
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
 
 NODES = 3
 UNANSWERED = 64

@@ -27,7 +27,7 @@ from benchmarks.comparison.usage import cpu_s, peak_resident_mib, resident_mib
 from coordinator.settings.core import Limits
 from coordinator.tools.localcluster.cluster import LocalCluster
 from coordinator_client import aio
-from tests.ports import find_base_port
+from tests.support.ports import find_base_port
 
 CALLERS = 64
 CLIENTS = 8

@@ -27,7 +27,7 @@ from benchmarks.comparison.usage import used_s
 from coordinator_client import aio
 from tests.clients.xds.wire import XdsStream
 from tests.cluster.harness import Cluster
-from tests.waiting import until
+from tests.support.waiting import until
 
 SERVICE = "payments"
 TIMEOUT_S = 120.0

@@ -15,8 +15,8 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
-import tests.cheap_passwords  # noqa: F401
-from tests.thoroughness import share
+import tests.support.cheap_passwords  # noqa: F401
+from tests.support.thoroughness import share
 
 pytest_plugins = ["tests.parts.skips", "tests.parts.selection"]
 

@@ -21,8 +21,8 @@ from coordinator.settings.load import load
 from coordinator.tools.localcluster.layout import PORTS_PER_NODE, plan_next_node
 from coordinator_client import connect, errors
 from tests.cluster.harness import Cluster
-from tests.commands import Commands
-from tests.doc_blocks import (
+from tests.support.commands import Commands
+from tests.support.doc_blocks import (
     OF_EXAMPLES,
     OF_STEPS,
     RUNNABLE,
@@ -31,9 +31,9 @@ from tests.doc_blocks import (
     read_blocks,
     script_of,
 )
-from tests.loopback import need_addresses
-from tests.ports import find_base_port
-from tests.preloaded import Python
+from tests.support.loopback import need_addresses
+from tests.support.ports import find_base_port
+from tests.support.preloaded import Python
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = [
@@ -76,7 +76,7 @@ def live(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 @pytest.fixture(scope="module")
 def python(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Python]:
     """Runs Python programs."""
-    with Python(tmp_path_factory.mktemp("python"), "tests.whole_client") as python:
+    with Python(tmp_path_factory.mktemp("python"), "tests.support.whole_client") as python:
         yield python
 
 

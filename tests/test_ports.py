@@ -7,8 +7,8 @@ import socket
 import pytest
 
 from coordinator.tools.localcluster.layout import PORTS_PER_NODE
-from tests import ports
-from tests.ports import NOWHERE
+from tests.support import ports
+from tests.support.ports import NOWHERE
 
 
 @pytest.mark.parametrize("offset", range(PORTS_PER_NODE))

@@ -2,7 +2,7 @@
 
 import os
 
-from tests.preloaded import Python
+from tests.support.preloaded import Python
 
 
 def test_a_program_of_the_same_size_and_time_is_not_taken_from_the_bytecode_cache(

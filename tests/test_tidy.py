@@ -18,7 +18,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from scripts import pins
-from tests.layers import (
+from tests.support.layers import (
     CLIENT_CORE,
     COMPOSITION,
     PACKAGES,
@@ -153,7 +153,7 @@ def test_server_packages_only_import_what_is_allowed() -> None:
 def test_every_server_module_belongs_to_a_package() -> None:
     report(
         [
-            f"{source.name}: belongs to no package: add it to tests/layers.py and docs/develop/architecture.md"
+            f"{source.name}: belongs to no package: add it to tests/support/layers.py and docs/develop/architecture.md"
             for source in sources()
             if source.path.is_relative_to(SERVER)
             and source.module not in COMPOSITION
@@ -310,7 +310,7 @@ def test_type_ignores_name_a_code_and_a_reason() -> None:
 
 
 def test_unit_tests_do_not_sleep() -> None:
-    remedy = "use tests/waiting.py, or `pytestmark = pytest.mark.virtual_clock`"
+    remedy = "use tests/support/waiting.py, or `pytestmark = pytest.mark.virtual_clock`"
     report(
         [
             f"{source.name}:{line}: sleeps in real time: {remedy}"

@@ -13,7 +13,7 @@ from benchmarks.comparison.http_client import Connection
 from benchmarks.comparison.systems import MEMBERS, Coordinator, Servers, Spawned, until
 from tests.consul.servers import consul_program
 from tests.eureka.reference import NO_DNS, server_command
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
 
 START_TIMEOUT_S = 300.0
 

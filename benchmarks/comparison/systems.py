@@ -18,7 +18,7 @@ from benchmarks.comparison.etcd_client import EtcdClient, EtcdSessions
 from benchmarks.comparison.zookeeper_adapter import ZooKeeperAdapter, ZooKeeperSessions
 from benchmarks.comparison.zookeeper_client import ZooKeeperClient
 from coordinator.tools.localcluster.cluster import LocalCluster
-from tests.ports import find_base_port, find_free_ports
+from tests.support.ports import find_base_port, find_free_ports
 
 START_TIMEOUT_S = 60.0
 ATTEMPT_TIMEOUT_S = 5.0

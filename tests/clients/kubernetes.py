@@ -11,7 +11,7 @@ from pathlib import Path
 from coordinator_client.cli import die_with_parent
 from tests.clients.packages import conda
 from tests.cluster.harness import wait_until
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
 
 VERSION = "1.34.*"
 ACCESS = """

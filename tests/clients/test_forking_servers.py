@@ -17,7 +17,7 @@ import pytest
 
 from coordinator_client import connect
 from tests.clients.packages import need, python_with
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 

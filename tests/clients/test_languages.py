@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 
 from coordinator_client import Cause, Client, Tls, connect
-from tests.certificates import Authority, needs_openssl
 from tests.clients.packages import need, npm
 from tests.cluster.conftest import run_cluster
 from tests.cluster.harness import Cluster
-from tests.waiting import wait_until
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.waiting import wait_until
 
 pytestmark = [needs_openssl, pytest.mark.timeout(600)]
 

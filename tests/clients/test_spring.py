@@ -23,7 +23,7 @@ from coordinator_client._shared.configuration.profiles import is_condition
 from coordinator_client._shared.configuration.yaml_text import read_yaml
 from tests.clients.packages import java, npm
 from tests.cluster.harness import Cluster
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 

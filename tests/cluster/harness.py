@@ -12,8 +12,8 @@ from coordinator.tools.localcluster.probe import Probe
 from coordinator_client import Tls, connect, errors
 from coordinator_client.pb import cluster_pb2
 from tests.cluster import nursery
-from tests.ports import find_base_port
-from tests.waiting import wait_until
+from tests.support.ports import find_base_port
+from tests.support.waiting import wait_until
 
 
 class Cluster:

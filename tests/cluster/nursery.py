@@ -24,7 +24,7 @@ from coordinator.tools.localcluster import launch
 from coordinator.tools.localcluster.layout import ClusterError, Launch, Node
 from coordinator_client._shared.quick_imports import quick_imports
 from scripts.environment import ROOT
-from tests.exits import run_and_end
+from tests.support.exits import run_and_end
 
 SETTING = "COORDINATOR_"
 NURSERIES = 2

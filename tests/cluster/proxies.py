@@ -9,8 +9,8 @@ from pathlib import Path
 
 from tests.clients.packages import need
 from tests.cluster.harness import Cluster
-from tests.ports import find_free_ports
-from tests.waiting import wait_until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 
 DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
 LIFETIME_S = 300

@@ -22,7 +22,7 @@ from coordinator_client.cli.subtrees import mover, sources
 WAIT_S = 100
 
 _processes = multiprocessing.get_context("forkserver")
-_processes.set_forkserver_preload([__name__, "tests.whole_client"])
+_processes.set_forkserver_preload([__name__, "tests.support.whole_client"])
 
 
 class Stoppable:

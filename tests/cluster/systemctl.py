@@ -19,7 +19,7 @@ import sys
 from pathlib import Path
 
 # This program runs without the packages of the repository.
-end_of = runpy.run_path(str(Path(__file__).parents[1] / "exits.py"))["end_of"]
+end_of = runpy.run_path(str(Path(__file__).parents[1] / "support" / "exits.py"))["end_of"]
 
 UNIT = Path("/etc/systemd/system/coordinator.service")
 LOADED = Path("/run/coordinator.unit")

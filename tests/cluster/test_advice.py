@@ -19,8 +19,8 @@ from coordinator.tools.recovery.cluster_setting import member_data
 from coordinator_client import connect
 from tests.cluster import nursery
 from tests.cluster.disasters import LAST, Disaster
-from tests.ports import find_free_ports
-from tests.waiting import wait_until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 
 WAIT_S = 60
 FIRST = 1_000 * int(os.environ.get("SEED") or 1)

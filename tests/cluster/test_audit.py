@@ -15,7 +15,7 @@ from coordinator_client.cli.commands import root
 from coordinator_client.pb import auth_pb2 as pb
 from coordinator_client.pb import common_pb2, kv_pb2
 from tests.cluster.harness import Cluster, wait_until
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 
 TO_ORDERS = common_pb2.Selector(key=b"/orders/", prefix=True)
 

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from coordinator_client import Tls, connect
-from tests.bridging import TIMEOUT_S, Library, bridging
-from tests.certificates import Authority, needs_openssl
 from tests.cluster.harness import Cluster
-from tests.imports import run
+from tests.support.bridging import TIMEOUT_S, Library, bridging
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.imports import run
 
 pytestmark = [pytest.mark.full, needs_openssl]
 

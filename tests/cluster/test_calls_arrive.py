@@ -50,7 +50,7 @@ from tests.cluster.registrants import (
     Program,
     insist,
 )
-from tests.loopback import need_addresses
+from tests.support.loopback import need_addresses
 
 IDS = {f"{kind.__name__.lower()}-{letter}": kind for kind in KINDS for letter in "abc"}
 PROXY = "proxy"

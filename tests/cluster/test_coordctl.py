@@ -19,8 +19,8 @@ from coordinator.tools.localcluster.launch import identity
 from coordinator_client import ChangeType, Client, Put, connect
 from coordinator_client.cli.commands import root
 from tests.cluster.harness import Cluster, wait_until
-from tests.commands import Commands
-from tests.ports import NOWHERE
+from tests.support.commands import Commands
+from tests.support.ports import NOWHERE
 
 pytestmark = pytest.mark.ci
 

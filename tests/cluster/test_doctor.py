@@ -17,11 +17,11 @@ from coordinator.tools.certs import authority as signing
 from coordinator.tools.localcluster import launch
 from coordinator_client import connect
 from coordinator_client.cli.commands import root
-from tests.certificates import Authority, needs_openssl
 from tests.cluster import nursery
 from tests.cluster.harness import Cluster
-from tests.ports import NOWHERE, find_free_ports
-from tests.waiting import wait_until
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.ports import NOWHERE, find_free_ports
+from tests.support.waiting import wait_until
 
 WAIT_S = 60
 BAD_MACHINE = """

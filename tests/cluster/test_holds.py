@@ -17,7 +17,7 @@ from tests.clients.packages import need
 from tests.cluster.harness import Cluster
 from tests.cluster.machines import network
 from tests.cluster.proxies import FILES, HTTP_FILES, proxy
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 BODY = json.dumps({"address": "10.0.0.1", "port": 80})
 GRPC = """

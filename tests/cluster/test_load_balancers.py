@@ -10,7 +10,7 @@ import pytest
 import coordinator_client
 from tests.cluster.harness import Cluster
 from tests.cluster.proxies import FILES, proxy
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 RECOVERY_S = 5.0
 

@@ -24,7 +24,7 @@ from coordinator_client import Tls, connect
 from scripts.environment import ROOT
 from tests.cluster import nursery
 from tests.cluster.harness import wait_until
-from tests.ports import find_base_port
+from tests.support.ports import find_base_port
 
 pytestmark = pytest.mark.ci
 

@@ -25,7 +25,7 @@ from coordinator_client.pb import kv_pb2, kv_pb2_grpc
 from coordinator_client.pb import registry_pb2 as pb
 from tests.cluster.harness import Cluster
 from tests.cluster.lookups import BALANCER, ROWS, WAIT_S, Caller, Look, Row, from_balancer
-from tests.loopback import need_addresses
+from tests.support.loopback import need_addresses
 
 SERVICES = ("pay", "pay-a", "pay-b")
 TAGS = ("", "blue")

@@ -17,7 +17,7 @@ from coordinator.tools.localcluster.layout import Node, port_of
 from coordinator_client import connect
 from tests.cluster.harness import Cluster
 from tests.eureka.api import JSON, ask, instances_in, registration
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.full
 

@@ -15,11 +15,11 @@ import pytest
 
 from coordinator.tools.localcluster.layout import Launch, Node
 from coordinator_client import CoordinatorError, Tls, connect
-from tests.certificates import Authority, MemberFiles, needs_openssl
 from tests.cluster import nursery
 from tests.cluster.conftest import run_cluster
 from tests.cluster.harness import Cluster, wait_until
-from tests.hosts import HOST
+from tests.support.certificates import Authority, MemberFiles, needs_openssl
+from tests.support.hosts import HOST
 
 pytestmark = needs_openssl
 

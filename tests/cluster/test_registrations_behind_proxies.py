@@ -17,8 +17,8 @@ import pytest
 from coordinator_client import connect
 from coordinator_client.pb import registry_pb2, registry_pb2_grpc
 from tests.cluster.proxies import DEPLOY, proxy
-from tests.ports import find_free_ports
-from tests.waiting import wait_until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 

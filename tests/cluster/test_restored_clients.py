@@ -18,7 +18,7 @@ from coordinator.tools.recovery.new_cluster import force_new_cluster, restore
 from coordinator_client import connect
 from tests.cluster.harness import Cluster
 from tests.eureka.api import JSON, Copy, ask, instances_in, registration
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(400)]
 

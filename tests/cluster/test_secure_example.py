@@ -16,10 +16,10 @@ import pytest
 
 from scripts.environment import ROOT
 from tests.cluster.harness import Cluster
-from tests.commands import Commands
-from tests.doc_blocks import read_blocks
-from tests.hosts import HOST
-from tests.preloaded import Python
+from tests.support.commands import Commands
+from tests.support.doc_blocks import read_blocks
+from tests.support.hosts import HOST
+from tests.support.preloaded import Python
 
 pytestmark = [
     pytest.mark.ci,
@@ -59,7 +59,7 @@ class Site:
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     with (
         Commands(tmp_path_factory.mktemp("commands")) as commands,
-        Python(tmp_path_factory.mktemp("python"), "tests.whole_client") as python,
+        Python(tmp_path_factory.mktemp("python"), "tests.support.whole_client") as python,
         pytest.MonkeyPatch.context() as patch,
     ):
         site = Site(tmp_path_factory.mktemp("secure"), python)

@@ -18,13 +18,13 @@ from pathlib import Path
 import pytest
 
 from coordinator.tools.localcluster import launch
-from tests.certificates import Authority, MemberFiles, needs_openssl
 from tests.cluster import nursery
 from tests.cluster.harness import wait_until
 from tests.cluster.machines import Machine, network
-from tests.doc_blocks import find_examples, read_blocks, script_of
 from tests.faults.client_program import client_program
-from tests.hosts import HOST
+from tests.support.certificates import Authority, MemberFiles, needs_openssl
+from tests.support.doc_blocks import find_examples, read_blocks, script_of
+from tests.support.hosts import HOST
 
 pytestmark = [
     needs_openssl,

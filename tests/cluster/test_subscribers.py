@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from coordinator_client import connect
 from coordinator_client.cli.commands import root
 from tests.cluster.test_dns import wait_for
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.ci
 

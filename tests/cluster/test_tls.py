@@ -16,12 +16,12 @@ import pytest
 
 from coordinator.tools.localcluster.layout import plan_next_node
 from coordinator_client import Tls, Unavailable, aio, connect
-from tests import imports
-from tests.certificates import Authority, needs_openssl
 from tests.cluster.conftest import run_cluster
 from tests.cluster.harness import Cluster
 from tests.cluster.test_coordctl import Shell
-from tests.hosts import HOST
+from tests.support import imports
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.hosts import HOST
 
 pytestmark = needs_openssl
 

@@ -23,7 +23,7 @@ from tests.cluster import nursery
 from tests.cluster.harness import wait_until
 from tests.cluster.test_peer_tls import NUMBERS, Fleet, running, writing
 from tests.faults import releases
-from tests.hosts import HOST
+from tests.support.hosts import HOST
 
 pytestmark = [
     pytest.mark.skipif(HOST != "front", reason="grpcio's server knows no users by certificate"),

@@ -11,7 +11,7 @@ from coordinator_client._shared import purposes
 from coordinator_client.cli.commands import root as coordctl
 from coordinator_client.cli.permissions import needed_for
 from tests.cluster.harness import Cluster
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 WAIT_S = 20
 

@@ -10,7 +10,7 @@ import threading
 from collections.abc import Iterator, Sequence
 
 from coordinator.net.naming import split_address
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
 
 
 @contextlib.contextmanager

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.clients import packages
-from tests.ports import find_free_ports
-from tests.waiting import wait_until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 
 VERSION = "1.7.3"
 TIMEOUT_S = 60.0

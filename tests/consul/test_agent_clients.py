@@ -16,8 +16,8 @@ from tests.consul.processes import COORDINATOR, Processes
 from tests.consul.servers import Api, consul, consul_program, environment
 from tests.consul.test_clients import node_consul, py_consul
 from tests.consul.test_service_clients import TEMPLATE, fetch
-from tests.ports import find_free_ports
-from tests.waiting import wait_until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 

@@ -13,11 +13,11 @@ import dns.message
 import dns.query
 import pytest
 
-from tests.certificates import Authority, MemberFiles
 from tests.cluster.machines import network
 from tests.consul.processes import COORDINATOR, Processes
 from tests.consul.servers import Api, consul, consul_program
-from tests.waiting import wait_until
+from tests.support.certificates import Authority, MemberFiles
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 

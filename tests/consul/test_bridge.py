@@ -9,11 +9,11 @@ import sys
 import pytest
 
 from coordinator_client import connect
-from tests.bridging import Library, bridging, move_and_return
 from tests.cluster.harness import Cluster
 from tests.consul.conftest import api_of
 from tests.consul.servers import Api, real_consul
-from tests.waiting import wait_until
+from tests.support.bridging import Library, bridging, move_and_return
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 

@@ -16,7 +16,7 @@ from tests.clients import packages
 from tests.consul.balancer import balancer
 from tests.consul.conftest import api_of
 from tests.consul.servers import Api, consul, consul_program, environment
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 

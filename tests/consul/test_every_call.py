@@ -19,9 +19,9 @@ from tests.consul.processes import COORDINATOR, Processes
 from tests.consul.servers import consul, environment
 from tests.consul.test_agent_clients import start_agent
 from tests.consul.test_clients import PROGRAMS
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 from tests.unit.gateways.consul.test_logins import KEY, pem_of, signed
-from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 

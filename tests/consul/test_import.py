@@ -11,8 +11,8 @@ import pytest
 from coordinator_client import connect
 from tests.consul.conftest import api_of
 from tests.consul.servers import consul, real_consul
-from tests.imports import ODD_NAMES, following, kill_halfway, nodes, run, seeded
-from tests.waiting import wait_until
+from tests.support.imports import ODD_NAMES, following, kill_halfway, nodes, run, seeded
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 

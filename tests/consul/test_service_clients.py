@@ -15,8 +15,8 @@ from coordinator_client import connect
 from tests.clients import packages
 from tests.consul.servers import Api, environment
 from tests.consul.test_clients import GO_CLIENT, PROGRAMS, address, kill_nodes
-from tests.ports import find_free_ports
-from tests.waiting import wait_until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 
 __all__ = ["address"]
 

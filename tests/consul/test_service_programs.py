@@ -15,7 +15,7 @@ import pytest
 from coordinator.net.naming import split_address
 from tests.consul.comparison import Pair
 from tests.consul.servers import real_consul
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(3_600)]
 

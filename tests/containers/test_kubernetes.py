@@ -24,8 +24,8 @@ from tests.cluster.harness import wait_until
 from tests.cluster.machines import network
 from tests.containers.engine import WAIT_S, output, run
 from tests.containers.kubelet import EXEC, Kubelet
-from tests.doc_blocks import read_blocks
 from tests.etcd.peers import Etcds
+from tests.support.doc_blocks import read_blocks
 from tests.test_docs import BASH, BLOCKS
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1800)]

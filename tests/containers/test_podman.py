@@ -13,7 +13,7 @@ from tests.clients.packages import need
 from tests.containers.kubelet import environment, give
 from tests.containers.podman import started
 from tests.containers.test_files import manifest
-from tests.doc_blocks import read_blocks
+from tests.support.doc_blocks import read_blocks
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]
 

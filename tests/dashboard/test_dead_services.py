@@ -10,7 +10,7 @@ import pytest
 
 from coordinator_client import connect
 from tests.dashboard.checks import check_view, rows
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(600), pytest.mark.xdist_group("dashboard")]
 

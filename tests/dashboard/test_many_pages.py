@@ -7,7 +7,7 @@ import pytest
 from coordinator_client import connect
 from tests.dashboard.checks import RECORD_NOTICES, check_view
 from tests.dashboard.conftest import Tab, visit
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(400), pytest.mark.xdist_group("dashboard")]
 

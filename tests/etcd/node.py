@@ -13,8 +13,8 @@ from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
 from coordinator.settings.core import Limits, Settings
 from coordinator.state.model import VERSION
-from tests.hosts import HOST
-from tests.ports import find_free_ports
+from tests.support.hosts import HOST
+from tests.support.ports import find_free_ports
 
 TIMEOUT_S = 60.0
 ResultT = TypeVar("ResultT")

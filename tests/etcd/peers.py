@@ -16,7 +16,7 @@ from typing import Any, Self
 import grpc
 
 from tests.clients.packages import GO_CLIENT_VERSION, go
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
 
 START_TIMEOUT_S = 30.0
 DEBIAN = "etcd"

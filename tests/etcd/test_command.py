@@ -10,8 +10,8 @@ from coordinator.gateways.etcd.pb import lease_pb2
 from tests.etcd import peers
 from tests.etcd.remote import Remote
 from tests.etcd.requests import delete, put, txn
-from tests.imports import ODD_NAMES, following, kill_halfway, nodes, run, seeded
-from tests.waiting import wait_until
+from tests.support.imports import ODD_NAMES, following, kill_halfway, nodes, run, seeded
+from tests.support.waiting import wait_until
 
 pytestmark = [
     pytest.mark.full,

@@ -18,7 +18,7 @@ from tests.etcd import peers
 from tests.etcd.callers import PREFIX, Callers
 from tests.etcd.remote import Remote
 from tests.etcd.requests import put
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.full,

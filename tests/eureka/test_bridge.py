@@ -8,11 +8,11 @@ from xml.etree import ElementTree
 import pytest
 
 from coordinator_client import connect
-from tests.bridging import Library, bridging, move_and_return
 from tests.eureka.api import JSON, START_S, ask, instances_in, poll, registration, running
 from tests.eureka.reference import QUICK_START, server_command
-from tests.ports import find_free_ports
-from tests.waiting import wait_until
+from tests.support.bridging import Library, bridging, move_and_return
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 

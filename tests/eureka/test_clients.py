@@ -18,8 +18,8 @@ from tests.clients import packages
 from tests.cluster.harness import Cluster
 from tests.eureka.api import START_S, poll, running
 from tests.eureka.reference import QUICK_START
-from tests.ports import find_free_ports
-from tests.waiting import wait_until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 

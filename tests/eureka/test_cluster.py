@@ -12,7 +12,7 @@ import pytest
 from tests.cluster.conftest import run_cluster
 from tests.cluster.harness import Cluster
 from tests.eureka.api import JSON, Copy, ask, instances_in, poll, registration
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.full
 

@@ -20,8 +20,8 @@ from tests.cluster.harness import Cluster
 from tests.eureka.api import JSON, START_S, Copy, Reply, ask, instances_in, poll, running
 from tests.eureka.api import registration as body_of
 from tests.eureka.reference import QUICK_START, server_command
-from tests.ports import find_free_ports
-from tests.waiting import wait_until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1_800)]
 

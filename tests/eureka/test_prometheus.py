@@ -11,8 +11,8 @@ from coordinator_client import connect
 from tests.clients import packages
 from tests.cluster.harness import Cluster
 from tests.eureka.api import START_S, ask, poll, registration, running
-from tests.ports import find_free_ports
-from tests.waiting import wait_until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 

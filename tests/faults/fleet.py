@@ -17,7 +17,7 @@ from coordinator.tools.localcluster.layout import plan_next_node, plan_nodes
 from coordinator_client import aio
 from tests.faults import releases, sick_node
 from tests.faults.links import Links
-from tests.ports import find_base_port
+from tests.support.ports import find_base_port
 
 READY_TIMEOUT_S = 40.0
 END_TIMEOUT_S = 15.0

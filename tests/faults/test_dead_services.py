@@ -8,7 +8,7 @@ from coordinator_client import aio
 from tests.faults.fleet import Fleet
 from tests.faults.test_upgrade import source_of
 from tests.faults.upgrade import coordctl, lead, switch
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 @pytest.mark.full

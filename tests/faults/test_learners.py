@@ -14,7 +14,7 @@ from coordinator_client import aio
 from coordinator_client._async import connection
 from coordinator_client._transport import crowd
 from tests.faults.fleet import Fleet, running
-from tests.waiting import until
+from tests.support.waiting import until
 
 WAIT_S = 60.0
 CLIENTS = 6

@@ -20,7 +20,7 @@ from coordinator_client import connect
 from tests.cluster.harness import Cluster
 from tests.faults import census
 from tests.faults.churn import VISITS, WAIT_S
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]
 

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.certificates import needs_openssl
 from tests.faults import releases
 from tests.faults.upgrade import (
     examine_without_majority,
@@ -17,6 +16,7 @@ from tests.faults.upgrade import (
     upgrade,
     upgrade_to_archive,
 )
+from tests.support.certificates import needs_openssl
 
 
 def source_of(commit: str, folder: Path) -> Path:

@@ -8,12 +8,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.dying_server import dying_server
 from tests.faults import gateway_workload
 from tests.faults.consul_workload import ConsulWorker
 from tests.faults.workload import Trace
 from tests.faults.znode_workload import PREFIX
-from tests.waiting import until
+from tests.support.dying_server import dying_server
+from tests.support.waiting import until
 
 
 def http_worker(address, trace):

@@ -26,10 +26,10 @@ from coordinator.version import BUILD
 from coordinator_client import aio
 from coordinator_client.cli.commands import root
 from coordinator_client.pb import auth_pb2, kv_pb2
-from tests.certificates import Authority, MemberFiles
 from tests.faults import releases
 from tests.faults.client_program import client_program
 from tests.faults.fleet import Fleet
+from tests.support.certificates import Authority, MemberFiles
 
 SETTLE_S = 2.0
 TIMEOUT_S = 30.0

@@ -12,9 +12,9 @@ from aiohttp.test_utils import make_mocked_request
 from multidict import CIMultiDict, CIMultiDictProxy
 
 from coordinator.gateways.kit.failures import Problem
-from tests.bus import Bus
 from tests.fuzz.target import LOOP, Target, pack, unpack
-from tests.hosting import Hosted, listed
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
 
 _SEEDS = [
     (b"PUT", b"/keys/a%2Fb%FF?session=7", b"If-None-Match", b"*", b"value"),

@@ -36,8 +36,8 @@ from coordinator.state.commands import (
     encode_proposal,
 )
 from coordinator.state.machine import StateMachine
-from tests.bus import Bus
 from tests.fuzz.target import LOOP, Choices, Target, pack, unpack
+from tests.support.bus import Bus
 from tests.unit.state.workload import PROLOGUE, Workload, bundle
 
 # Entries.

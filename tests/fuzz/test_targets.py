@@ -19,8 +19,8 @@ from coordinator.consensus.snapshots import SnapshotStore
 from tests.fuzz import files
 from tests.fuzz.registry import TARGETS
 from tests.fuzz.target import LOOP, Target, mutated, pack, unpack
-from tests.preloaded import Python
-from tests.thoroughness import share
+from tests.support.preloaded import Python
+from tests.support.thoroughness import share
 from tests.unit.consensus.faults import FaultDisk
 
 pytestmark = pytest.mark.ci

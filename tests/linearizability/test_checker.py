@@ -25,7 +25,7 @@ from tests.linearizability.models import (
 from tests.linearizability.narrowing import narrow
 from tests.linearizability.oracle import RegisterOperation, any_history, is_linearizable
 from tests.linearizability.search import Verdict, search
-from tests.thoroughness import share
+from tests.support.thoroughness import share
 
 NOTHING = Answer(None)
 

@@ -27,7 +27,7 @@ from tests.linearizability.oracle import (
     true_history,
 )
 from tests.linearizability.search import Verdict, search
-from tests.thoroughness import share
+from tests.support.thoroughness import share
 
 
 def verdict(history: list[RegisterOperation], start: RegisterState = None) -> Verdict:

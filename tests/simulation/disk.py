@@ -6,8 +6,8 @@ import copy
 import errno
 import random
 
-from tests.memory_disk import MemoryDisk, MemoryFile
 from tests.simulation.loop import Cut
+from tests.support.memory_disk import MemoryDisk, MemoryFile
 
 
 class SimDisk(MemoryDisk):

@@ -24,7 +24,6 @@ from coordinator.errors import (
     MemberRemoved,
 )
 from coordinator.metrics.measures import DiskLatency, Measures
-from tests.memory_disk import MemoryFile
 from tests.simulation.chance import chance_of
 from tests.simulation.disk import SimDisk
 from tests.simulation.loop import Cut, Life, SimLoop
@@ -32,6 +31,7 @@ from tests.simulation.network import Network, SimTransport
 from tests.simulation.oracle import ObservedNode, Oracle
 from tests.simulation.profile import Profile
 from tests.simulation.trace import Trace
+from tests.support.memory_disk import MemoryFile
 
 STOP_S_MAX = 5.0
 """Longest time that a process may take to stop."""

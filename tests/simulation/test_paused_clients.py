@@ -19,8 +19,8 @@ from coordinator_client._model import calls
 from coordinator_client._model.keepalive_schedule import Lifetime, PresumedLifetime
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.crowd import Crowd
-from tests.bus import Bus
 from tests.simulation.loop import Life, SimLoop, simulated
+from tests.support.bus import Bus
 
 SESSION = 7
 TTL_S = 10.0

@@ -23,7 +23,7 @@ from tests.simulation.test_sick_members import (
     now,
     write,
 )
-from tests.waiting import forever
+from tests.support.waiting import forever
 
 
 def patient() -> Patient:

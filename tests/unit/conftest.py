@@ -12,7 +12,7 @@ from pysyncobj import syncobj
 
 from coordinator.work import scheduler, steps
 from coordinator_client._process import clock
-from tests.clocks import ControlledLoop, IdleClockLoop, VirtualClockLoop, WorkClock
+from tests.support.clocks import ControlledLoop, IdleClockLoop, VirtualClockLoop, WorkClock
 
 
 def pytest_asyncio_loop_factories(

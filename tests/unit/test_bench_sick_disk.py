@@ -11,7 +11,7 @@ import pytest
 
 from benchmarks.comparison.sick_disk import recovery_s
 from benchmarks.comparison.sync_delay import SyncDelay
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 PROGRAM = "import os, sys; input(); getattr(os, sys.argv[1])(os.open(sys.argv[2], os.O_RDONLY))"
 

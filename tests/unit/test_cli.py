@@ -17,9 +17,9 @@ from click.testing import CliRunner
 import coordinator_client
 from coordinator.cli import main
 from coordinator.version import BUILD
-from tests.certificates import Authority
-from tests.ports import find_free_ports
-from tests.preloaded import Python
+from tests.support.certificates import Authority
+from tests.support.ports import find_free_ports
+from tests.support.preloaded import Python
 
 pytestmark = pytest.mark.ci
 
@@ -52,7 +52,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Run]:
 
         def run(*command: str, cwd: Path = folder) -> subprocess.CompletedProcess[str]:
             assert command[:3] == (sys.executable, "-m", "coordinator")
-            program = "from coordinator.cli import main; from tests.exits import run_and_end; run_and_end(main)"
+            program = "from coordinator.cli import main; from tests.support.exits import run_and_end; run_and_end(main)"
             return python.run(program, *command[3:], cwd=cwd)
 
         yield run

@@ -8,8 +8,8 @@ import time
 
 import pytest
 
-from tests.clocks import THREADS, now
-from tests.waiting import forever
+from tests.support.clocks import THREADS, now
+from tests.support.waiting import forever
 
 
 def compute(seconds: float) -> None:

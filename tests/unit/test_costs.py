@@ -22,9 +22,9 @@ from coordinator.state.commands import (
 from coordinator.state.machine import StateMachine
 from coordinator_client import aio
 from coordinator_client._transport.pipelining import CALLS_TOGETHER
-from tests import hosts
+from tests.support import hosts
+from tests.support.waiting import idle
 from tests.unit.client.stage import Stage
-from tests.waiting import idle
 
 WAIT_S = 20
 

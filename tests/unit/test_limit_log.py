@@ -18,11 +18,11 @@ from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.limit_log import LINES_MAX, Excess, report_closed
 from coordinator.server.capped_settings import report_capped
 from coordinator.settings.core import Limits, Settings
-from tests.bus import Bus
-from tests.hosting import Hosted, listed
-from tests.ports import find_free_ports
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
+from tests.support.ports import find_free_ports
+from tests.support.waiting import until
 from tests.unit.gateways.zookeeper.conftest import serving
-from tests.waiting import until
 from tests.zookeeper.messages import fields, set_watches
 
 HOST = "127.0.0.1"

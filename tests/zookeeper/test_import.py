@@ -12,8 +12,8 @@ from kazoo.security import make_acl, make_digest_acl, make_digest_acl_credential
 
 from coordinator.gateways.zookeeper.jute import buffer
 from coordinator_client import connect
-from tests.imports import ODD_NAMES, following, kill_halfway, nodes, run, seeded
-from tests.waiting import wait_until
+from tests.support.imports import ODD_NAMES, following, kill_halfway, nodes, run, seeded
+from tests.support.waiting import wait_until
 from tests.zookeeper.differential.peers import class_path, real_zookeeper
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]

@@ -20,9 +20,9 @@ from kazoo.security import CREATOR_ALL_ACL
 
 from coordinator_client import connect
 from coordinator_client.testing.nodes import Node
-from tests.certificates import Authority, needs_openssl
-from tests.ports import find_free_ports
-from tests.waiting import wait_until
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 from tests.zookeeper.faults import WAIT_S, addresses, disturb
 
 pytestmark = [

@@ -14,7 +14,7 @@ import pytest
 from coordinator_client import connect
 from tests.clients import packages
 from tests.cluster.harness import Cluster
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
 from tests.zookeeper.faults import WAIT_S, Program, addresses, disturb, quick, run_disturbed
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]

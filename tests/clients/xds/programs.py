@@ -24,7 +24,7 @@ from coordinator_client import Client
 from coordinator_client.cli.commands import root
 from tests.clients import packages
 from tests.clients.xds import instance
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 HERE = Path(__file__).parent
 WAIT_S = 60.0

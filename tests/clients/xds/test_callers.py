@@ -13,12 +13,12 @@ from click.testing import CliRunner
 
 from coordinator_client import Tls, connect
 from coordinator_client.cli.commands import root
-from tests.certificates import Authority
 from tests.clients.xds.programs import UNAVAILABLE, WAIT_S, Programs, bootstrap
 from tests.cluster.harness import Cluster
-from tests.loopback import need_addresses
-from tests.ports import NOWHERE
-from tests.waiting import wait_until
+from tests.support.certificates import Authority
+from tests.support.loopback import need_addresses
+from tests.support.ports import NOWHERE
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -20,7 +20,7 @@ from tests.clients.xds.programs import WAIT_S, Programs, bootstrap
 from tests.cluster.harness import Cluster
 from tests.faults.fleet import Fleet
 from tests.sick.troubles import TROUBLES
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]
 

@@ -35,9 +35,9 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator.state.results import Failure
-from tests.bus import Bus
-from tests.hosting import Hosted, listed
-from tests.hosts import grpc_server
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
+from tests.support.hosts import grpc_server
 
 ACCOUNTS: tuple[AccountChange, ...] = (
     AddUser("root", "hash"),

@@ -30,14 +30,14 @@ from coordinator.state.model import SYSTEM, VERSION, Access, Permission
 from coordinator.state.view import prefix_end
 from coordinator_client._shared import purposes
 from coordinator_client.cli.permissions import needed_for
-from tests.bus import Bus
 from tests.consul.servers import Reply
-from tests.hosting import Hosted, listed
-from tests.hosts import grpc_server
-from tests.ports import find_free_ports
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
+from tests.support.hosts import grpc_server
+from tests.support.ports import find_free_ports
+from tests.support.waiting import soon
 from tests.unit.gateways.dns import stage
 from tests.unit.gateways.zookeeper.conftest import Members, Talk
-from tests.waiting import soon
 from tests.zookeeper import messages
 
 GATEWAYS = listed(

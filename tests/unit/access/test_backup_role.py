@@ -23,8 +23,8 @@ from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator.state.results import Failure
 from coordinator.tools.recovery.stored_state import open_snapshot
 from coordinator_client import aio, errors
-from tests.ports import find_free_ports
-from tests.waiting import soon, until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import soon, until
 
 SECRET = b"signs the tokens of this cluster"
 CHEAP_HASH = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash("pw")

@@ -34,8 +34,8 @@ from coordinator.state.commands import (
 from coordinator.state.describing import CASES
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Code
-from tests.bus import Bus
-from tests.waiting import soon
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 
 OF_THE_LEADER = [
     SessionExpire(1, (7,)),

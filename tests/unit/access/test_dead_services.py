@@ -12,8 +12,8 @@ from coordinator.features.dead_services.settings import DeadServiceSettings
 from coordinator.state.commands import SessionExpire
 from coordinator.state.model import SYSTEM
 from coordinator_client.pb import dead_services_pb2 as pb
+from tests.support.waiting import soon, until
 from tests.unit.access.teams import HERE, sharing
-from tests.waiting import soon, until
 
 DEAD = "/api/v1/dead-services"
 PLACE = {"address": HERE, "port": 80, "ttl_s": 600}

@@ -25,7 +25,8 @@ from coordinator.gateways.zookeeper.protocol import Op
 from coordinator.state.model import signed_id
 from coordinator_client.pb import kv_pb2, pipeline_pb2, registry_pb2, session_pb2, subtree_pb2
 from coordinator_client.pb.dead_services_pb2 import DismissServiceRequest
-from tests.thoroughness import share
+from tests.support.thoroughness import share
+from tests.support.waiting import idle, until
 from tests.unit.access.teams import (
     HERE,
     NODE,
@@ -36,7 +37,6 @@ from tests.unit.access.teams import (
     sharing,
 )
 from tests.unit.gateways.dns.stage import found
-from tests.waiting import idle, until
 from tests.zookeeper import messages
 
 OWN_NODE = "ip-192-0-2-2"

@@ -25,10 +25,10 @@ from coordinator.gateways.zookeeper.jute import Reader
 from coordinator.gateways.zookeeper.protocol import Op
 from coordinator.state import commands
 from coordinator_client.pb import kv_pb2, registry_pb2, subscribers_pb2, subtree_pb2, watch_pb2
-from tests.thoroughness import share
+from tests.support.thoroughness import share
+from tests.support.waiting import idle, soon
 from tests.unit.access.teams import HERE, NODE, consul_definition, eureka_definition, sharing
 from tests.unit.gateways.dns import stage
-from tests.waiting import idle, soon
 from tests.zookeeper import messages
 
 NAMES = (

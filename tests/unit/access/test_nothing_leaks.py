@@ -29,7 +29,7 @@ from coordinator.state.authorisation import Authorisation
 from coordinator.state.commands import Op, Put, Range, Selector, Txn, Write
 from coordinator.state.model import SYSTEM, Access
 from coordinator_client.pb import registry_pb2, watch_pb2
-from tests.thoroughness import share
+from tests.support.thoroughness import share
 from tests.unit.access.twins import Leak, Seen, Twin, Twins, seen, twins
 from tests.unit.access.user_requests import KEYS, UserRequests
 

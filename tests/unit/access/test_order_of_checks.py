@@ -18,8 +18,8 @@ from coordinator.net.rpc import CLIENT, Service, SplitMethod, Unary
 from coordinator.state.accounts import Need
 from coordinator.state.commands import AddRole, ChangeAccounts, Put, SessionOpen, Txn, Write
 from coordinator.state.model import Access
+from tests.support.waiting import soon
 from tests.unit.access.conftest import Gated
-from tests.waiting import soon
 
 KEYS_IN_THE_BODY = {"/txn", "/copy", "/restore", "/sessions", "/webhooks", "/webhooks/{id}"}
 """For these, only the body says which rights are needed."""

@@ -9,6 +9,7 @@ from coordinator.errors import RequestError
 from coordinator.gateways.consul.session_ids import session_in
 from coordinator.state import commands
 from coordinator.state.model import Cause
+from tests.support.waiting import idle, soon, until
 from tests.unit.access.teams import (
     HERE,
     NODE,
@@ -19,7 +20,6 @@ from tests.unit.access.teams import (
     sharing,
 )
 from tests.unit.gateways.dns.stage import found
-from tests.waiting import idle, soon, until
 
 REGISTER, CATALOG = "/v1/agent/service/register", "/v1/catalog/register"
 TTL = {"TTL": "1h", "Status": "passing"}

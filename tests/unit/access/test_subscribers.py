@@ -30,10 +30,10 @@ from coordinator.state.commands import Selector
 from coordinator.state.model import Access, Permission
 from coordinator.state.view import with_prefix
 from coordinator_client.pb import registry_pb2, session_pb2, subscribers_pb2, watch_pb2
-from tests.bus import Bus
+from tests.support.bus import Bus
+from tests.support.waiting import soon, until
 from tests.unit.access.teams import HERE, THERE, sharing
 from tests.unit.work.costs import measured
-from tests.waiting import soon, until
 
 
 @pytest.mark.parametrize(

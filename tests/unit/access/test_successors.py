@@ -11,8 +11,8 @@ from coordinator.state.model import Cause
 from coordinator_client._shared import runs
 from coordinator_client.pb import registry_pb2
 from tests.eureka.api import registration
+from tests.support.waiting import soon
 from tests.unit.access.teams import HERE, Teams, sharing
-from tests.waiting import soon
 
 
 async def over_http(teams: Teams, port: int) -> None:

@@ -27,8 +27,8 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import DELETED, SYSTEM, VERSION
 from coordinator.state.results import Code, Done
 from coordinator.work import jobs
-from tests.bus import Bus
-from tests.waiting import until
+from tests.support.bus import Bus
+from tests.support.waiting import until
 
 STEP = 10
 

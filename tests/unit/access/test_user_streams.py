@@ -38,8 +38,8 @@ from coordinator_client.pb import (
     session_pb2,
     watch_pb2,
 )
+from tests.support.waiting import until
 from tests.unit.access.conftest import Gated
-from tests.waiting import until
 
 SESSION = 7
 SELECTOR = common_pb2.Selector(key=b"/a/1")

@@ -24,10 +24,10 @@ from coordinator.state.model import VERSION, Access
 from coordinator.work.workers import Workers
 from coordinator_client.pb import common_pb2, registry_pb2, watch_pb2
 from tests.clients.xds.wire import XdsStream
+from tests.support.waiting import until
 from tests.unit.access.teams import HASH, sharing
 from tests.unit.agent.conftest import Agent
 from tests.unit.gateways.redis.conftest import Talk
-from tests.waiting import until
 from tests.zookeeper import messages
 
 SEED = int(os.environ.get("SEED") or random.randrange(1 << 32))

@@ -17,7 +17,7 @@ from coordinator.agent import files
 from coordinator.agent.assembly import Link, Plan
 from coordinator.agent.control import Monitors
 from coordinator.agent.serving import running
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
 from tests.unit.gateways.consul.conftest import Consul, serving
 
 

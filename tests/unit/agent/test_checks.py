@@ -8,9 +8,9 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from coordinator.checks.scheduled_check import ResultCounter
-from tests.certificates import Authority
+from tests.support.certificates import Authority
+from tests.support.waiting import until
 from tests.unit.agent.conftest import shows
-from tests.waiting import until
 
 
 @pytest.fixture

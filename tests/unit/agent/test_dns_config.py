@@ -6,8 +6,8 @@ import dns.message
 import dns.rcode
 import pytest
 
+from tests.support.waiting import until
 from tests.unit.agent.conftest import Agent
-from tests.waiting import until
 
 
 @pytest.fixture(autouse=True)

@@ -6,8 +6,8 @@ import pytest
 
 from coordinator.agent import serving
 from coordinator.agent.outage import KnownTokens
+from tests.support.waiting import until
 from tests.unit.agent.conftest import Agent, shows
-from tests.waiting import until
 
 WEB = {"Name": "web", "Check": {"TTL": "1h", "Status": "passing"}}
 ALIAS = {"Name": "web", "Check": {"AliasNode": "far", "AliasService": "db"}}

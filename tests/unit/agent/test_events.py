@@ -7,7 +7,7 @@ import pytest
 
 from coordinator.agent.events import Events
 from coordinator.agent.registry import Registry
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 @pytest.mark.ci

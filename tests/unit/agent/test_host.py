@@ -22,10 +22,10 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import Access, Permission
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
+from tests.support.waiting import idle, until
 from tests.unit.agent.conftest import Agent, shows, statuses
 from tests.unit.gateways.consul.conftest import serving
-from tests.waiting import idle, until
 
 WEB = {"name": "web", "port": 80, "check": {"ttl": "60s", "status": "passing"}}
 PASSING = {"service:web": "passing"}

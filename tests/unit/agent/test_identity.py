@@ -6,9 +6,9 @@ import uuid
 import pytest
 from structlog.testing import capture_logs
 
+from tests.support.waiting import until
 from tests.unit.agent.conftest import Agent
 from tests.unit.agent.test_host import WEB, machine_user
-from tests.waiting import until
 
 
 def configure(agent, **changes):

@@ -8,8 +8,8 @@ from aiohttp import web
 
 from coordinator.agent.nodes import Nodes, Unavailable
 from coordinator.gateways.consul.errors import NO_HOLD, NOT_APPLIED, ConsulError
-from tests.ports import find_free_ports
-from tests.waiting import forever, until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import forever, until
 
 
 @contextlib.asynccontextmanager

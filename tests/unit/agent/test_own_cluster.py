@@ -6,7 +6,7 @@ from aiohttp import web
 from structlog.testing import capture_logs
 
 from coordinator.agent.nodes import Nodes
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
 
 
 @contextlib.asynccontextmanager

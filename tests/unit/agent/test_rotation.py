@@ -12,10 +12,10 @@ from coordinator.catalog.instances import NODES
 from coordinator.gateways.consul.acl import sweeping
 from coordinator.state.commands import Compact, DeleteUser
 from coordinator.state.model import FORMER_RIGHTS_VERSION, SYSTEM
+from tests.support.waiting import until
 from tests.unit.agent.conftest import Agent
 from tests.unit.agent.test_host import WEB, machine_user
 from tests.unit.gateways.consul.conftest import serving
-from tests.waiting import until
 
 HOSTS, TEAMS = ("db1", "db2", "db3"), ("shop", "bank")
 ENDS = ("token", "policy", "rules", "role", "expiry")

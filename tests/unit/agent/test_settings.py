@@ -21,11 +21,11 @@ from coordinator.agent.outage import KnownTokens
 from coordinator.errors import ConfigError
 from coordinator.state.commands import DeleteUser
 from coordinator_client._shared.tls import Tls
-from tests.certificates import Authority
+from tests.support.certificates import Authority
+from tests.support.waiting import until
 from tests.unit.agent import consul_settings
 from tests.unit.agent.conftest import Agent
 from tests.unit.agent.test_host import machine_user
-from tests.waiting import until
 
 
 def ignored_of(name, value):

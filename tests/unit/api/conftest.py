@@ -13,8 +13,8 @@ from google.rpc import error_details_pb2, status_pb2
 from coordinator.api.services import native_services
 from coordinator.catalog.catalog import Catalog
 from coordinator.settings.core import Limits
-from tests.bus import Bus
-from tests.hosts import grpc_server
+from tests.support.bus import Bus
+from tests.support.hosts import grpc_server
 
 
 class Api:

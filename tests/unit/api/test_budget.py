@@ -19,9 +19,9 @@ from coordinator.node.reads import snapshot_pages
 from coordinator.state.commands import DeleteRange, Put, Selector, Write
 from coordinator.work.scheduler import READ_WAIT_S_MAX, TURN_S, Scheduler, overloaded
 from coordinator_client.pb import channel_pb2, common_pb2, kv_pb2, pipeline_pb2, watch_pb2
-from tests.bus import Bus
-from tests.clocks import WorkClock
-from tests.waiting import soon, until
+from tests.support.bus import Bus
+from tests.support.clocks import WorkClock
+from tests.support.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

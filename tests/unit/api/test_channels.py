@@ -9,8 +9,8 @@ import grpc
 import pytest
 
 from coordinator_client.pb import channel_pb2 as pb
+from tests.support.waiting import idle
 from tests.unit.api.conftest import Api, error_of
-from tests.waiting import idle
 
 
 async def publish(api: Api, channel: bytes, message: bytes) -> int:

@@ -10,8 +10,8 @@ from coordinator.api.kv import COLUMNS_KEYS_MIN
 from coordinator.net.protobuf import EncodedMessage, field
 from coordinator_client._model.calls import range_result
 from coordinator_client.pb import common_pb2, kv_pb2
+from tests.support.waiting import idle
 from tests.unit.api.conftest import Api, error_of
-from tests.waiting import idle
 
 
 def key(name: str) -> common_pb2.Selector:

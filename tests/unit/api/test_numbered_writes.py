@@ -8,8 +8,8 @@ import grpc
 import pytest
 
 from coordinator_client.pb import common_pb2, kv_pb2, session_pb2
+from tests.support.waiting import until
 from tests.unit.api.conftest import Api, error_of
-from tests.waiting import until
 
 RESULTS_MAX = 1024
 

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 from coordinator.api.services import native_services
 from coordinator.catalog.catalog import Catalog
-from tests.bus import Bus
+from tests.support.bus import Bus
 
 
 async def test_each_service_exists_once() -> None:

@@ -12,9 +12,9 @@ from coordinator.node.serving.requests import fit
 from coordinator.state.commands import Put, SessionOpen, Write
 from coordinator_client.pb import common_pb2, kv_pb2
 from coordinator_client.pb import session_pb2 as pb
+from tests.support.waiting import idle, until
 from tests.unit.api.conftest import Api, error_of
 from tests.unit.api.test_kv import key, put, range_, refused
-from tests.waiting import idle, until
 
 
 async def opened(api: Api, **fields: Any) -> pb.SessionOpenResponse:

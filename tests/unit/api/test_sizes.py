@@ -15,10 +15,10 @@ from coordinator.state.digest import RECORD_OVERHEAD_BYTES
 from coordinator.state.machine import StateMachine
 from coordinator.work.scheduler import TURN_S
 from coordinator_client.pb import kv_pb2
-from tests.bus import Bus
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 from tests.unit.state.test_archive import random_command, run
 from tests.unit.state.workload import examples, seeds
-from tests.waiting import soon
 
 pytestmark = pytest.mark.virtual_clock
 

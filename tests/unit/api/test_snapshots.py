@@ -9,8 +9,8 @@ import pytest
 
 from coordinator.api.cluster import CHUNK_SIZE_BYTES
 from coordinator_client.pb import cluster_pb2, kv_pb2
+from tests.support.waiting import until
 from tests.unit.api.conftest import Api, error_of
-from tests.waiting import until
 
 REQUEST = cluster_pb2.SnapshotSaveRequest()
 

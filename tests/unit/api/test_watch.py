@@ -10,9 +10,9 @@ import grpc
 import pytest
 
 from coordinator_client.pb import common_pb2, kv_pb2, watch_pb2
+from tests.support.waiting import idle, until
 from tests.unit.api.conftest import Api, error_of
 from tests.unit.api.test_kv import key, prefix, put, put_op, txn
-from tests.waiting import idle, until
 
 
 class Client:

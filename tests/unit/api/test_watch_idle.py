@@ -10,8 +10,8 @@ from coordinator.api import watch
 from coordinator.state.commands import Compact, Put, Write
 from coordinator.work.scheduler import Scheduler
 from coordinator_client.pb import common_pb2, watch_pb2
-from tests.bus import Bus
-from tests.waiting import soon
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -16,8 +16,8 @@ from coordinator.errors import RequestError
 from coordinator.node.reads.watches import WatchStream
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Command, Compact, DeleteRange, Put, Selector, Txn, Write
-from tests.bus import Bus
-from tests.waiting import soon
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -14,8 +14,8 @@ from coordinator.catalog.encoding import definition_key, encode_state, state_key
 from coordinator.state.commands import Compact, DeleteRange, Put, Range, Selector, Txn, Write
 from coordinator.state.model import Cause, Event, KeyValue, Stamp
 from coordinator.state.view import with_prefix
-from tests.bus import Bus
-from tests.waiting import soon
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 
 DEFINITION = b'{"address": "10.0.0.7", "port": 80}'
 CRASH, STOP = Cause.CONNECTION_LOST, Cause.SESSION_CLOSED

@@ -33,8 +33,8 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import Access, Cause, Permission
-from tests.bus import Bus
-from tests.waiting import idle, soon, until
+from tests.support.bus import Bus
+from tests.support.waiting import idle, soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -9,8 +9,8 @@ import pytest
 from coordinator.catalog import instance_sessions
 from coordinator.errors import RequestError
 from coordinator.settings.core import Limits, Timing
-from tests.bus import Bus
-from tests.waiting import until
+from tests.support.bus import Bus
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.virtual_clock
 

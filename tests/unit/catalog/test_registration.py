@@ -17,7 +17,7 @@ from coordinator.catalog.registration import (
 from coordinator.errors import RequestError
 from coordinator.settings.core import Limits
 from coordinator.state.commands import Put, Txn, Write
-from tests.bus import Bus
+from tests.support.bus import Bus
 from tests.unit.gateways.consul.conftest import serving
 
 PAY = Registration(service="pay", id="a", address="10.0.0.7", port=80)

@@ -10,7 +10,7 @@ from coordinator.catalog.writes import change_of_state, run, run_optimistic
 from coordinator.errors import RequestError
 from coordinator.state.commands import Put, RequestId, SessionOpen, Txn, Write
 from coordinator.state.results import RangeResult
-from tests.bus import Bus
+from tests.support.bus import Bus
 from tests.unit.catalog.test_catalog import definition
 
 DEFINITION, STATE = b"/services/pay/instances/a", b"/services/pay/state/a"

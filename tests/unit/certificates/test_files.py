@@ -12,7 +12,7 @@ from coordinator.certificates import files
 from coordinator.certificates.files import Renewable
 from coordinator.certificates.validity import DAY_S
 from coordinator.errors import ConfigError
-from tests.certificates import Authority, needs_openssl
+from tests.support.certificates import Authority, needs_openssl
 
 
 def test_authorities_that_are_deleted_while_they_are_read_are_an_error(tmp_path, monkeypatch):

@@ -17,7 +17,7 @@ from coordinator.consensus.encryption import PeerTls
 from coordinator.errors import ConfigError
 from coordinator.tools.certs.replacement import Replacement
 from coordinator_client._shared.diagnosis.facts import Certificate, Vitals
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 
 
 def coordinator(*arguments: object, code: int = 0) -> str:

@@ -9,7 +9,7 @@ import pytest
 
 from coordinator.certificates.revocation import read_revocations
 from coordinator.errors import ConfigError
-from tests.certificates import Authority, needs_openssl
+from tests.support.certificates import Authority, needs_openssl
 
 pytestmark = needs_openssl
 

@@ -20,8 +20,8 @@ from coordinator.server.server import Server
 from coordinator.settings.core import Settings
 from coordinator.tools.certs.authority import Use, create_authority
 from coordinator.tools.certs.folder import CertificateFolder
-from tests.ports import find_free_ports
-from tests.waiting import until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import until
 
 
 @pytest.fixture

@@ -20,9 +20,9 @@ from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Limits, Settings, Timing
 from coordinator.state.commands import DeleteRange, Put, Range, Selector, SessionOpen, Txn, Write
 from coordinator.state.results import Outcome, RangeResult
-from tests.bus import Bus
-from tests.ports import find_free_ports
-from tests.waiting import until
+from tests.support.bus import Bus
+from tests.support.ports import find_free_ports
+from tests.support.waiting import until
 
 LIMITS = Limits(check_interval_ms_min=10)
 FAST = {"interval_ms": 20, "timeout_ms": 5_000}

@@ -17,8 +17,8 @@ from coordinator.net.outbound import resolver
 from coordinator.net.outbound.resolver import Address, AllowedNetworks, Resolver
 from coordinator.settings.core import Limits
 from coordinator_client._shared.check_definitions import parse_check
-from tests.clocks import freeze
-from tests.loopback import need_addresses
+from tests.support.clocks import freeze
+from tests.support.loopback import need_addresses
 from tests.unit.checks.stage import target
 
 

@@ -11,8 +11,8 @@ from coordinator.node.reads.watches import Filter
 from coordinator.node.serving.slots import SLOTS, slot_key, slot_of
 from coordinator.state.commands import DeleteRange, Put, Selector
 from coordinator.state.model import Cause, Event
+from tests.support.waiting import idle
 from tests.unit.checks.stage import FAST, SESSION, stage, target
-from tests.waiting import idle
 
 TCP = {"kind": "tcp", "failures_before_critical": 1} | FAST
 RESULT = b"/services/pay/checks/i/tcp"

@@ -17,8 +17,8 @@ from coordinator.state.commands import UseVersion
 from coordinator.state.model import VERSION
 from coordinator_client import Client, connect
 from coordinator_client.cli.commands import root
+from tests.support.waiting import soon
 from tests.unit.client.stage import StageThread
-from tests.waiting import soon
 
 WAIT_S = 20
 

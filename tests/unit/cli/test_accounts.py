@@ -27,7 +27,7 @@ from coordinator_client._transport.credentials import StoredTokens
 from coordinator_client.cli import accounts, permissions
 from coordinator_client.cli.options import Options
 from coordinator_client.cli.permissions import needed_for, spell
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 from tests.unit.cli.conftest import Coordctl
 
 

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from coordinator_client.cli import completion
 from coordinator_client.cli.commands import root
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 from tests.unit.cli.live import WAIT_S
 
 

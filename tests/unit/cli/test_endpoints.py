@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from coordinator_client import connect
 from coordinator_client.cli import options
 from coordinator_client.cli.commands import root
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 from tests.unit.client.stage import StageThread
 
 

@@ -36,9 +36,9 @@ from coordinator.state.model import RaisedAlarm
 from coordinator_client import Client, connect
 from coordinator_client._shared.diagnosis import rules
 from coordinator_client.cli.commands import root
-from tests.hosting import Hosted, listed
+from tests.support.hosting import Hosted, listed
+from tests.support.waiting import soon, wait_until
 from tests.unit.client.stage import StageThread
-from tests.waiting import soon, wait_until
 
 WAIT_S = 20
 DAY_S = 86_400

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import wait_until
 from tests.unit.cli.test_child import RUN
-from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.ci, pytest.mark.skipif(not shutil.which("bash"), reason="needs bash")]
 

@@ -27,7 +27,7 @@ from coordinator_client.cli import services
 from coordinator_client.cli.commands import root
 from coordinator_client.cli.services import checks_of, services_in
 from coordinator_client.errors import NotFound, RequestRefused
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 from tests.unit.cli.conftest import Coordctl
 
 WEB = Instance("web", "w-1", "10.0.0.1", 80, metadata={"b": "2", "a": "1"}, zone="z")

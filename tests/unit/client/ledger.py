@@ -10,8 +10,8 @@ from google.protobuf.message import Message
 from coordinator.errors import Status
 from coordinator_client._model import calls
 from coordinator_client.pb import common_pb2, kv_pb2, session_pb2
+from tests.support.waiting import forever
 from tests.unit.client.scripted import Answer, Context, Scripted, fail
-from tests.waiting import forever
 
 WAIT_S = 10
 

@@ -20,10 +20,10 @@ from coordinator.settings.core import Limits
 from coordinator.state.commands import UseVersion
 from coordinator_client import Session
 from coordinator_client._process.clock import now_s
-from tests.bus import Bus
-from tests.hosts import GrpcServer, grpc_server
-from tests.ports import find_free_ports
-from tests.waiting import wait_until
+from tests.support.bus import Bus
+from tests.support.hosts import GrpcServer, grpc_server
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 
 T = TypeVar("T")
 

@@ -21,9 +21,9 @@ from coordinator_client import (
     SessionLost,
     Unavailable,
 )
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
+from tests.support.waiting import wait_until
 from tests.unit.client.stage import TTL_S, StageThread, wait_renewed
-from tests.waiting import wait_until
 
 WAIT_S = 10
 

@@ -9,8 +9,8 @@ import pytest
 
 import coordinator_client
 from coordinator_client import Balancer, Instance, InvalidArgument, aio
-from tests.ports import NOWHERE
-from tests.waiting import until, wait_until
+from tests.support.ports import NOWHERE
+from tests.support.waiting import until, wait_until
 
 
 class Recorder:

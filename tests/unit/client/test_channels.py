@@ -21,9 +21,9 @@ from coordinator_client import (
     Unavailable,
     aio,
 )
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
+from tests.support.waiting import idle
 from tests.unit.client.stage import Stage
-from tests.waiting import idle
 
 WAIT_S = 10
 

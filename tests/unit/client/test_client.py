@@ -6,7 +6,7 @@ import pytest
 
 import coordinator_client
 from coordinator_client import InvalidArgument, SessionNotFound, Unavailable, _version, aio
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 from tests.unit.client.children import in_child
 from tests.unit.client.stage import Stage
 

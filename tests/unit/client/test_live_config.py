@@ -13,9 +13,9 @@ import pydantic
 import pytest
 
 from coordinator_client import Client, InvalidArgument, InvalidConfig, Unavailable, aio
+from tests.support.waiting import idle, until, wait_until
 from tests.unit.client.children import in_child
 from tests.unit.client.stage import Stage
-from tests.waiting import idle, until, wait_until
 
 WAIT_S = 10
 

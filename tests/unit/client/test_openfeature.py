@@ -20,7 +20,7 @@ import coordinator_client
 from coordinator_client import Client
 from coordinator_client import openfeature as module
 from coordinator_client.openfeature import FlagProvider
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 from tests.unit.client.stage import StageThread
 
 WAIT_S = 10

@@ -13,7 +13,7 @@ import pytest
 
 import coordinator_client
 from coordinator_client import aio, errors
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 
 VARIANTS = [coordinator_client, aio]
 

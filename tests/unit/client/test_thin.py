@@ -15,8 +15,8 @@ import pytest
 import coordinator_client
 from coordinator_client import aio
 from coordinator_client._shared import lazy
-from tests.layers import CLIENT_METHODS, in_client_core, includes
-from tests.ports import NOWHERE
+from tests.support.layers import CLIENT_METHODS, in_client_core, includes
+from tests.support.ports import NOWHERE
 
 OWN = """
 _model.quotas _model.records _model.webhooks _recipes _services.checks _services.grpc_channels _services.stored_views

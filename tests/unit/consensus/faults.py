@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import threading
 
-from tests.memory_disk import MemoryDisk
+from tests.support.memory_disk import MemoryDisk
 
 
 class Crash(Exception):

@@ -13,7 +13,7 @@ from coordinator.consensus.codec import PROTOCOL_VERSION, Hello, Message, encode
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.settings import EngineSettings, split_address
 from coordinator.consensus.transport import TcpTransport
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
 
 CLUSTER_KEY = 77
 

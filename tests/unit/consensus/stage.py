@@ -24,9 +24,9 @@ from coordinator.consensus.notices import Notice, read_notice
 from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.transport import PeerListener
 from coordinator.errors import FatalError
+from tests.support.waiting import idle
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.toy import ToyApplication
-from tests.waiting import idle
 
 M = TypeVar("M")
 CLUSTER_KEY = 0xC0FFEE

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import idle
 from tests.unit.consensus.cluster import Cluster
-from tests.waiting import idle
 
 
 class Chaos:

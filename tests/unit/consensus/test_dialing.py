@@ -8,9 +8,9 @@ import pytest
 import uvloop
 
 from coordinator.consensus.dialing import REDIAL_MS_MAX
-from tests.clocks import now
+from tests.support.clocks import now
+from tests.support.waiting import idle
 from tests.unit.consensus.sockets import End, free_peers
-from tests.waiting import idle
 
 SOON_S = 0.4
 """Shorter than the usual pause between attempts, but long enough for a busy machine."""

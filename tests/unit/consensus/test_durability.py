@@ -28,9 +28,9 @@ from coordinator.consensus.engine.durability import Durability, JournalThread
 from coordinator.consensus.interface import Role
 from coordinator.consensus.journal import Journal
 from coordinator.metrics.measures import SHORT_S, Histogram
+from tests.support.waiting import until
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.stage import Stage
-from tests.waiting import until
 
 
 class Bench:

@@ -14,9 +14,9 @@ from coordinator.consensus.codec import Payload, Vote
 from coordinator.consensus.encryption import PeerTls, TlsStream, begins_tls
 from coordinator.consensus.settings import split_address
 from coordinator.errors import ConfigError
-from tests.certificates import Authority, needs_openssl
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.waiting import until
 from tests.unit.consensus.sockets import End, Stranger, free_peers, hello
-from tests.waiting import until
 
 pytestmark = needs_openssl
 

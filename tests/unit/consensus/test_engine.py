@@ -15,12 +15,12 @@ from coordinator.consensus.engine import core
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import Role
 from coordinator.errors import ConfigError, DamageError, FatalError, FolderReplaced
+from tests.support.waiting import idle, until
 from tests.unit.consensus.cluster import Cluster
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.sockets import free_peers, make_settings
 from tests.unit.consensus.stage import Stage
 from tests.unit.consensus.toy import ToyApplication
-from tests.waiting import idle, until
 
 
 async def test_entries_reach_all_members_in_one_order(tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 import pytest
 
 from coordinator.consensus.engine.scheduler import PassScheduler
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -15,7 +15,7 @@ from coordinator.consensus.codec import Append, AppendAck, SnapshotAck, Snapshot
 from coordinator.consensus.engine.snapshot_transfer import NICENESS, LowPriorityThread
 from coordinator.consensus.member_set import member_set_of
 from coordinator.consensus.snapshots import Description, Snapshot, SnapshotStore
-from tests.clocks import now
+from tests.support.clocks import now
 from tests.unit.consensus.faults import FaultDisk
 from tests.unit.consensus.stage import Stage, make_peers
 from tests.unit.consensus.toy import ToyApplication

@@ -10,8 +10,8 @@ from coordinator.consensus.interface import Peer
 from coordinator.consensus.settings import split_address
 from coordinator.consensus.transport import RIVAL_DIALS, UNIDENTIFIED_MAX
 from coordinator.errors import ConfigError
+from tests.support.waiting import idle, until
 from tests.unit.consensus.sockets import End, Stranger, free_peers, hello
-from tests.waiting import idle, until
 
 
 async def both_connected(one: End, two: End) -> None:

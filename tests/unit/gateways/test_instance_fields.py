@@ -15,12 +15,12 @@ from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.settings.core import Settings
-from tests.bus import Bus
 from tests.eureka.api import registration
-from tests.hosting import Hosted, listed
-from tests.ports import find_free_ports
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
+from tests.support.ports import find_free_ports
+from tests.support.waiting import soon, until
 from tests.unit.gateways.zookeeper.conftest import Members
-from tests.waiting import soon, until
 from tests.zookeeper.messages import create
 
 HOST = "127.0.0.1"

@@ -19,10 +19,10 @@ from coordinator.net.grpc.front import server
 from coordinator.settings.core import Limits, Timing
 from coordinator.work.scheduler import TURN_S, Kind, current_scheduler
 from coordinator_client._shared.http2.frames import PREFACE, goaway, settings
-from tests.certificates import Authority, needs_openssl
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.waiting import until
 from tests.unit.net.grpc.echoing import put, serving
 from tests.unit.net.grpc.front.raw_client import connected, framed
-from tests.waiting import until
 
 pytestmark = needs_openssl
 ECHO = "/test.Service/Echo"

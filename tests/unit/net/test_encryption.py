@@ -18,11 +18,11 @@ from coordinator.net.encryption import Encryption
 from coordinator.net.grpc import grpc_aio
 from coordinator.settings.core import Timing
 from coordinator_client.pb import kv_pb2 as pb
-from tests.certificates import Authority, needs_openssl
-from tests.hosts import SERVERS
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.hosts import SERVERS
+from tests.support.waiting import idle, until
 from tests.unit.net.grpc.echoing import put, serving
 from tests.unit.net.grpc.front.raw_client import connected, framed
-from tests.waiting import idle, until
 
 ECHO = "/test.Service/Echo"
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from coordinator.net.listening import listen
-from tests.loopback import need_addresses
+from tests.support.loopback import need_addresses
 
 
 def resolve_to(monkeypatch: pytest.MonkeyPatch, *addresses: str) -> None:

@@ -22,8 +22,8 @@ from coordinator.node.messages import (
     encode_message,
 )
 from coordinator.state.commands import Put, Write
-from tests.bus import Bus
-from tests.waiting import soon
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -7,7 +7,7 @@ import pytest
 
 from coordinator.node.health.ages import FILE, PRECISION, Ages
 from coordinator.node.messages import AgeReport
-from tests.memory_disk import MemoryDisk
+from tests.support.memory_disk import MemoryDisk
 
 pytestmark = pytest.mark.virtual_clock
 

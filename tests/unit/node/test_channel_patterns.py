@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coordinator.node.channels.patterns import Pattern, Patterns, literal_start
-from tests.clocks import cost_s
+from tests.support.clocks import cost_s
 
 
 @pytest.mark.parametrize(

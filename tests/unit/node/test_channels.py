@@ -24,8 +24,8 @@ from coordinator.node.messages import (
 from coordinator.settings.core import Limits
 from coordinator.state.commands import AddRole, AddUser, ChangeAccounts, GrantRole
 from coordinator.state.model import SYSTEM
-from tests.bus import Bus
-from tests.waiting import soon
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 
 pytestmark = pytest.mark.virtual_clock
 

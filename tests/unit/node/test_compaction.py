@@ -12,9 +12,9 @@ from coordinator.state.commands import Command, Compact, DeleteRange, Put, Write
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Done, Outcome
 from coordinator.state.view import with_prefix
-from tests.bus import Bus
+from tests.support.bus import Bus
+from tests.support.waiting import until
 from tests.unit.state.workload import bundle
-from tests.waiting import until
 
 pytestmark = pytest.mark.virtual_clock
 

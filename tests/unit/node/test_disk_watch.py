@@ -10,7 +10,7 @@ import pytest
 from coordinator.metrics import measures
 from coordinator.metrics.measures import DiskLatency
 from coordinator.node.health.disk_watch import PROBE_PAUSE_S, DiskWatch
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 def test_only_several_slow_syncs_in_a_row_count() -> None:

@@ -14,9 +14,9 @@ from coordinator.node.messages import Progress, decode_message, encode_message
 from coordinator.node.sessions.excuses import UNSURE_S_MAX
 from coordinator.state.commands import SessionOpen
 from coordinator_client._shared.diagnosis.rules import diagnose
-from tests.bus import Bus
-from tests.clocks import now
-from tests.waiting import soon, until
+from tests.support.bus import Bus
+from tests.support.clocks import now
+from tests.support.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

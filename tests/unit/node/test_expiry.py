@@ -15,8 +15,8 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause, KeyValue, Session, is_system
 from coordinator.state.results import Outcome, RangeResult
 from coordinator.work.jobs import Job
-from tests.bus import Bus
-from tests.waiting import soon, until
+from tests.support.bus import Bus
+from tests.support.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

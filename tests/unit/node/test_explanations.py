@@ -13,8 +13,8 @@ from structlog.testing import capture_logs
 from coordinator.node.sessions import explanations
 from coordinator.settings.core import Limits
 from coordinator.state.commands import Explanation, Put, SessionExpire, SessionOpen, Write
-from tests.bus import Bus
-from tests.waiting import soon, until
+from tests.support.bus import Bus
+from tests.support.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -9,7 +9,7 @@ from coordinator.node.serving.feed import Reload, follow, follow_prefix
 from coordinator.settings.core import Limits
 from coordinator.state.commands import Compact, Put, Write
 from coordinator.state.view import with_prefix
-from tests.bus import Bus
+from tests.support.bus import Bus
 
 KEYS = with_prefix(b"/a/")
 SHORT_QUEUES = Limits(watch_backlog_batches_max=2)

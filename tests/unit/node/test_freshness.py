@@ -13,8 +13,8 @@ from coordinator.errors import OutcomeUnknown, RequestError
 from coordinator.node.health.freshness import NotCurrent
 from coordinator.node.health.starvation import Starvation
 from coordinator.state.commands import Put, SessionOpen, Write
-from tests.bus import Bus
-from tests.waiting import forever, soon
+from tests.support.bus import Bus
+from tests.support.waiting import forever, soon
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -8,8 +8,8 @@ from coordinator.settings.core import Limits
 from coordinator.state import commands as c
 from coordinator.state.model import SYSTEM, VERSION, Acl, RaisedAlarm
 from coordinator.state.results import Failure
-from tests.bus import Bus
-from tests.waiting import soon
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -27,8 +27,8 @@ from coordinator.state.commands import (
 from coordinator.state.digest import DIGEST_VERSION
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Outcome
-from tests.bus import Bus
-from tests.waiting import soon, until
+from tests.support.bus import Bus
+from tests.support.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

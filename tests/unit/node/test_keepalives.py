@@ -20,7 +20,7 @@ from coordinator.node.messages import (
 from coordinator.node.sessions import keepalives
 from coordinator.state.commands import SessionClose
 from coordinator.state.model import CONFIRMING_REQUESTS_VERSION
-from tests.bus import Bus
+from tests.support.bus import Bus
 from tests.unit.node.test_sessions import TTL_MS, bus, opened, soon, ttls
 
 pytestmark = pytest.mark.virtual_clock

@@ -23,8 +23,8 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import RaisedAlarm
-from tests.bus import Bus
-from tests.waiting import soon
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -16,9 +16,9 @@ from coordinator.node.sessions import roll_call
 from coordinator.state.commands import SessionOpen
 from coordinator.work.lateness import Lateness
 from coordinator.work.scheduler import Kind, current_scheduler
-from tests.bus import Bus
-from tests.clocks import freeze, now
-from tests.waiting import soon, until
+from tests.support.bus import Bus
+from tests.support.clocks import freeze, now
+from tests.support.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -33,9 +33,9 @@ from coordinator.state.commands import (
 from coordinator.state.model import is_system
 from coordinator.work import jobs
 from coordinator.work.jobs import Job, Jobs
-from tests.bus import Bus
-from tests.clocks import freeze, now
-from tests.waiting import soon, until
+from tests.support.bus import Bus
+from tests.support.clocks import freeze, now
+from tests.support.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -29,8 +29,8 @@ from coordinator.state.commands import (
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import ApiToken
 from coordinator.state.results import RangeResult
-from tests.bus import Bus
-from tests.waiting import soon, until
+from tests.support.bus import Bus
+from tests.support.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -9,7 +9,7 @@ from coordinator.node.messages import Progress, ProgressQuestion, decode_message
 from coordinator.node.reads.watches import Filter
 from coordinator.state.commands import Put, Selector, Write
 from coordinator.version import BUILD
-from tests.bus import Bus
+from tests.support.bus import Bus
 
 pytestmark = pytest.mark.virtual_clock
 

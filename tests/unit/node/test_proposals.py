@@ -23,8 +23,8 @@ from coordinator.state.commands import (
     encode_proposal,
 )
 from coordinator.state.results import PutResult, RangeResult
-from tests.bus import Bus
-from tests.waiting import soon, until
+from tests.support.bus import Bus
+from tests.support.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -21,7 +21,7 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import RaisedAlarm
-from tests.bus import Bus
+from tests.support.bus import Bus
 
 pytestmark = pytest.mark.virtual_clock
 

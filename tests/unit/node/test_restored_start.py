@@ -5,8 +5,8 @@ import time
 from coordinator.node.reads.watches import Filter
 from coordinator.state.commands import Put, Selector, Write
 from coordinator.state.revision_jump import first_revision
-from tests.bus import Bus
-from tests.waiting import soon
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 
 
 async def test_the_first_leader_raises_the_revision_and_ends_earlier_watches():

@@ -13,7 +13,7 @@ from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Compact, DeleteRange, Put, Selector, UseVersion, Write
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Done, Outcome
-from tests.bus import Bus
+from tests.support.bus import Bus
 from tests.unit.state.workload import bundle
 
 DAY_MS = 86_400_000

@@ -7,7 +7,7 @@ import pytest
 from coordinator.errors import RequestError
 from coordinator.node.reads.revision_waiters import RevisionWaiters
 from coordinator.state.commands import Put, Write
-from tests.bus import Bus
+from tests.support.bus import Bus
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -13,9 +13,9 @@ from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Compact, Put, Write
 from coordinator.state.machine import StateMachine
 from coordinator.state.scrub import Scrub
-from tests.bus import Bus
+from tests.support.bus import Bus
+from tests.support.waiting import until
 from tests.unit.state.workload import bundle
-from tests.waiting import until
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -21,9 +21,9 @@ from coordinator.state.commands import (
 )
 from coordinator.state.machine import StateMachine
 from coordinator.thresholds import OUTAGE_S
-from tests.bus import Bus
-from tests.clocks import freeze, now
-from tests.waiting import soon, until
+from tests.support.bus import Bus
+from tests.support.clocks import freeze, now
+from tests.support.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

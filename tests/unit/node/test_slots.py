@@ -35,8 +35,8 @@ from coordinator.state.commands import (
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import KeyValue
 from coordinator.state.results import Failure, RangeResult
-from tests.bus import Bus
-from tests.waiting import until
+from tests.support.bus import Bus
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.virtual_clock
 

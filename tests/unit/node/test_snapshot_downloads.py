@@ -15,7 +15,7 @@ from coordinator.errors import RequestError
 from coordinator.settings.core import Limits
 from coordinator.state.commands import Put, Write
 from coordinator.state.frozen_state import FrozenState
-from tests.bus import Bus
+from tests.support.bus import Bus
 
 
 async def test_each_download_has_its_revision_and_is_closed() -> None:

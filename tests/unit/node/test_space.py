@@ -28,8 +28,8 @@ from coordinator.state.commands import (
     Write,
     encode_command,
 )
-from tests.bus import Bus
-from tests.waiting import soon, until
+from tests.support.bus import Bus
+from tests.support.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

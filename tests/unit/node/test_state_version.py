@@ -14,8 +14,8 @@ from coordinator.node.messages import Progress
 from coordinator.node.upkeep import state_version
 from coordinator.state.commands import Put, Write
 from coordinator.state.model import VERSION
-from tests.bus import Bus
-from tests.waiting import soon, until
+from tests.support.bus import Bus
+from tests.support.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

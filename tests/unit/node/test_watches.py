@@ -32,7 +32,7 @@ from coordinator.state.commands import (
 from coordinator.state.machine import StateMachine
 from coordinator.work import jobs
 from coordinator.work.scheduler import TURN_S
-from tests.waiting import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -10,8 +10,8 @@ from coordinator.node.member import MemberNode
 from coordinator.node.reads.watches import Compacted, Filter, Snapshot, WatchStream
 from coordinator.settings.core import Limits
 from coordinator.state.commands import Command, Compact, Put, Selector, Write
-from tests.bus import Bus
-from tests.waiting import soon
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -18,7 +18,7 @@ from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import CreateZnode, MountZnodes, UseVersion, WriteZnodes
 from coordinator.state.machine import StateMachine
 from coordinator.state.znodes.acls import OPEN
-from tests.bus import Bus
+from tests.support.bus import Bus
 from tests.unit.state.workload import PROLOGUE, bundle
 
 pytestmark = pytest.mark.virtual_clock

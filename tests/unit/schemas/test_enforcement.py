@@ -31,7 +31,7 @@ from coordinator.state.results import Outcome
 from coordinator.state.schemas import NEXT, Get, schema_key
 from coordinator.work.workers import Workers
 from coordinator_client._shared.configuration.rollouts import NextVersion
-from tests.bus import Bus
+from tests.support.bus import Bus
 
 KEY = b"/config/orders/default.yaml"
 SCHEMA = schema_key(KEY)

@@ -24,9 +24,9 @@ from coordinator.server.bootstrap import (
     warn_if_stale,
 )
 from coordinator.settings.core import Member, Settings, Timing
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
+from tests.support.waiting import idle
 from tests.unit.client.stage import Stage
-from tests.waiting import idle
 
 QUICK = Timing(join_ms=1)
 

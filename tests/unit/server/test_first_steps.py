@@ -18,8 +18,8 @@ from coordinator.settings.load import load
 from coordinator.tools.certs.authority import Use, create_authority
 from coordinator.tools.certs.folder import CertificateFolder
 from coordinator_client import Tls, aio, errors
-from tests.ports import find_free_ports
-from tests.waiting import until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import until
 
 
 def test_root_needs_a_way_to_prove_itself():

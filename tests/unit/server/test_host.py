@@ -39,13 +39,13 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
-from tests.bus import Bus
-from tests.certificates import Authority, needs_openssl
-from tests.hosting import Hosted, listed, trial
-from tests.ports import find_free_ports
+from tests.support.bus import Bus
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.hosting import Hosted, listed, trial
+from tests.support.ports import find_free_ports
+from tests.support.waiting import soon, until
 from tests.unit.access.conftest import ACCOUNTS
 from tests.unit.server.toy import TOY, ToySettings
-from tests.waiting import soon, until
 
 
 class Line:

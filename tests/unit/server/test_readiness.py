@@ -16,9 +16,9 @@ from coordinator.server import server as server_module
 from coordinator.server.server import Server
 from coordinator.settings.core import Member, Settings
 from coordinator.state.model import VERSION
-from tests.hosts import HOST
+from tests.support.hosts import HOST
+from tests.support.waiting import until
 from tests.unit.server.test_server import config, free_port, make, put
-from tests.waiting import until
 
 
 @pytest.fixture

@@ -31,10 +31,10 @@ from coordinator.state.commands import Put, Write
 from coordinator_client import aio
 from coordinator_client.errors import Compacted, LimitExceeded
 from coordinator_client.pb import kv_pb2
-from tests.hosts import HOST
-from tests.ports import find_free_ports
+from tests.support.hosts import HOST
+from tests.support.ports import find_free_ports
+from tests.support.waiting import idle, until
 from tests.unit.state.workload import bundle
-from tests.waiting import idle, until
 
 
 def free_port() -> int:

@@ -13,10 +13,10 @@ from aiohttp import web
 from coordinator.gateways.interface import Caller, Host
 from coordinator.settings.core import Settings
 from coordinator.settings.fields import Section, address, limit
-from tests.bus import Bus
-from tests.hosting import Hosted, trial
-from tests.ports import find_free_ports
-from tests.waiting import forever, until
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, trial
+from tests.support.ports import find_free_ports
+from tests.support.waiting import forever, until
 
 
 @dataclass(frozen=True)

@@ -10,8 +10,8 @@ import pytest
 
 from coordinator.server import tasks as module
 from coordinator.server.tasks import Supervisor
-from tests.bus import Bus
-from tests.waiting import forever, until
+from tests.support.bus import Bus
+from tests.support.waiting import forever, until
 
 pytestmark = pytest.mark.virtual_clock
 

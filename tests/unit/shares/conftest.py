@@ -13,9 +13,9 @@ from coordinator.settings.core import Limits
 from coordinator.state.commands import ChangeAccounts, EnableAuth, Put, SessionOpen, Write
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
-from tests.bus import Bus
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 from tests.unit.access.conftest import ACCOUNTS
-from tests.waiting import soon
 
 _ids = count(1000)
 

@@ -26,9 +26,9 @@ from coordinator.state.commands import (
 from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator.state.results import Code
 from coordinator.state.view import with_prefix
+from tests.support.waiting import soon, until
 from tests.unit.access.conftest import ACCOUNTS
 from tests.unit.shares.conftest import opening, put, refused, run, teams, until_refused
-from tests.waiting import soon, until
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -34,9 +34,9 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import Acl
 from coordinator.state.view import with_prefix
 from coordinator_client._shared import quota_keys
-from tests.bus import Bus
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 from tests.unit.shares.conftest import opening, put, refused, run, teams, until_refused
-from tests.waiting import soon
 
 pytestmark = pytest.mark.virtual_clock
 

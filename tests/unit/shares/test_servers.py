@@ -30,12 +30,12 @@ from coordinator.state.commands import (
 from coordinator.state.model import SYSTEM, VERSION, Access, Permission
 from coordinator_client import aio
 from coordinator_client.pb import kv_pb2, watch_pb2
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
+from tests.support.waiting import until
 from tests.unit.access.conftest import ACCOUNTS
 from tests.unit.server.test_host import Line
 from tests.unit.server.toy import TOY, ToySettings
 from tests.unit.shares.conftest import run
-from tests.waiting import until
 
 EXHAUSTED = grpc.StatusCode.RESOURCE_EXHAUSTED
 

@@ -39,7 +39,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause
-from tests.thoroughness import share
+from tests.support.thoroughness import share
 
 NAMES = [
     *(b"", b"/", b"a", b"a/", b"a/b", b"a/b/c", b"a/b/d", b"a/c", b"a//", b"a0", b"b/x", b"c"),

@@ -22,11 +22,11 @@ from coordinator.state.view import prefix_end, with_prefix
 from coordinator.state.znodes.acls import OPEN
 from coordinator_client.cli.commands import root
 from coordinator_client.cli.subtrees import mover
-from tests.bus import Bus
-from tests.hosting import Hosted, listed
-from tests.hosts import grpc_server
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
+from tests.support.hosts import grpc_server
+from tests.support.waiting import soon
 from tests.unit.access.teams import HASH
-from tests.waiting import soon
 
 ANNS = (Acl(31, "digest", "ann:hash"),)
 BOBS = (Acl(31, "digest", "bob:hash"),)

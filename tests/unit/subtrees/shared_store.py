@@ -21,8 +21,8 @@ from coordinator.state.znodes.acls import OPEN
 from coordinator_client._shared import purposes
 from coordinator_client.cli.commands import root
 from coordinator_client.cli.permissions import needed_for
-from tests.bus import Bus
-from tests.hosting import listed
+from tests.support.bus import Bus
+from tests.support.hosting import listed
 from tests.unit.access.teams import HASH, Teams, consul_definition, eureka_definition, running
 from tests.unit.subtrees.locks import ConsulLock, EtcdLock, Lock, NativeLock, ZooKeeperLock
 from tests.unit.subtrees.test_plans import InProcess

@@ -13,7 +13,7 @@ from coordinator.state.znodes.acls import OPEN
 from coordinator_client import errors
 from coordinator_client.cli.subtrees import mover
 from coordinator_client.cli.subtrees.sources import WRITE, Cluster
-from tests.bus import Bus
+from tests.support.bus import Bus
 from tests.unit.subtrees.conftest import ANNS
 from tests.unit.subtrees.test_commands import before_writes
 from tests.unit.subtrees.test_undo import write

@@ -23,7 +23,7 @@ from coordinator_client._shared.configuration.typed import bind
 from coordinator_client._shared.flags import definitions, flagd, targeting
 from coordinator_client._shared.flags.evaluation import read_flag
 from coordinator_client._shared.flags.faults import Fault
-from tests.thoroughness import share
+from tests.support.thoroughness import share
 from tests.unit.work.costs import MIB, measured
 
 SEEDS = range(share(10))

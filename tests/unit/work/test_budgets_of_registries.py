@@ -20,7 +20,7 @@ from coordinator.gateways.zookeeper.instances import registration_of
 from coordinator.gateways.zookeeper.protocol import Op, ProtocolError
 from coordinator.state.model import KeyValue
 from coordinator.state.znodes.paths import is_path
-from tests.thoroughness import share
+from tests.support.thoroughness import share
 from tests.unit.work.costs import MIB, measured
 from tests.zookeeper import messages
 

@@ -17,7 +17,7 @@ from coordinator.work.scheduler import (
     current_scheduler,
 )
 from coordinator.work.steps import Pace
-from tests.clocks import WorkClock
+from tests.support.clocks import WorkClock
 
 pytestmark = pytest.mark.virtual_clock
 

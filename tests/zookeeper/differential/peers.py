@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.clients import packages
-from tests.ports import find_free_ports
-from tests.waiting import wait_until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
 
 DEBIAN_JAR = Path("/usr/share/java/zookeeper.jar")
 START_S = 120.0

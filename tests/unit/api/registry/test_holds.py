@@ -8,8 +8,8 @@ import pytest
 from coordinator.catalog.encoding import definition_key
 from coordinator.state.model import Cause
 from coordinator_client.pb import registry_pb2, registry_pb2_grpc
+from tests.support.waiting import until
 from tests.unit.api.conftest import Api
-from tests.waiting import until
 
 INSTANCE = {"service": "pay", "id": "a", "address": "10.0.0.1", "port": 80}
 KEY = definition_key("pay", "a")

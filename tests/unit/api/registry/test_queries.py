@@ -14,11 +14,11 @@ import pytest
 from coordinator.settings.core import Limits
 from coordinator_client.pb import common_pb2, kv_pb2
 from coordinator_client.pb import registry_pb2 as pb
+from tests.support.waiting import until
 from tests.unit.api.conftest import SMALL, Api, serving
 from tests.unit.api.registry.test_service import deregister, instance, register, set_state
 from tests.unit.api.test_kv import put, put_op, refused, txn
 from tests.unit.api.test_session import closed, opened
-from tests.waiting import until
 
 ADDED, CHANGED, REMOVED = pb.Change.ADDED, pb.Change.CHANGED, pb.Change.REMOVED
 

@@ -15,10 +15,10 @@ from coordinator.state.model import Cause
 from coordinator.state.results import Failure
 from coordinator_client.pb import common_pb2
 from coordinator_client.pb import registry_pb2 as pb
+from tests.support.waiting import until
 from tests.unit.api.conftest import Api, serving
 from tests.unit.api.test_kv import key, prefix, put, range_, refused
 from tests.unit.api.test_session import closed, got, opened
-from tests.waiting import until
 
 DEFINITION = "/services/pay/instances/p-1"
 STATE = "/services/pay/state/p-1"

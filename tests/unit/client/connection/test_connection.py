@@ -30,11 +30,11 @@ from coordinator_client._model import calls
 from coordinator_client._sync import connection as blocking_connection
 from coordinator_client._transport.failures import CallFailed, Failure
 from coordinator_client.pb import common_pb2, kv_pb2
-from tests.clocks import now
-from tests.ports import NOWHERE, find_free_ports
+from tests.support.clocks import now
+from tests.support.ports import NOWHERE, find_free_ports
+from tests.support.waiting import forever, until
 from tests.unit.client.scripted import Answer, Context, Scripted, fail, scripted
 from tests.unit.client.stage import Stage
-from tests.waiting import forever, until
 
 
 @pytest.fixture

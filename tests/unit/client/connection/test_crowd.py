@@ -21,9 +21,9 @@ from coordinator_client._transport import crowd
 from coordinator_client._transport.crowd import Crowd
 from coordinator_client._transport.failures import Backoff
 from coordinator_client._transport.link import BaseLink
-from tests import hosts
+from tests.support import hosts
+from tests.support.waiting import until, wait_until
 from tests.unit.client.stage import Stage, StageThread
-from tests.waiting import until, wait_until
 
 WAIT_S = 30
 

@@ -12,9 +12,9 @@ from coordinator_client import Session, aio, connect
 from coordinator_client._async import keepalive
 from coordinator_client._model import calls
 from coordinator_client.pb import session_pb2
+from tests.support.waiting import idle, until
 from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.stage import TTL_S, Stage, StageThread, wait_renewed
-from tests.waiting import idle, until
 
 WAIT_S = 10
 

@@ -13,7 +13,7 @@ import coordinator_client
 from coordinator_client import Access, LoginFailed, Permission, PermissionDenied, Put, aio
 from coordinator_client._transport.credentials import StoredTokens, find_credentials
 from coordinator_client.errors import InvalidArgument, SessionLost
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 from tests.unit.client.children import in_child
 from tests.unit.client.stage import TTL_S, Stage, StageThread, wait_renewed
 

@@ -15,8 +15,8 @@ from coordinator_client._model import calls
 from coordinator_client._services import stored_views
 from coordinator_client._transport import grpcio_async
 from coordinator_client._transport.failures import CallFailed, Code, Failure
+from tests.support.waiting import idle, until
 from tests.unit.client.stage import Stage, StageThread
-from tests.waiting import idle, until
 
 WAIT_S = 10
 

@@ -6,7 +6,7 @@ import pytest
 
 from coordinator_client._async import pacing
 from coordinator_client._async.pacing import Pacing
-from tests.waiting import until
+from tests.support.waiting import until
 
 
 @pytest.fixture(autouse=True)

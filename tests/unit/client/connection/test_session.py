@@ -15,11 +15,11 @@ from coordinator_client import (
 )
 from coordinator_client._model import calls
 from coordinator_client.pb import session_pb2
-from tests.clocks import now
-from tests.ports import NOWHERE
+from tests.support.clocks import now
+from tests.support.ports import NOWHERE
+from tests.support.waiting import idle, until
 from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.stage import Stage
-from tests.waiting import idle, until
 
 WAIT_S = 10
 

@@ -14,10 +14,10 @@ from coordinator_client._model import calls
 from coordinator_client._transport import pipelining
 from coordinator_client.pb import kv_pb2
 from coordinator_client.pb import pipeline_pb2 as pb
-from tests.clocks import now
+from tests.support.clocks import now
+from tests.support.waiting import idle
 from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.transport.test_pipeline_async import serve
-from tests.waiting import idle
 
 WAIT_S = 10
 

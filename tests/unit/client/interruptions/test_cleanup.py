@@ -14,9 +14,9 @@ from coordinator_client._async.session import Session
 from coordinator_client._model import calls
 from coordinator_client._transport import io_async
 from coordinator_client._transport.failures import CallFailed
-from tests.clocks import now
+from tests.support.clocks import now
+from tests.support.waiting import forever, idle, until, wait_until
 from tests.unit.client.interruptions.faults import Stop
-from tests.waiting import forever, idle, until, wait_until
 
 
 @pytest.mark.virtual_clock

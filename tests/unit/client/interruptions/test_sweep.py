@@ -14,11 +14,11 @@ from coordinator_client import CoordinatorError, aio
 from coordinator_client._async.session import Session as AsyncSession
 from coordinator_client._sync.session import Session as BlockingSession
 from coordinator_client._transport.failures import Backoff, CallFailed
-from tests import waiting
+from tests.support import waiting
+from tests.support.waiting import until
 from tests.unit.client.interruptions import faults
 from tests.unit.client.interruptions.faults import Fault, Recorded, Stop, TimeLimit
 from tests.unit.client.interruptions.programs import HOLD_NOTHING, ROWS, TTL_S, Given, Row
-from tests.waiting import until
 
 SETTLE_S = 10
 WORKERS = tuple(

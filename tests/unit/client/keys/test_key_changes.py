@@ -7,9 +7,9 @@ import pytest
 from coordinator_client import Closed, EventBatch, InvalidArgument, aio
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.key_changes import await_change
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
+from tests.support.waiting import idle
 from tests.unit.client.stage import Stage
-from tests.waiting import idle
 
 WAIT_S = 10
 

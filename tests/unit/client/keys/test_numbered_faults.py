@@ -11,8 +11,8 @@ import pytest
 
 from coordinator.state.commands import SessionClose
 from coordinator_client import OutcomeUnknown, Unavailable, aio
+from tests.support.waiting import idle
 from tests.unit.client.stage import Stage
-from tests.waiting import idle
 
 CALLERS = 12
 FAULTS = 25

@@ -11,12 +11,12 @@ import pytest
 
 import coordinator_client
 from coordinator_client import Closed, LimitExceeded, OutcomeUnknown, Unavailable, aio
-from tests.clocks import now
+from tests.support.clocks import now
+from tests.support.waiting import until, wait_until
 from tests.unit.client import ledger as say
 from tests.unit.client.ledger import WAIT_S, Ledger, arrive, held
 from tests.unit.client.scripted import scripted
 from tests.unit.client.stage import Stage, StageThread
-from tests.waiting import until, wait_until
 
 
 @pytest.fixture

@@ -25,7 +25,7 @@ from coordinator_client import (
 )
 from coordinator_client._async.numbered_writes import METADATA, Numbers
 from coordinator_client.pb import kv_pb2
-from tests.clocks import freeze, now
+from tests.support.clocks import freeze, now
 from tests.unit.client import ledger as say
 from tests.unit.client.ledger import WAIT_S, Ledger, arrive, failing, held
 from tests.unit.client.scripted import Answer, Context

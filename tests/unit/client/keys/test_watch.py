@@ -25,10 +25,10 @@ from coordinator_client import (
 )
 from coordinator_client._model import calls
 from coordinator_client.pb import common_pb2, watch_pb2
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
+from tests.support.waiting import until
 from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.stage import Stage
-from tests.waiting import until
 
 WAIT_S = 10
 

@@ -18,9 +18,9 @@ from coordinator_client._sync import watch_stream as blocking_watch_stream
 from coordinator_client._transport.crowd import Crowd
 from coordinator_client._transport.failures import CallFailed, Code, Failure
 from coordinator_client.pb import common_pb2, watch_pb2
+from tests.support.waiting import idle, until
 from tests.unit.client.scripted import Context, scripted
 from tests.unit.client.stage import Stage, StageThread
-from tests.waiting import idle, until
 
 WAIT_S = 10
 

@@ -21,9 +21,9 @@ from coordinator_client._process import clock, forks
 from coordinator_client._transport import io_async
 from coordinator_client._transport.choice import HTTP2
 from coordinator_client.pb import common_pb2, kv_pb2
-from tests import hosts
+from tests.support import hosts
+from tests.support.waiting import idle, soon, until
 from tests.unit.client.children import Child, without_hooks
-from tests.waiting import idle, soon, until
 
 
 async def use_nonces(stage):

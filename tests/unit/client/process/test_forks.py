@@ -21,7 +21,7 @@ from coordinator_client import (
 )
 from coordinator_client._process import forks
 from coordinator_client._transport.choice import HTTP2
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 from tests.unit.client.children import ATTEMPTS_MAX, Child, in_child, without_hooks
 from tests.unit.client.stage import Stage, StageThread
 

@@ -21,7 +21,7 @@ from coordinator_client._process import signals
 from coordinator_client._transport import link_sync
 from coordinator_client._transport.choice import GRPCIO, HTTP2
 from coordinator_client._transport.failures import CallFailed, Code, Failure
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 WAIT_S = 20
 """Nothing takes so long unless it waits for the interrupted code."""

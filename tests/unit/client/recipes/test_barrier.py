@@ -7,7 +7,7 @@ import pytest
 
 from coordinator_client import Client, Closed, DeadlineExceeded, InvalidArgument, SessionLost, aio
 from coordinator_client.pb import kv_pb2
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 from tests.unit.client.losing import Overtaken
 from tests.unit.client.stage import Stage
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from coordinator_client import InvalidArgument, aio
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 
 WRONG: list[tuple[str, Callable[[aio.Client], object]]] = [
     ("lock name", lambda client: client.lock("a/b")),

@@ -6,7 +6,7 @@ import pytest
 
 from coordinator_client import Client, InvalidArgument, OutcomeUnknown, Unavailable, aio
 from coordinator_client._async.counter import check_step, parse, sum_of
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 from tests.unit.client.losing import Loss, Overtaken
 from tests.unit.client.stage import Stage
 

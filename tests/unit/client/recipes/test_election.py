@@ -15,9 +15,9 @@ from coordinator_client import (
     SessionLost,
     aio,
 )
+from tests.support.waiting import forever, idle, until, wait_until
 from tests.unit.client.stage import Stage, StageThread
 from tests.unit.client.turnstile import WAIT_S, wait_count
-from tests.waiting import forever, idle, until, wait_until
 
 
 async def test_the_first_candidate_leads_until_it_resigns(client: aio.Client) -> None:

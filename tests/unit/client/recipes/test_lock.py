@@ -7,9 +7,9 @@ import pytest
 
 import coordinator_client
 from coordinator_client import DeadlineExceeded, RequestRefused, SessionLost, aio
+from tests.support.waiting import idle
 from tests.unit.client.stage import StageThread
 from tests.unit.client.turnstile import WAIT_S, keys_of, wait_count
-from tests.waiting import idle
 
 
 async def test_one_client_holds_the_lock_and_the_next_one_waits(client: aio.Client) -> None:

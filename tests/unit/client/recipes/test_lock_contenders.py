@@ -18,10 +18,10 @@ from coordinator_client import (
     aio,
 )
 from coordinator_client._model import calls
-from tests.clocks import now
+from tests.support.clocks import now
+from tests.support.waiting import idle
 from tests.unit.client.stage import Stage
 from tests.unit.client.turnstile import WAIT_S, keys_of, replace_txn, wait_count
-from tests.waiting import idle
 
 
 async def test_a_waiting_client_does_not_poll(stage: Stage, client: aio.Client) -> None:

@@ -12,7 +12,7 @@ from coordinator_client import (
     SessionLost,
     aio,
 )
-from tests.clocks import now
+from tests.support.clocks import now
 from tests.unit.client.stage import Stage
 from tests.unit.client.turnstile import WAIT_S
 

@@ -18,10 +18,10 @@ from coordinator_client import (
     aio,
 )
 from coordinator_client._async import queues
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
+from tests.support.waiting import idle
 from tests.unit.client.losing import Loss, Overtaken
 from tests.unit.client.stage import Stage
-from tests.waiting import idle
 
 WAIT_S = 10
 

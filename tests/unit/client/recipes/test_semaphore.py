@@ -6,8 +6,8 @@ import pytest
 
 import coordinator_client
 from coordinator_client import DeadlineExceeded, FenceStale, InvalidArgument, aio
+from tests.support.waiting import idle
 from tests.unit.client.turnstile import WAIT_S, keys_of, wait_count
-from tests.waiting import idle
 
 
 @pytest.mark.ci

@@ -9,8 +9,8 @@ import pytest
 from coordinator.state.commands import Compact
 from coordinator_client import Client, DeadlineExceeded, InvalidArgument, aio
 from coordinator_client._recipes.topic_messages import first_kept
+from tests.support.waiting import idle
 from tests.unit.client.stage import Stage
-from tests.waiting import idle
 
 WAIT_S = 10
 

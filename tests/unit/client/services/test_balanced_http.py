@@ -12,7 +12,7 @@ import httpx
 import pytest
 
 from coordinator_client import ConsistentHash, aio, http_transport
-from tests.certificates import Authority, needs_openssl
+from tests.support.certificates import Authority, needs_openssl
 from tests.unit.client.services.grpc_channels.echoes import (
     SERVICE,
     WAIT_S,

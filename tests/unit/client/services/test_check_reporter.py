@@ -16,8 +16,8 @@ from coordinator_client import (
     Unavailable,
     aio,
 )
+from tests.support.waiting import idle, until
 from tests.unit.client.stage import Stage
-from tests.waiting import idle, until
 
 KEY = "/services/pay/checks/i-1/loop"
 CHECKS = {"loop": TtlCheck(10), "tcp": TcpCheck()}

@@ -14,9 +14,9 @@ from coordinator_client import (
     Unavailable,
     aio,
 )
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
+from tests.support.waiting import until
 from tests.unit.client.stage import Stage
-from tests.waiting import until
 
 WAIT_S = 10
 

@@ -7,7 +7,7 @@ import pytest
 from coordinator_client import aio
 from coordinator_client._services.instances import InstanceState
 from coordinator_client.errors import InvalidArgument, NotFound, SessionLost
-from tests.waiting import until
+from tests.support.waiting import until
 
 DEFINITION, STATE = "/services/pay/instances/i-1", "/services/pay/state/i-1"
 

@@ -25,9 +25,9 @@ from coordinator_client import (
 from coordinator_client._async import pacing
 from coordinator_client._sync import registration
 from coordinator_client._transport import io_sync
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
+from tests.support.waiting import idle, until, wait_until
 from tests.unit.client.stage import Stage, StageThread
-from tests.waiting import idle, until, wait_until
 
 WAIT_S = 10
 DEFINITION, STATE = "/services/pay/instances/i-1", "/services/pay/state/i-1"

@@ -9,10 +9,10 @@ import pytest
 from coordinator_client import Unavailable, aio
 from coordinator_client._async import discovery
 from coordinator_client._services.stored_views import StoredView, load, save
+from tests.support.waiting import until
 from tests.unit.client.connection.test_login import prepare
 from tests.unit.client.services.test_view_saver import ids
 from tests.unit.client.stage import Stage
-from tests.waiting import until
 
 
 async def define(client: aio.Client, id: str) -> None:

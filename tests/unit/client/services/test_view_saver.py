@@ -14,9 +14,9 @@ from coordinator_client._async import view_saver as module
 from coordinator_client._async.view_saver import ViewSaver
 from coordinator_client._services import stored_views
 from coordinator_client._services.stored_views import StoredView, load
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
+from tests.support.waiting import idle, until
 from tests.unit.client.stage import Stage, StageThread
-from tests.waiting import idle, until
 
 WAIT_S = 10
 

@@ -16,7 +16,7 @@ from coordinator.catalog.instances import PASSING, parse_instance
 from coordinator.state.model import KeyValue as StoredKeyValue
 from coordinator_client import Client, Instance, InstanceState, InvalidArgument, KeyValue, connect
 from coordinator_client._shared.service_rules import caller_fault, definition_fault
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 
 
 @pytest.fixture

@@ -12,8 +12,8 @@ import coordinator_client
 from coordinator_client import InvalidArgument, Tls, aio
 from coordinator_client._shared.grpc_options import CHANNEL_OPTIONS
 from coordinator_client._shared.tls import _read, explain, is_distrust, secured
-from tests.certificates import Authority, needs_openssl
-from tests.ports import NOWHERE
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.ports import NOWHERE
 
 CONNECTING = "failed to connect to all addresses; last error: UNKNOWN: ipv4:127.0.0.1:2379: "
 HANDSHAKE = "Tls handshake failed (TSI_PROTOCOL_FAILURE): SSL_ERROR_SSL: error:1000007d:SSL routines:OPENSSL_internal:"

@@ -17,7 +17,7 @@ from coordinator_client._model import calls
 from coordinator_client._services.instances import Instance, InstanceState
 from coordinator_client._shared import validation
 from coordinator_client.pb import common_pb2, watch_pb2
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 from tests.unit.client.scripted import Context, scripted
 
 ODD = "a\udcff"

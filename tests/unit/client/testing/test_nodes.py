@@ -11,7 +11,7 @@ import pytest
 
 from coordinator_client.testing import NodeError, Nodes
 from coordinator_client.testing.nodes import find_free_ports
-from tests.exits import end_of
+from tests.support.exits import end_of
 
 pytestmark = pytest.mark.xdist_group("testing")
 

@@ -12,7 +12,7 @@ from coordinator_client._transport import grpcio_async
 from coordinator_client._transport.failures import CallFailed, is_busy
 from coordinator_client._transport.link_async import Link
 from coordinator_client.pb import watch_pb2
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
 
 WAIT_S = 10
 

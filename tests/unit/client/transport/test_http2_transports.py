@@ -34,7 +34,8 @@ from coordinator_client._transport import (
 )
 from coordinator_client._transport.failures import CallFailed, Code, Failure
 from coordinator_client._transport.http2_async import Http2Transport
-from tests.certificates import Authority, needs_openssl
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.waiting import wait_until
 from tests.unit.client.children import Child
 from tests.unit.client.stage import StageThread
 from tests.unit.client.transport.bare_node import (
@@ -47,7 +48,6 @@ from tests.unit.client.transport.bare_node import (
     is_asked,
     reply,
 )
-from tests.waiting import wait_until
 
 Kind = type[AsyncCaller] | type[BlockingCaller]
 every = pytest.mark.parametrize("kind", CALLERS)

@@ -11,9 +11,9 @@ from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import CallFailed, Code
 from coordinator_client._transport.link import STREAM_OUTGOING_MAX
 from coordinator_client.pb import common_pb2, watch_pb2
-from tests.clocks import now
+from tests.support.clocks import now
+from tests.support.waiting import forever, idle
 from tests.unit.client.scripted import Context, scripted
-from tests.waiting import forever, idle
 
 
 async def test_a_flag_can_be_waited_for() -> None:

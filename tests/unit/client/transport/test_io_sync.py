@@ -11,10 +11,10 @@ from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import CallFailed, Code
 from coordinator_client._transport.link import STREAM_OUTGOING_MAX
 from coordinator_client.pb import watch_pb2
+from tests.support.waiting import wait_until
 from tests.unit.client.scripted import scripted
 from tests.unit.client.stage import StageThread
 from tests.unit.client.transport.test_io_async import Flood, create
-from tests.waiting import wait_until
 
 
 def test_a_flag_can_be_waited_for() -> None:

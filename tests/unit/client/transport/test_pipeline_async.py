@@ -14,9 +14,9 @@ from coordinator_client._transport import pipelining
 from coordinator_client._transport.failures import CallFailed, Code
 from coordinator_client.pb import kv_pb2
 from coordinator_client.pb import pipeline_pb2 as pb
+from tests.support.waiting import idle
 from tests.unit.client.scripted import Context, Scripted, scripted
 from tests.unit.client.stage import Stage
-from tests.waiting import idle
 
 RUN: calls.Method[pb.PipelineRequest, pb.PipelineResponse] = calls.Method(
     pipelining.PATH, pb.PipelineRequest, pb.PipelineResponse

@@ -7,9 +7,9 @@ import pytest
 
 from coordinator_client import Tls, Unavailable, aio, connect
 from coordinator_client._transport.tls_probe import GREETING, find_tls_fault
-from tests.certificates import Authority, needs_openssl
-from tests.clocks import now
-from tests.ports import NOWHERE
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.clocks import now
+from tests.support.ports import NOWHERE
 
 
 @pytest.fixture(scope="module")

@@ -27,8 +27,8 @@ from coordinator.server.server import Server
 from coordinator.settings.core import MIB, Settings
 from coordinator.state.commands import Put, Write
 from coordinator.tools.recovery.stored_state import open_snapshot
-from tests.ports import find_free_ports
-from tests.waiting import idle, soon, until
+from tests.support.ports import find_free_ports
+from tests.support.waiting import idle, soon, until
 
 WAIT_S = 30
 IN_A_PROCESS = trial.Trial.run

@@ -12,9 +12,9 @@ from aiohttp import web
 from coordinator.features.configuration.settings import RefreshSettings
 from coordinator.settings.core import Settings
 from coordinator.state.commands import Put, Write
-from tests.bus import Bus
-from tests.hosting import Hosted, listed
-from tests.waiting import idle
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
+from tests.support.waiting import idle
 
 WAIT_S = 10
 

@@ -35,10 +35,10 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator.state.results import Failure
-from tests.bus import Bus
-from tests.hosting import Hosted, trial
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, trial
+from tests.support.waiting import idle
 from tests.unit.access.conftest import ACCOUNTS
-from tests.waiting import idle
 
 SHOP = "https://shop.example"
 

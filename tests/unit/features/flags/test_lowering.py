@@ -7,9 +7,9 @@ import pytest
 from coordinator.settings.core import Limits
 from coordinator_client._shared.flags.definitions import Rollout, Step
 from coordinator_client._shared.flags.rollouts import lowering
+from tests.support.waiting import until
 from tests.unit.features.flags.conftest import open_stage
 from tests.unit.features.flags.test_rollouts import rollout
-from tests.waiting import until
 
 PATH = "/api/v1/flags/a"
 LATER = [{"percent": 100, "after_s": 3600}]

@@ -14,8 +14,8 @@ from coordinator.features.flags import ofrep, reader
 from coordinator.settings.core import Limits
 from coordinator.state.commands import ChangeAccounts, ChangePassword, DeleteRange, Selector, Write
 from coordinator.state.model import SYSTEM
+from tests.support.waiting import soon
 from tests.unit.features.flags.conftest import SHOP, Stage, open_stage
-from tests.waiting import soon
 
 RULE = {"if": [{"==": [{"var": "country"}, "DE"]}, "on"]}
 

@@ -13,8 +13,8 @@ import pytest
 from coordinator.features.flags import reader, rollouts
 from coordinator.settings.core import Limits
 from coordinator.state.model import SYSTEM
+from tests.support.waiting import idle
 from tests.unit.features.flags.conftest import Stage, open_stage
-from tests.waiting import idle
 
 SOON = 0.05
 

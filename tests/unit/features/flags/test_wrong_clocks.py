@@ -10,9 +10,9 @@ from coordinator.node.health.clock import ClusterClock
 from coordinator.settings.core import Limits
 from coordinator.state.commands import UseVersion, encode_bundle
 from coordinator.state.model import SET_BACK_VERSION
+from tests.support.waiting import idle
 from tests.unit.features.flags.conftest import Stage, open_stage
 from tests.unit.features.flags.test_rollouts import history, rollout
-from tests.waiting import idle
 
 YEAR_S = 365 * 86_400
 

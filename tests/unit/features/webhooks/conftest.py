@@ -36,10 +36,10 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
-from tests.bus import Bus
-from tests.hosting import Hosted, trial
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, trial
+from tests.support.waiting import idle, until
 from tests.unit.access.conftest import ACCOUNTS
-from tests.waiting import idle, until
 
 QUICK = {"webhook_request_ms": 2_000, "webhook_retry_ms_max": 1}
 LOOPBACK = ("127.0.0.0/8",)

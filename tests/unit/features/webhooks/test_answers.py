@@ -20,8 +20,8 @@ from coordinator.features.webhooks.sender import retry_after_s, sign
 from coordinator.state.commands import GrantPermission, Put, Write
 from coordinator.state.model import Access, Permission
 from coordinator_client._shared.webhook_keys import Definition, definition_key
+from tests.support.waiting import idle, soon, until
 from tests.unit.features.webhooks.conftest import open_stage
-from tests.waiting import idle, soon, until
 
 DATE = "Sun, 06 Nov 1994 08:49:07 GMT"
 

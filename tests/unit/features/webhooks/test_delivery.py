@@ -26,8 +26,8 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import IDENTITY_VERSION, Access, Permission
+from tests.support.waiting import idle, soon, until
 from tests.unit.features.webhooks.conftest import Stage, Target, open_stage, open_target
-from tests.waiting import idle, soon, until
 
 
 async def test_changes_arrive_in_order_and_only_those_selected(

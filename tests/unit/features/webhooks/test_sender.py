@@ -18,9 +18,9 @@ from coordinator.net.outbound import resolver as resolver_module
 from coordinator.net.outbound.networks import WebhookNetworks
 from coordinator.net.outbound.resolver import Address, Resolver
 from coordinator_client._shared.webhook_keys import parse_url
-from tests.certificates import Authority
-from tests.loopback import need_addresses
-from tests.ports import NOWHERE
+from tests.support.certificates import Authority
+from tests.support.loopback import need_addresses
+from tests.support.ports import NOWHERE
 from tests.unit.features.webhooks.conftest import Target, open_target
 
 KEY = b"k" * 32

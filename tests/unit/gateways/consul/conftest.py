@@ -27,10 +27,10 @@ from coordinator.state.commands import (
 from coordinator.state.model import SYSTEM, VERSION, Access, Permission
 from coordinator.state.results import Failure
 from coordinator.state.view import prefix_end
-from tests.bus import Bus
 from tests.consul.servers import Reply
-from tests.hosting import Hosted, listed
-from tests.ports import find_free_ports
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
+from tests.support.ports import find_free_ports
 
 
 class Consul:

@@ -15,8 +15,8 @@ from coordinator.gateways.consul.acl.sweeping import remove_expired, sweep
 from coordinator.state.commands import AddUser, ChangeAccounts, ChangePassword, DeleteUser
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM
+from tests.support.waiting import until
 from tests.unit.gateways.consul.conftest import serving
-from tests.waiting import until
 
 SECRET = "5f0e3c1a-0000-4000-8000-00000000abcd"
 FOR_ANN = {"Policies": [{"Name": "ann"}], "SecretID": SECRET}

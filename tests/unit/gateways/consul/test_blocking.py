@@ -7,7 +7,7 @@ import pytest
 from coordinator.gateways.consul import blocking
 from coordinator.gateways.consul.blocking import Answer, Queries
 from coordinator.state.commands import Compact, GrantRole, Put, RevokeRole, Write
-from tests.waiting import idle, until
+from tests.support.waiting import idle, until
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ import json
 import pytest
 
 from coordinator.gateways.consul.errors import NO_HOLD
+from tests.support.waiting import until
 from tests.unit.gateways.consul.conftest import Consul
-from tests.waiting import until
 
 SERVICE = {"Name": "web", "Check": {"CheckID": "up", "TTL": "60s", "Status": "passing"}}
 

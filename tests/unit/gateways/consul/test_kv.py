@@ -11,8 +11,8 @@ from coordinator.state.commands import AddUser, Put, Write
 from coordinator.state.consul.sessions import DELAYS
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Access
+from tests.support.waiting import until
 from tests.unit.gateways.consul.conftest import serving
-from tests.waiting import until
 
 
 async def session(consul, headers=None, **wanted):

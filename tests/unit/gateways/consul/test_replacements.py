@@ -11,10 +11,10 @@ from coordinator.gateways.consul.acl.methods import METHOD
 from coordinator.state import commands as c
 from coordinator.state.model import REPLACEMENTS_VERSION, SYSTEM, Access, ApiToken, Permission
 from coordinator.work.workers import Workers
-from tests.bus import Bus
+from tests.support.bus import Bus
+from tests.support.waiting import soon
 from tests.unit.gateways.consul import test_policies
 from tests.unit.gateways.consul.test_policies import READS, WRITES, rule
-from tests.waiting import soon
 
 admin = test_policies.admin
 TOKEN = ApiToken("id", b"hash")

@@ -11,9 +11,9 @@ from coordinator.gateways.consul.blocking import Queries
 from coordinator.gateways.consul.callers import Proxies
 from coordinator.state.commands import Put, Txn, Write
 from coordinator.state.model import Access
+from tests.support.waiting import soon, until
 from tests.unit.checks.stage import target
 from tests.unit.gateways.consul.conftest import serving
-from tests.waiting import soon, until
 
 REGISTER = "agent/service/register"
 A, B = ({"X_Forwarded_For": address} for address in ("192.0.2.1", "192.0.2.2"))

@@ -10,8 +10,8 @@ import aiohttp
 import pytest
 
 from coordinator.gateways.dashboard.pages import FOLDER, TYPES, Dashboard, files
-from tests.bus import Bus
-from tests.hosting import Hosted, trial
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, trial
 
 MEMBERS = ["10.0.0.1:2379", "db-2.internal:2379", "[::1]:2379", "10.0.0.1:2379; script-src *", ""]
 

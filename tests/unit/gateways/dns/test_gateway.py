@@ -10,9 +10,9 @@ import dns.message
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.settings.core import Settings
 from coordinator.state.commands import Put, Write
-from tests.bus import Bus
-from tests.hosting import Hosted, listed
-from tests.ports import find_free_ports
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
+from tests.support.ports import find_free_ports
 from tests.unit.gateways.dns.stage import code, query, texts
 
 

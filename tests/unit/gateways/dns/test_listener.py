@@ -19,12 +19,12 @@ from coordinator.gateways.dns.gateway import register
 from coordinator.gateways.dns.listener import Listener
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.settings.core import Settings
-from tests.bus import Bus
-from tests.hosting import Hosted, listed, trial
-from tests.ports import find_free_ports
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed, trial
+from tests.support.ports import find_free_ports
+from tests.support.waiting import until
 from tests.unit.gateways.dns.stage import Stock, code, make_responder, query, texts
 from tests.unit.gateways.dns.test_forwarding import Resolver, respond
-from tests.waiting import until
 
 PAY = "pay.service.coordinator."
 

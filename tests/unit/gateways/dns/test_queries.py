@@ -21,8 +21,8 @@ from coordinator.gateways.dns.queries import (
     InvalidQuery,
     read_query,
 )
-from tests.clocks import cost_s
 from tests.fuzz.target import mutated
+from tests.support.clocks import cost_s
 from tests.unit.gateways.dns.stage import query
 
 

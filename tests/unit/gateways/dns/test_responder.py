@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from coordinator.gateways.dns.responder import Forward, Responder
 from coordinator.gateways.dns.settings import DnsSettings
 from tests.fuzz.target import mutated
-from tests.thoroughness import share
+from tests.support.thoroughness import share
 from tests.unit.gateways.dns.stage import (
     CLIENT,
     Stock,

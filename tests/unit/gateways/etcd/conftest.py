@@ -16,8 +16,8 @@ from coordinator.gateways.etcd.gateway import EtcdGateway
 from coordinator.gateways.etcd.pb import kv_pb2, watch_pb2
 from coordinator.net.rpc import Service
 from coordinator.settings.core import Limits
-from tests.bus import Bus
-from tests.hosts import grpc_server
+from tests.support.bus import Bus
+from tests.support.hosts import grpc_server
 
 SMALL = Limits(
     request_size_bytes_max=10_000,

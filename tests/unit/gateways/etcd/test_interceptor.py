@@ -11,10 +11,10 @@ import pytest
 
 from coordinator.gateways.etcd.pb import concurrency_pb2, kv_pb2, lease_pb2
 from coordinator.settings.core import Limits, Timing
-from tests.bus import Bus
-from tests.hosting import Hosted, listed
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
+from tests.support.waiting import until
 from tests.unit.gateways.etcd.conftest import Etcd, Watch
-from tests.waiting import until
 
 WANTS: dict[str, Any] = {"metadata": (("hasleader", "true"),)}
 NO_LEADER = "etcdserver: no leader"

@@ -18,9 +18,9 @@ from coordinator.gateways.etcd.json_calls import to_json
 from coordinator.gateways.etcd.json_gateway import PATHS, JsonGateway
 from coordinator.gateways.etcd.versions import ETCD_VERSION
 from coordinator.node.interface import Alarm, AlarmKind
-from tests.hosting import Hosted, trial
+from tests.support.hosting import Hosted, trial
+from tests.support.waiting import forever, until
 from tests.unit.gateways.etcd.conftest import Etcd
-from tests.waiting import forever, until
 
 
 def hosting(etcd: Etcd, **options: bool) -> Hosted:

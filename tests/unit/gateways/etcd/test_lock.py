@@ -7,8 +7,8 @@ from typing import Any
 
 from coordinator.gateways.etcd.pb import concurrency_pb2 as pb
 from coordinator.gateways.etcd.pb import lease_pb2
+from tests.support.waiting import idle
 from tests.unit.gateways.etcd.conftest import Etcd
-from tests.waiting import idle
 
 
 async def grant(etcd: Etcd, id: int) -> None:

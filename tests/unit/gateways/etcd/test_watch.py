@@ -18,8 +18,8 @@ from coordinator.node.reads.watches import MatchedBatch
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Put, Write
 from coordinator.state.model import Event, KeyValue
+from tests.support.waiting import until
 from tests.unit.gateways.etcd.conftest import Etcd, Watch
-from tests.waiting import until
 
 
 async def test_created_then_events(etcd: Etcd) -> None:

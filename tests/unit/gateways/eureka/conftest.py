@@ -15,10 +15,10 @@ from coordinator.gateways.eureka.settings import EurekaSettings
 from coordinator.settings.core import Limits, Settings
 from coordinator.state.commands import Put, UseVersion, Write
 from coordinator.state.results import Failure
-from tests.bus import Bus
 from tests.eureka.api import JSON, Reply, instances_in, registration
-from tests.hosting import Hosted, listed
-from tests.waiting import soon
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
+from tests.support.waiting import soon
 
 
 class Eureka:

@@ -30,9 +30,9 @@ from coordinator.state.model import SYSTEM
 from coordinator.work.scheduler import TURN_S
 from coordinator.work.steps import Pace
 from tests.eureka.api import Copy, instances_in
-from tests.hosting import Hosted
+from tests.support.hosting import Hosted
+from tests.support.waiting import soon
 from tests.unit.gateways.eureka.conftest import Eureka, serving
-from tests.waiting import soon
 
 HERE = {"address": "127.0.0.1", "port": 80}
 

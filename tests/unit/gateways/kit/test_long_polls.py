@@ -4,7 +4,7 @@ import asyncio
 from contextlib import nullcontext
 
 from coordinator.gateways.kit.long_polls import wait_for_change
-from tests.bus import Bus
+from tests.support.bus import Bus
 from tests.unit.node.test_feed import KEYS, keys_in, put
 
 

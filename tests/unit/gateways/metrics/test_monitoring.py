@@ -18,7 +18,7 @@ from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
 from coordinator.settings.core import Settings
 from tests.clients import packages
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
 
 ROOT = Path(__file__).resolve().parents[4]
 MONITORING = ROOT / "examples" / "monitoring"

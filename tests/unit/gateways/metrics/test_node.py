@@ -15,8 +15,8 @@ from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Put, Selector, SessionClose, SessionOpen, SetAlarm, Write
 from coordinator.state.model import RaisedAlarm
 from coordinator.version import BUILD
-from tests.bus import Bus
-from tests.waiting import soon, until
+from tests.support.bus import Bus
+from tests.support.waiting import soon, until
 
 
 class Figures:

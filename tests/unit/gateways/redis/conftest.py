@@ -18,9 +18,9 @@ from coordinator.settings.core import Limits, Settings, Timing
 from coordinator.state.commands import AccountChange, ChangeAccounts, UseVersion
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
-from tests.bus import Bus
-from tests.hosting import Hosted, listed
-from tests.ports import find_free_ports
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
+from tests.support.ports import find_free_ports
 
 WAIT_S = 10
 

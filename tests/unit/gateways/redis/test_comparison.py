@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.thoroughness import share
+from tests.support.thoroughness import share
 from tests.unit.gateways.redis.conftest import Members, Push, Talk
 
 SCRIPTS: tuple[tuple[str, ...], ...] = (

@@ -11,9 +11,9 @@ from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
 from coordinator.settings.core import Settings
-from tests.certificates import Authority, needs_openssl
-from tests.ports import find_free_ports
-from tests.waiting import idle
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.ports import find_free_ports
+from tests.support.waiting import idle
 
 WAIT_S = 20
 

@@ -20,8 +20,8 @@ from coordinator.state.commands import (
     RevokeRole,
 )
 from coordinator.state.model import Access, Permission
+from tests.support.waiting import idle
 from tests.unit.gateways.redis.conftest import WAIT_S, Members, Push, serving
-from tests.waiting import idle
 
 NOT_ALLOWED = (
     b"-NOPERM this user has no permissions to access one of the channels used as arguments"

@@ -19,8 +19,8 @@ from coordinator.settings.core import Limits, Settings, Timing
 from coordinator.state.commands import AccountChange, ChangeAccounts, UseVersion
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
-from tests.bus import Bus
-from tests.hosting import Hosted, listed
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
 
 SMALL = Limits(
     request_size_bytes_max=10_000,

@@ -7,8 +7,8 @@ import socket
 from pathlib import Path
 
 from coordinator.settings.core import Limits, Timing
+from tests.support.waiting import until
 from tests.unit.gateways.rest.conftest import Rest, serving
-from tests.waiting import until
 
 
 async def test_messages_as_events(rest: Rest) -> None:

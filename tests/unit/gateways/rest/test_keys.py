@@ -7,8 +7,8 @@ from urllib.parse import quote
 
 import pytest
 
+from tests.support.waiting import until
 from tests.unit.gateways.rest.conftest import Rest
-from tests.waiting import until
 
 
 async def test_a_key_is_written_read_and_deleted(rest: Rest) -> None:

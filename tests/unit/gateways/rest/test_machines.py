@@ -9,8 +9,8 @@ import pytest
 from coordinator.catalog import machines
 from coordinator.state import commands
 from coordinator.state.model import Access
+from tests.support.waiting import until
 from tests.unit.access.teams import HERE, THERE, eureka_instance, sharing
-from tests.waiting import until
 from tests.zookeeper import messages
 
 MACHINE = f"/api/v1/machines/{HERE}"

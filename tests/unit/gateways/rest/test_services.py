@@ -12,8 +12,8 @@ from coordinator.catalog.instances import parse_object
 from coordinator.gateways.rest import sessions
 from coordinator.state.commands import Compact
 from coordinator_client._services.instances import Instance as ClientInstance
+from tests.support.waiting import soon, until
 from tests.unit.gateways.rest.conftest import Rest
-from tests.waiting import soon, until
 
 WEB = {"address": "10.0.0.1", "port": 80, "ttl_s": 60}
 

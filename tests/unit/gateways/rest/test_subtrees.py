@@ -13,8 +13,8 @@ import pytest
 from coordinator.state.commands import Range, SessionOpen
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
+from tests.support.waiting import until
 from tests.unit.gateways.rest.conftest import Reply, Rest
-from tests.waiting import until
 
 ODD = {
     b"/a/empty": b"",

@@ -11,8 +11,8 @@ import pytest
 from coordinator.gateways.rest import watch
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Compact
+from tests.support.waiting import until
 from tests.unit.gateways.rest.conftest import Rest, serving
-from tests.waiting import until
 
 
 async def test_events_in_order_and_resumed(rest: Rest) -> None:

@@ -20,12 +20,12 @@ from coordinator.state import commands
 from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator.state.view import prefix_end
 from coordinator_client._shared.xds import ID_WITH_ADDRESS_LIST, ID_WITH_FALLBACK
-from tests.bus import Bus
 from tests.clients.xds.wire import XdsStream, fields, localities
-from tests.hosting import Hosted, listed
-from tests.hosts import grpc_server
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
+from tests.support.hosts import grpc_server
+from tests.support.waiting import soon, until
 from tests.unit.access.teams import HASH
-from tests.waiting import soon, until
 
 Code = grpc.StatusCode
 

@@ -17,10 +17,10 @@ from coordinator.settings.core import Limits, Settings, Timing
 from coordinator.state.commands import ChangeAccounts, Put, Write
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
-from tests.bus import Bus
-from tests.hosting import Hosted, listed
-from tests.ports import find_free_ports
-from tests.waiting import soon
+from tests.support.bus import Bus
+from tests.support.hosting import Hosted, listed
+from tests.support.ports import find_free_ports
+from tests.support.waiting import soon
 from tests.zookeeper import messages
 
 WAIT_S = 20

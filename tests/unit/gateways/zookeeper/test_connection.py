@@ -12,8 +12,8 @@ from coordinator.gateways.zookeeper.replies import STAT
 from coordinator.settings.core import Timing
 from coordinator.state.results import Stat
 from coordinator.state.znodes.events import EventType
+from tests.support.waiting import until
 from tests.unit.gateways.zookeeper.conftest import Event, Reply, serving
-from tests.waiting import until
 from tests.zookeeper.messages import create, delete, fields, multi, read, request, set_data
 
 GET = read(Op.GET_DATA, b"/a")

@@ -23,7 +23,7 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import Access, Cause, Permission
-from tests.waiting import until
+from tests.support.waiting import until
 from tests.zookeeper import messages
 from tests.zookeeper.messages import create, delete, set_data
 

@@ -8,8 +8,8 @@ import pytest
 
 from coordinator.gateways.zookeeper.protocol import Error, Op
 from coordinator.state.commands import SessionClose, SessionOpen
+from tests.support.waiting import idle, until
 from tests.unit.gateways.zookeeper.conftest import serving
-from tests.waiting import idle, until
 from tests.zookeeper.messages import create, read
 
 PING = (Op.PING, b"")

@@ -11,8 +11,8 @@ from coordinator.gateways.zookeeper.protocol import Error, Op
 from coordinator.settings.core import Limits
 from coordinator.state.commands import Compact
 from coordinator.state.znodes.events import EventType
+from tests.support.waiting import until
 from tests.unit.gateways.zookeeper.conftest import Event, serving
-from tests.waiting import until
 from tests.zookeeper.messages import create, delete, fields, multi, read, set_data, set_watches
 
 CREATED, DELETED, CHANGED, CHILDREN = map(EventType, (1, 2, 3, 4))

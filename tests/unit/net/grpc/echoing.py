@@ -21,7 +21,7 @@ from coordinator.net.rpc import (
 )
 from coordinator.settings.core import Limits
 from coordinator_client.pb import kv_pb2 as pb
-from tests.hosts import SERVERS, GrpcServer
+from tests.support.hosts import SERVERS, GrpcServer
 
 NAME = "test.Service"
 SHARED = (

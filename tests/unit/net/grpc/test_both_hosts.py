@@ -16,10 +16,10 @@ from packaging.version import Version
 
 from coordinator.settings.core import Limits
 from coordinator_client.pb import kv_pb2 as pb
-from tests.hosts import SERVERS
+from tests.support.hosts import SERVERS
+from tests.support.waiting import idle, until
 from tests.unit.net.grpc.echoing import Echoing, put, serving
 from tests.unit.net.grpc.front.raw_client import call_fields, connected, framed
-from tests.waiting import idle, until
 
 LIMITS = Limits(
     request_size_bytes_max=1_000,

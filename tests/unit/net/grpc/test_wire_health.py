@@ -8,7 +8,7 @@ import grpc
 import pytest
 from grpc_health.v1 import health_pb2
 
-from tests.hosts import SERVERS
+from tests.support.hosts import SERVERS
 from tests.unit.net.grpc.echoing import serving
 
 STATES = health_pb2.HealthCheckResponse

@@ -6,7 +6,7 @@ import aiohttp
 
 from coordinator.net.http.health import register_health
 from coordinator.net.http.listener import HttpListener
-from tests.hosting import listening
+from tests.support.hosting import listening
 
 
 async def test_ready_unless_there_is_a_reason() -> None:

@@ -13,8 +13,8 @@ import pytest
 from aiohttp import web
 
 from coordinator.net.http.listener import HttpListener, Stopping
-from tests.hosting import listening
-from tests.waiting import until
+from tests.support.hosting import listening
+from tests.support.waiting import until
 
 
 async def echo(request: web.Request) -> web.Response:

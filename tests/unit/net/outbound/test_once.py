@@ -9,7 +9,7 @@ from coordinator.agent import watches
 from coordinator.net.outbound.once import send_once
 from coordinator.tools.bridge.registry import Unavailable
 from coordinator.tools.bridge.servers import Server, Servers
-from tests.dying_server import dying_server
+from tests.support.dying_server import dying_server
 
 
 @pytest.mark.parametrize("reset", [False, True])

@@ -17,9 +17,9 @@ from coordinator.tools.bridge.servers import Answer, Server, Servers
 from coordinator.tools.cluster_identity import Identity
 from coordinator.tools.marks import BRIDGED
 from tests.eureka.api import instances_in, registration
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
+from tests.support.waiting import until
 from tests.unit.gateways.consul.conftest import serving
-from tests.waiting import until
 
 
 class Member:

@@ -12,7 +12,7 @@ import pytest
 from coordinator.tools.localcluster import launch
 from coordinator.tools.localcluster.cluster import LocalCluster
 from coordinator.tools.localcluster.layout import ClusterError
-from tests.ports import find_base_port
+from tests.support.ports import find_base_port
 
 PS = shutil.which("ps")
 

@@ -18,11 +18,11 @@ from coordinator.tools.migration.ensemble import connected
 from coordinator.tools.migration.systems import StoreError
 from coordinator.tools.migration.transfer import Options, Transfer
 from coordinator_client._shared.tls import Tls
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
+from tests.support.waiting import until
 from tests.unit.gateways.consul import conftest as consuls
 from tests.unit.gateways.zookeeper import conftest as zookeepers
 from tests.unit.tools.migration.conftest import Lines
-from tests.waiting import until
 
 DEFAULTS = {"path": "/", "user": None, "digests": (), "once": False, "dry_run": False}
 DEFAULTS |= {"overwrite": False, "prefix": "", "token": "", "consul_token": ""}

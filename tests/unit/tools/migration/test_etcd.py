@@ -16,11 +16,11 @@ from coordinator.tools.migration.etcd import Stores, bounds
 from coordinator.tools.migration.etcd_store import Store
 from coordinator.tools.migration.systems import StoreError
 from coordinator.tools.migration.transfer import Options, Transfer
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
+from tests.support.waiting import until
 from tests.unit.gateways.etcd.conftest import Etcd
 from tests.unit.gateways.etcd.test_lock import grant
 from tests.unit.tools.migration.conftest import Lines
-from tests.waiting import until
 
 
 async def copy(stores, prefix=b"", stop=None, before=None, **options) -> list[str]:

@@ -12,7 +12,7 @@ from coordinator.tools.migration import etcd_store
 from coordinator.tools.migration.etcd import bounds
 from coordinator.tools.migration.etcd_store import Compacted, Replaced, Store
 from coordinator.tools.migration.systems import Refused, StoreError
-from tests.ports import NOWHERE
+from tests.support.ports import NOWHERE
 
 ALL = bounds(b"")
 

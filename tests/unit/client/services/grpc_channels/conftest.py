@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from coordinator_client import aio, grpc_channel
+from tests.support.waiting import wait_until
 from tests.unit.client.services.grpc_channels.echoes import (
     WAIT_S,
     AioEcho,
@@ -23,7 +24,6 @@ from tests.unit.client.services.grpc_channels.echoes import (
     View,
     instance,
 )
-from tests.waiting import wait_until
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ import pytest
 from coordinator_client import Instance, InstanceState
 from coordinator_client._services.balancing import Load
 from coordinator_client._services.grpc_channels.subchannels import Pick, Subchannel
-from tests.waiting import until, wait_until
+from tests.support.waiting import until, wait_until
 
 SERVICE = "echo"
 WAIT_S = 10.0

@@ -9,6 +9,7 @@ import grpc.aio
 import pytest
 
 from coordinator_client import Ejection
+from tests.support.waiting import until
 from tests.unit.client.services.grpc_channels.echoes import (
     SAY,
     SERVICE,
@@ -22,7 +23,6 @@ from tests.unit.client.services.grpc_channels.echoes import (
     aio_wait_ready,
     responses,
 )
-from tests.waiting import until
 
 
 async def test_all_kinds_of_calls(

@@ -10,6 +10,7 @@ import grpc.aio
 import pytest
 
 from coordinator_client import ConsistentHash, InvalidArgument, aio
+from tests.support.waiting import idle
 from tests.unit.client.services.grpc_channels.echoes import (
     FLIPS,
     SAY,
@@ -25,7 +26,6 @@ from tests.unit.client.services.grpc_channels.echoes import (
     responses,
     until,
 )
-from tests.waiting import idle
 
 
 async def test_instances_come_and_go(aio_view: AioView, open_aio_channel: Open) -> None:

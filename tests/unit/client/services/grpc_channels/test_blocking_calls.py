@@ -12,6 +12,7 @@ import pytest
 
 from coordinator_client import Ejection
 from coordinator_client._services.grpc_channels.subchannels import Pick
+from tests.support.waiting import wait_until
 from tests.unit.client.services.grpc_channels.echoes import (
     SAY,
     SERVICE,
@@ -24,7 +25,6 @@ from tests.unit.client.services.grpc_channels.echoes import (
     failure_of,
     wait_ready,
 )
-from tests.waiting import wait_until
 
 
 def test_all_kinds_of_calls(view: View, servers: list[Echo], open_channel: Open) -> None:

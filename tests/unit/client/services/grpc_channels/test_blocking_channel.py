@@ -12,6 +12,7 @@ import grpc.aio
 import pytest
 
 from coordinator_client import ConsistentHash, InvalidArgument, grpc_channel
+from tests.support.waiting import wait_until
 from tests.unit.client.children import in_child
 from tests.unit.client.services.grpc_channels.echoes import (
     FLIPS,
@@ -26,7 +27,6 @@ from tests.unit.client.services.grpc_channels.echoes import (
     instance,
     wait_ready,
 )
-from tests.waiting import wait_until
 
 
 def test_instances_come_and_go(view: View, servers: list[Echo], open_channel: Open) -> None:

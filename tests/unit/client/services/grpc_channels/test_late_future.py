@@ -8,6 +8,7 @@ from typing import Any
 import grpc
 import pytest
 
+from tests.support.waiting import wait_until
 from tests.unit.client.services.grpc_channels.echoes import (
     SAY,
     SERVICE,
@@ -18,7 +19,6 @@ from tests.unit.client.services.grpc_channels.echoes import (
     Open,
     View,
 )
-from tests.waiting import wait_until
 
 
 def test_creating_a_future_does_not_block(view: View, open_channel: Open) -> None:

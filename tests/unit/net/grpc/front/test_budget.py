@@ -17,11 +17,11 @@ from coordinator.settings.core import Limits
 from coordinator.work.scheduler import OVERRUN_S, TURN_S, Kind, Scheduler, current_scheduler
 from coordinator.work.steps import Pace
 from coordinator_client.pb import common_pb2, watch_pb2
-from tests.bus import Bus
-from tests.clocks import WorkClock
+from tests.support.bus import Bus
+from tests.support.clocks import WorkClock
+from tests.support.waiting import until
 from tests.unit.net.grpc.echoing import SERVERS, Echoing, put, serving
 from tests.unit.net.grpc.front.raw_client import call_fields, connected, framed
-from tests.waiting import until
 
 ECHO, TALK, COLLECT = "/test.Service/Echo", "/test.Service/Talk", "/test.Service/Collect"
 WATCH, PUT = "/coordinator.v1.Watch/Watch", "/coordinator.v1.KV/Put"

@@ -21,10 +21,10 @@ from coordinator.net.rpc import CLIENT
 from coordinator.settings.core import Limits, Timing
 from coordinator_client._shared.http2.server import ServerConnection
 from coordinator_client.pb import kv_pb2 as pb
-from tests.certificates import Authority, needs_openssl
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.waiting import idle, until
 from tests.unit.net.grpc.echoing import SHARED, Echoing, put, serving
 from tests.unit.net.grpc.front.raw_client import RawClient, Reply, call_fields, connected, framed
-from tests.waiting import idle, until
 
 ECHO, FEED = "/test.Service/Echo", "/test.Service/Feed"
 BIG = "/test.Service/Big"

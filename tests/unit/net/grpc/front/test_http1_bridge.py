@@ -17,7 +17,8 @@ from coordinator.net.grpc.front.server import FrontServer
 from coordinator.net.http.listener import HttpListener
 from coordinator.settings.core import Limits
 from coordinator_client._shared.http2.events import Field
-from tests.certificates import Authority, needs_openssl
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.waiting import until
 from tests.unit.net.grpc.echoing import put, serving
 from tests.unit.net.grpc.front.raw_client import (
     Fields,
@@ -27,7 +28,6 @@ from tests.unit.net.grpc.front.raw_client import (
     connected,
     framed,
 )
-from tests.waiting import until
 
 ECHO = "/test.Service/Echo"
 PIECE = b"x" * 50_000

@@ -18,10 +18,10 @@ from coordinator.net.grpc.front.new_connection import ClientProtocol, NewConnect
 from coordinator.net.http.listener import HttpListener
 from coordinator.settings.core import Limits, Timing
 from coordinator_client._shared.http2.frames import PREFACE
-from tests.certificates import Authority, needs_openssl
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.waiting import idle, until
 from tests.unit.net.grpc.echoing import Echoing, put, serving
 from tests.unit.net.grpc.front.raw_client import RawClient, connected, framed
-from tests.waiting import idle, until
 
 ECHO = "/test.Service/Echo"
 

@@ -19,10 +19,10 @@ from coordinator.net.grpc.front import new_connection, server
 from coordinator.net.grpc.front.server import FrontServer
 from coordinator.settings.core import Limits
 from coordinator_client.pb import kv_pb2 as pb
-from tests.certificates import Authority, needs_openssl
+from tests.support.certificates import Authority, needs_openssl
+from tests.support.waiting import idle, until
 from tests.unit.net.grpc.echoing import put, serving
 from tests.unit.net.grpc.front.raw_client import RawClient, call_fields, connected, framed
-from tests.waiting import idle, until
 
 ECHO, SLOW, LINGER = "/test.Service/Echo", "/test.Service/Slow", "/test.Service/Linger"
 

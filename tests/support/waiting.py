@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from typing import Any, NoReturn
 
-from tests.clocks import ControlledLoop
+from tests.support.clocks import ControlledLoop
 
 POLL_S = 0.005
 

@@ -28,7 +28,7 @@ class Python:
         self._output = folder / "output"
         """Standard output and error of the latest program."""
         self._process = subprocess.Popen(
-            [sys.executable, "-u", "-m", "tests.preloaded", *modules],
+            [sys.executable, "-u", "-m", "tests.support.preloaded", *modules],
             cwd=ROOT,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,

@@ -28,11 +28,11 @@ from coordinator.tools.localcluster.layout import Launch, Node
 from coordinator_client._shared.quick_imports import quick_imports
 from scripts.environment import ROOT
 from tests.cluster import nursery
-from tests.exits import end_of, run_and_end
+from tests.support.exits import end_of, run_and_end
 
 FORWARDED = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 MODULES = {
-    "coordctl": ("tests.whole_client",),
+    "coordctl": ("tests.support.whole_client",),
     "coordinator": (
         "coordinator.cli",
         "coordinator.server.server",
@@ -74,7 +74,7 @@ class Commands:
             program.write_text(CODE.format(address=str(address)))
             program.chmod(0o755)
         self._server = subprocess.Popen(
-            [sys.executable, "-m", "tests.commands", str(address), *names],
+            [sys.executable, "-m", "tests.support.commands", str(address), *names],
             cwd=ROOT,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -100,7 +100,7 @@ def main(address: str, *names: str) -> None:
         for name in names or MODULES:
             for module in MODULES[name]:
                 importlib.import_module(module)
-        import tests.cheap_passwords  # noqa: F401
+        import tests.support.cheap_passwords  # noqa: F401
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(address)
     listener.listen(64)

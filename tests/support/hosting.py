@@ -22,7 +22,7 @@ from coordinator.server.host import NodeHost
 from coordinator.settings.core import Settings
 from coordinator.settings.fields import Section
 from coordinator.work.workers import Workers
-from tests.ports import find_free_ports
+from tests.support.ports import find_free_ports
 
 
 def listed(*names: str) -> list[Gateway]:

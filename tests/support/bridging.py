@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Protocol
 
 from coordinator_client import Client
-from tests.waiting import wait_until
+from tests.support.waiting import wait_until
 
 TIMEOUT_S = 90.0
 NAMES = ("orders", "stock", "prices")

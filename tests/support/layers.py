@@ -401,7 +401,7 @@ def complain_about_loading(module: str, loaded: str) -> str | None:
     if in_client_core(loaded) or {module, loaded} <= CLIENT_METHODS:
         return None
     if in_client_core(module) or module in CLIENT_METHODS:
-        return f"{loaded} is not in CLIENT_CORE of tests/layers.py: load it on first use, see _shared/lazy.py"
+        return f"{loaded} is not in CLIENT_CORE of tests/support/layers.py: load it on first use, see _shared/lazy.py"
     return None
 
 
@@ -433,7 +433,11 @@ def complain_about_import(module: str, imported: str) -> str | None:
         shared = {BUDGET, SIZES} | (CATALOG_FORMAT if reads_catalog else set())
         shared |= {GRPC_CHANNEL} if "grpc" in rules.third_party else set()
         fine = includes(rules.third_party | shared, imported)
-        return None if fine else f"{home}/ may not import {top}: see PACKAGES in tests/layers.py"
+        return (
+            None
+            if fine
+            else f"{home}/ may not import {top}: see PACKAGES in tests/support/layers.py"
+        )
     name = imported.removeprefix("coordinator").lstrip(".")
     if includes(HOSTED, module) and includes(UNCHECKED, name):
         return f"{home}/ may not import coordinator.{name}: use the host, see gateways/interface.py"
