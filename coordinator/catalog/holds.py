@@ -21,7 +21,7 @@ from coordinator.catalog.instances import ROOT
 from coordinator.catalog.registration import Registration
 from coordinator.errors import ENDED_BY_SERVER, RequestError, Status
 from coordinator.node.interface import Node
-from coordinator.node.messages import NOT_ATTACHED
+from coordinator.node.messages import NOT_ATTACHED, Renewal
 from coordinator.node.serving.feed import follow_prefix
 from coordinator.state.view import with_prefix
 
@@ -39,15 +39,16 @@ WAKES_MAX = 100
 
 
 class Hold:
-    """One call."""
+    """One call. It decides what a renewal means for it, and how its end is reported."""
 
-    def __init__(self, holds: Holds, instance: HeldInstance) -> None:
+    def __init__(self, node: Node, rounds: Rounds, instance: HeldInstance) -> None:
         self.instance = instance
         self.ping_s = min(instance.ttl_ms / 1000 / PINGS_PER_TTL, PING_S_MAX)
         """The time between two results of `next`, unless the cluster has no leader."""
         self.sessions: list[int] = []
         """Its session, once it has one."""
-        self._holds = holds
+        self._node = node
+        self._rounds = rounds
         self._loop = asyncio.get_running_loop()
         self._told: Standing | None = None
         self._told_at = self._loop.time()
@@ -58,8 +59,8 @@ class Hold:
         self._attachment = 0
         """The number of this call at the leader; 0: it has none, or the session has ended."""
         self._attaching = False
-        self._rounds = 0
-        """Those under way that renew its session."""
+        self._renewals = 0
+        """How many renewals of its session are under way."""
         self._open = True
         self._broken = False
 
@@ -82,7 +83,7 @@ class Hold:
                 self._changed = False
                 if (standing := await self._settle()) != self._told:
                     if self._told is None:
-                        self._holds._plan(self, self._loop.time())
+                        self._rounds.plan(self, self._loop.time())
                     self._told, self._told_at = standing, self._loop.time()
                     return standing
             elif self._pinged:
@@ -96,7 +97,10 @@ class Hold:
             return standing
         await self.instance.open()
         # Before the instance is listed, so that the end of this call removes it.
-        self._holds._join(self, self.instance.session)
+        self._rounds.leave(self)
+        self.sessions[:] = (self.instance.session,)
+        self._attachment, self._attaching = 0, True
+        self._rounds.join(self)
         while self._attaching and self._error is None:
             await self._wait()
         if self._attachment and (standing := await self.instance.settle()) is not None:
@@ -109,9 +113,58 @@ class Hold:
         self._waiter = self._loop.create_future()
         return self._waiter
 
-    def _wake(self) -> None:
+    def wake(self) -> None:
+        """Lets `next` look at what has happened. The other methods leave that to their callers, who pace it."""
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
+
+    def note_change(self) -> None:
+        """Called when a key of its instance may have changed."""
+        self._changed = True
+
+    def begin_renewal(self) -> bool:
+        """Returns whether it is still open. If so, `renewed` or `fail_renewal` must follow."""
+        self._renewals += self._open
+        return self._open
+
+    def renewed(self, session: int, renewal: Renewal, *, attach: bool) -> None:
+        """Takes the leader's answer, which may be about a former session."""
+        self._pinged |= not attach
+        if session == self.sessions[0]:
+            if attach:
+                self._attaching = False
+                self._attachment = max(self._attachment, renewal.attachment)
+            if not renewal.ttl_ms and not self._attaching:
+                self._attachment, self._changed = 0, True
+        self._end_renewal()
+
+    def fail_renewal(self, error: RequestError) -> None:
+        """Makes `next` raise the error."""
+        # A copy, as each `raise` adds to the traceback.
+        self._error = RequestError(error.status, error.reason, error.message)
+        self._end_renewal()
+
+    def _end_renewal(self) -> None:
+        self._renewals -= 1
+        self._report()
+
+    def close(self, *, broken: bool) -> None:
+        """`broken`: the client has ended the call, not this member."""
+        self._open, self._broken = False, broken
+        self._rounds.leave(self)
+        self._report()
+
+    def _report(self) -> None:
+        """Reports the end of a call, unless a renewal is under way: that would end the grace."""
+        if self._open or self._renewals or not self.sessions:
+            return
+        # A program that was left waiting has given up on this member, and may take a while to find another.
+        was_served = self._loop.time() - self._told_at <= 2 * self.ping_s
+        (session,) = self.sessions
+        if self._attachment and self._broken and was_served and self._error is None:
+            self._node.connection_lost({session: self._attachment})
+        # Also without a number: the leader may have given it one, in an answer that was lost.
+        self._node.call_ended(session)
 
 
 class Holds:
@@ -121,13 +174,8 @@ class Holds:
         """`node`: one that may read all instances and renew all sessions."""
         self._node = node
         self._by_key: dict[bytes, set[Hold]] = {}
-        self._by_session: dict[int, set[Hold]] = {}
-        self._planned: dict[float, list[Hold]] = {}
-        """The next rounds, by their time."""
-        self._unattached: list[Hold] = []
+        self._rounds = Rounds(node)
         self._follower: asyncio.Task[None] | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
-        node.on_call_ended(self._take_over)
 
     @contextmanager
     def hold(
@@ -138,7 +186,7 @@ class Holds:
         See `HeldInstance` for the arguments. Raises RequestError.
         """
         instance = HeldInstance(node, self._node, wanted, ttl_ms, run, grace_ms)
-        hold = Hold(self, instance)
+        hold, broken = Hold(self._node, self._rounds, instance), False
         if self._follower is None:
             self._follower = asyncio.create_task(self._follow())
         for key in instance.keys:
@@ -146,30 +194,15 @@ class Holds:
         try:
             yield hold
         except (asyncio.CancelledError, ConnectionError) as error:
-            hold._broken = ENDED_BY_SERVER not in error.args
+            broken = ENDED_BY_SERVER not in error.args
             raise
         finally:
-            hold._open = False
             for key in instance.keys:
                 _discard(self._by_key, key, hold)
-            for session in hold.sessions:
-                _discard(self._by_session, session, hold)
             if not self._by_key and self._follower is not None:
                 self._follower.cancel()
                 self._follower = None
-            self._report(hold)
-
-    def _report(self, hold: Hold) -> None:
-        """Reports the end of a call, unless a renewal is under way: that would end the grace."""
-        if hold._open or hold._rounds or not hold.sessions:
-            return
-        # A program that was left waiting has given up on this member, and may take a while to find another.
-        was_served = hold._loop.time() - hold._told_at <= 2 * hold.ping_s
-        (session,) = hold.sessions
-        if hold._attachment and hold._broken and was_served and hold._error is None:
-            self._node.connection_lost({session: hold._attachment})
-        # Also without a number: the leader may have given it one, in an answer that was lost.
-        self._node.call_ended(session)
+            hold.close(broken=broken)
 
     async def _follow(self) -> None:
         with follow_prefix(self._node, with_prefix(ROOT)) as follower:
@@ -182,18 +215,31 @@ class Holds:
                 )
                 holds = set(chain.from_iterable(self._by_key.get(key, ()) for key in keys))
                 for hold in holds:
-                    hold._changed = True
+                    hold.note_change()
                 await _wake(holds)
 
-    # --- renewals -------------------------------------------------------------------------------------
 
-    def _join(self, hold: Hold, session: int) -> None:
-        for former in hold.sessions:
-            _discard(self._by_session, former, hold)
-        hold.sessions[:] = (session,)
-        self._by_session.setdefault(session, set()).add(hold)
-        hold._attachment, hold._attaching = 0, True
+class Rounds:
+    """Gathers the renewals of many calls, so that they share a message to the leader."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._by_session: dict[int, set[Hold]] = {}
+        self._planned: dict[float, list[Hold]] = {}
+        """The next rounds, by their time."""
+        self._unattached: list[Hold] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+        node.on_call_ended(self._take_over)
+
+    def join(self, hold: Hold) -> None:
+        """Gets a call the attachment of its session: now, and when another call of that session ends."""
+        self._by_session.setdefault(hold.sessions[0], set()).add(hold)
         self._attach(hold)
+
+    def leave(self, hold: Hold) -> None:
+        """Reverses `join`, if the call has a session."""
+        for session in hold.sessions:
+            _discard(self._by_session, session, hold)
 
     def _take_over(self, session: int) -> None:
         # One call is enough, as its own end is reported too.
@@ -203,7 +249,7 @@ class Holds:
     def _attach(self, hold: Hold) -> None:
         if len(self._unattached) % ROUND_LENGTH_MAX == 0:
             self._unattached = []
-            hold._loop.call_soon(self._begin_attaching, self._unattached)
+            asyncio.get_running_loop().call_soon(self._begin_attaching, self._unattached)
         self._unattached.append(hold)
 
     def _begin_attaching(self, holds: list[Hold]) -> None:
@@ -211,14 +257,15 @@ class Holds:
             self._unattached = []
         self._begin(holds, attach=True)
 
-    def _plan(self, hold: Hold, renewed_at: float) -> None:
+    def plan(self, hold: Hold, renewed_at: float) -> None:
+        """Renews the session of a call regularly, until the call ends or a renewal fails."""
         step_s = hold.ping_s / ROUNDS_PER_PING
         # A timer may fire a little early.
         at = (renewed_at // step_s + ROUNDS_PER_PING) * step_s + step_s / 10
         holds = self._planned.get(at)
         if holds is None or len(holds) >= ROUND_LENGTH_MAX:
             holds = self._planned[at] = []
-            hold._loop.call_at(at, self._begin_planned, at, holds)
+            asyncio.get_running_loop().call_at(at, self._begin_planned, at, holds)
         holds.append(hold)
 
     def _begin_planned(self, at: float, holds: list[Hold]) -> None:
@@ -226,9 +273,7 @@ class Holds:
         self._begin(holds, attach=False)
 
     def _begin(self, holds: list[Hold], *, attach: bool) -> None:
-        if holds := [hold for hold in holds if hold._open]:
-            for hold in holds:
-                hold._rounds += 1
+        if holds := [hold for hold in holds if hold.begin_renewal()]:
             task = asyncio.create_task(self._renew(holds, attach))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
@@ -241,29 +286,18 @@ class Holds:
             renewals = await self._node.keep_alive(ids, began_at + RENEWAL_S, numbers)
         except RequestError as error:
             for hold in holds:
-                # A copy, as each `raise` adds to the traceback.
-                hold._error = RequestError(error.status, error.reason, error.message)
+                hold.fail_renewal(error)
         else:
             for hold, id, renewal in zip(holds, ids, renewals, strict=True):
                 if not attach:
-                    self._plan(hold, began_at)
-                    hold._pinged = True
-                if id != hold.sessions[0]:
-                    continue
-                if attach:
-                    hold._attaching = False
-                    hold._attachment = max(hold._attachment, renewal.attachment)
-                if not renewal.ttl_ms and not hold._attaching:
-                    hold._attachment, hold._changed = 0, True
-        for hold in holds:
-            hold._rounds -= 1
-            self._report(hold)
+                    self.plan(hold, began_at)
+                hold.renewed(id, renewal, attach=attach)
         await _wake(holds)
 
 
 async def _wake(holds: Iterable[Hold]) -> None:
     for count, hold in enumerate(holds, 1):
-        hold._wake()
+        hold.wake()
         if count % WAKES_MAX == 0:
             await asyncio.sleep(0)
 

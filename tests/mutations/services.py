@@ -394,8 +394,8 @@ MUTATIONS = [
     of_services(
         "the-end-of-a-held-call-is-reported-after-its-renewal",
         "catalog/holds",
-        "hold._rounds -= 1\n            self._report(hold)",
-        "hold._rounds -= 1",
+        "self._renewals -= 1\n        self._report()",
+        "self._renewals -= 1",
         "holds",
     ),
     of_services(

@@ -148,7 +148,8 @@ async def stage() -> AsyncIterator[Stage]:
         await asyncio.gather(*(call.task for call in stage.calls), return_exceptions=True)
         await idle(3)
         for holds in stage.holds:
-            assert not (holds._by_key or holds._by_session or holds._planned or holds._tasks)
+            rounds = holds._rounds
+            assert not (holds._by_key or rounds._by_session or rounds._planned or rounds._tasks)
 
 
 @pytest.mark.ci
