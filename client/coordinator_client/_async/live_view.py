@@ -12,7 +12,7 @@ from coordinator_client import errors
 from coordinator_client._async import callbacks
 from coordinator_client._async.blocks import Iterating, Opening
 from coordinator_client._async.deadline import Deadline
-from coordinator_client._async.watch import Watch
+from coordinator_client._async.watch import Watch, cleanup_of, defer_progress
 from coordinator_client._model.values import EventBatch
 from coordinator_client._process import forks, uwsgi
 from coordinator_client._shared import lazy
@@ -134,7 +134,7 @@ class LiveView(Opening, Generic[Item]):
         """Whether the copy is from before a fork or a long pause of this program."""
         self._refills = 0
         """How often an outdated copy was replaced."""
-        watch._defers_progress = True
+        defer_progress(watch)
         watch.on_served = self._note_served
         watch.on_outdated = self._note_outdated
         self._worker: io.Worker | None = None
@@ -192,7 +192,7 @@ class LiveView(Opening, Generic[Item]):
     async def close(self) -> None:
         """Ends the updates, and every iteration over changes; reads keep returning the last known state."""
         if not self._closed.is_set():
-            await self._watch._connection.cleanup.run(self._shut_down)
+            await cleanup_of(self._watch).run(self._shut_down)
 
     async def _shut_down(self) -> None:
         """Does the work of `close`. It is called again if it is interrupted."""

@@ -11,7 +11,7 @@ from typing import Self
 
 from coordinator_client import errors
 from coordinator_client._async.blocks import Opening
-from coordinator_client._async.cleanup import OnFailure
+from coordinator_client._async.cleanup import Cleanup, OnFailure
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.watch_stream import Lagged, Subscription
@@ -469,3 +469,16 @@ class Watch(Opening):
         subscription, self._subscription = self._subscription, None
         if subscription is not None:
             subscription.cancel()
+
+
+# The next two are for views. They are no methods, because those of `Watch` are offered to programs.
+
+
+def defer_progress(watch: Watch) -> None:
+    """Lets the `next_revision` of a watch lag, so that progress does not wake its reader."""
+    watch._defers_progress = True
+
+
+def cleanup_of(watch: Watch) -> Cleanup:
+    """Returns what finishes interrupted work for the client of a watch."""
+    return watch._connection.cleanup

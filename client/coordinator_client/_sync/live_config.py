@@ -30,7 +30,7 @@ from coordinator_client._sync.joint_keys import JointKeys
 from coordinator_client._sync.live_view import JOIN_TIMEOUT_S, OnError
 from coordinator_client._sync.reporter import Reporter
 from coordinator_client._sync.view_saver import ViewSaver
-from coordinator_client._sync.watch import Watch
+from coordinator_client._sync.watch import Watch, cleanup_of
 from coordinator_client._transport import io_sync as io
 
 WORKER_NAME = "coordinator-config"
@@ -78,7 +78,7 @@ class LiveConfig(Opening, Generic[SettingsT]):
         prefixes = [prefix_of(application) for application in request.all_applications]
         watches = {each: open_watch(each) for each in prefixes}
         self._keys = JointKeys(watches, self._report_error)
-        self._cleanup = watches[prefixes[0]]._connection.cleanup
+        self._cleanup = cleanup_of(watches[prefixes[0]])
         self._into = into
         self._strict = strict
         self._on_change = on_change

@@ -16,7 +16,7 @@ from coordinator_client._shared import lazy
 from coordinator_client._sync import callbacks
 from coordinator_client._sync.blocks import Iterating, Opening
 from coordinator_client._sync.deadline import Deadline
-from coordinator_client._sync.watch import Watch
+from coordinator_client._sync.watch import Watch, cleanup_of, defer_progress
 from coordinator_client._transport import io_sync as io
 
 if TYPE_CHECKING:
@@ -135,7 +135,7 @@ class LiveView(Opening, Generic[Item]):
         """Whether the copy is from before a fork or a long pause of this program."""
         self._refills = 0
         """How often an outdated copy was replaced."""
-        watch._defers_progress = True
+        defer_progress(watch)
         watch.on_served = self._note_served
         watch.on_outdated = self._note_outdated
         self._worker: io.Worker | None = None
@@ -193,7 +193,7 @@ class LiveView(Opening, Generic[Item]):
     def close(self) -> None:
         """Ends the updates, and every iteration over changes; reads keep returning the last known state."""
         if not self._closed.is_set():
-            self._watch._connection.cleanup.run(self._shut_down)
+            cleanup_of(self._watch).run(self._shut_down)
 
     def _shut_down(self) -> None:
         """Does the work of `close`. It is called again if it is interrupted."""

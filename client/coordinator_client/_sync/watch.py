@@ -24,7 +24,7 @@ from coordinator_client._process import forks, signals
 from coordinator_client._process.clock import Patience
 from coordinator_client._shared.tls import explain
 from coordinator_client._sync.blocks import Opening
-from coordinator_client._sync.cleanup import OnFailure
+from coordinator_client._sync.cleanup import Cleanup, OnFailure
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.watch_stream import Lagged, Subscription
@@ -476,3 +476,16 @@ class Watch(Opening):
         subscription, self._subscription = self._subscription, None
         if subscription is not None:
             subscription.cancel()
+
+
+# The next two are for views. They are no methods, because those of `Watch` are offered to programs.
+
+
+def defer_progress(watch: Watch) -> None:
+    """Lets the `next_revision` of a watch lag, so that progress does not wake its reader."""
+    watch._defers_progress = True
+
+
+def cleanup_of(watch: Watch) -> Cleanup:
+    """Returns what finishes interrupted work for the client of a watch."""
+    return watch._connection.cleanup
