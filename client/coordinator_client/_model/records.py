@@ -96,7 +96,7 @@ class MemberStatus:
     endpoint: str = field(default="", compare=False)
     """The endpoint that was called."""
     format: int | None = None
-    """The format of the state and the journal that is in use; None: the member runs 0.1.0, which does not say."""
+    """The format of the state and the journal that is in use; None: the member is too old to say."""
     format_max: int | None = None
     """The newest format that the member knows."""
     format_held: bool = False

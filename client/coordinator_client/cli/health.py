@@ -40,7 +40,7 @@ def status(digest: bool) -> None:
     Exits with 4 if none replies, and with 1 if the endpoints belong to different clusters.
 
     FORMAT is that of the state and the journal. With TLS, EXPIRES is the day on which the first of the member's
-    certificates does. Members that run 0.1.0 report neither. In JSON, `majority` is whether a majority runs and has a
+    certificates does. Very old releases report neither. In JSON, `majority` is whether a majority runs and has a
     leader; null if no node answers.
     """
     with options().connect() as client:
