@@ -69,6 +69,13 @@ MUTATIONS = [
         "tests/unit/cli/test_editor.py",
     ),
     Mutation(
+        "edit-refuses-the-webhooks-of-others",
+        "client/coordinator_client/cli/value_checks.py",
+        " if each.owner == status.user",
+        "",
+        "tests/unit/cli/test_editor.py",
+    ),
+    Mutation(
         "usage-without-an-author",
         "coordinator/access/user_quotas.py",
         'stored[""] = rest',

@@ -46,11 +46,11 @@ def edit(key: bytes) -> None:
     text can't be written, it stays in a file, which the error names.
     """
     with options().connect() as client:
-        value_checks.require_editable(client, key)
         found = client.range(key)
         if not found.kvs:
             raise errors.NotFound(f"no key {output.key(key)}; `coordctl put` creates one")
         (old,) = found.kvs
+        value_checks.require_editable(client, key)
         file = Path(tempfile.mkdtemp(prefix="coordctl-"), _file_name(key))
         result = None
         try:

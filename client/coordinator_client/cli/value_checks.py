@@ -30,11 +30,11 @@ def require_editable(client: Client, key: bytes) -> None:
             f"`edit` can't check {output.key(key)}: use the API of its feature"
         )
     if key.startswith(webhooks.DEFINITIONS) and (status := client.auth_status()).enabled:
-        for each in client.webhooks():
-            if webhooks.definition_key(each.id) == key and each.owner != status.user:
-                raise errors.InvalidArgument(
-                    f"`edit` would make you the owner of {output.key(key)}: use `coordctl webhook`"
-                )
+        own = (each.id for each in client.webhooks() if each.owner == status.user)
+        if key not in map(webhooks.definition_key, own):
+            raise errors.InvalidArgument(
+                f"{output.key(key)} is not among your webhooks, and `edit` would give it your rights"
+            )
 
 
 def check(key: bytes, value: bytes) -> None:
@@ -83,6 +83,8 @@ def _check_webhook(value: bytes) -> None:
     found = msgspec.json.decode(value, type=webhooks.Definition)
     if sum(each is not None for each in (found.prefix, found.key, found.service)) > 1:
         raise ValueError("a webhook has only one of prefix, key and service")
+    if found.key == b"" or (found.service and rules.service_fault(found.service)):
+        raise ValueError("the key or the service is not valid")
     webhooks.parse_url(found.url)
     found.signing_key()
 

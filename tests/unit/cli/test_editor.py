@@ -1,11 +1,12 @@
 from __future__ import annotations
 
 import tempfile
-from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from coordinator.state.commands import DetailedPut, Write
+from coordinator_client import Client
 from coordinator_client.cli import editor
 
 
@@ -127,6 +128,7 @@ MISTAKES = [
     ("/system/quotas/prefixes//a/", '{"keys": 5}', "keys", "key"),
     ("/system/quotas/users/a", '{"sessions": 5}', "5", "-5"),
     (HOOK_KEY, HOOK, "http", "ftp"),
+    (HOOK_KEY, HOOK, '"a"', f'"{"a" * 2000}"'),
     (HOOK_KEY, HOOK, "AAAA", ""),
     (HOOK_KEY, HOOK, "service", "servcie"),
     (HOOK_KEY, HOOK, "true", '"yes"'),
@@ -153,16 +155,16 @@ def test_an_emptied_document_gets_a_warning(live):
 
 
 def test_a_record_is_refused_before_the_editor_opens(live):
+    live.client.put("/system/consul/sessions/1", "{}")
     done = live.run("edit", "/system/consul/sessions/1", env={"EDITOR": "false"}, code=2)
     assert "its feature" in done.stderr
 
 
-@pytest.mark.parametrize(
-    ("owner", "code", "said"), [("ann", 2, "the owner"), ("root", 1, "no key")]
-)
-def test_only_its_owner_edits_a_webhook(coordctl, owner, code, said):
-    coordctl.client.answers |= {
-        "auth_status": SimpleNamespace(enabled=True, user="root"),
-        "webhooks": [SimpleNamespace(id="a", owner=owner), SimpleNamespace(id="b", owner="bob")],
-    }
-    assert said in coordctl.run("edit", HOOK_KEY, code=code).stderr
+def test_only_its_owner_edits_a_webhook(live, monkeypatch):
+    live.add_ann()
+    live.client.put(HOOK_KEY, HOOK)
+    monkeypatch.setattr(editor, "_run_editor", lambda file: file.write_text(HOOK + " "))
+    for id, owner, code in ("a", "ann", 2), ("b", "root", 2), ("a", "root", 0):
+        monkeypatch.setattr(Client, "webhooks", Mock(return_value=[Mock(id=id, owner=owner)]))
+        live.run("--user", "root:x", "edit", HOOK_KEY, code=code)
+        assert (live.client.get(HOOK_KEY).text == HOOK) == bool(code)
