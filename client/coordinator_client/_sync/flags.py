@@ -59,7 +59,7 @@ class Flags(LiveView[str]):
     """All feature flags, updated in the background and evaluated in this program; made by `Client.flags`.
 
     Use it as a context manager. When the block is entered, the flags are there. While no node can be reached, they stay
-    as they are, and `stale` is True. An evaluation only uses memory, takes a few microseconds, and never raises an
+    as they are, and `stale` is True. An evaluation only uses memory, and never raises an
     error.
     """
 
