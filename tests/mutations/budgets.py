@@ -169,4 +169,32 @@ MUTATIONS = [
         "",
         "tests/unit/schemas/test_enforcement.py",
     ),
+    Mutation(
+        "the-client-port-knows-when-it-is-busy",
+        "coordinator/net/grpc/front/server.py",
+        'state.scheduler.wait_s("", Kind.INPUT) > WAIT_S_MAX',
+        "False",
+        "tests/unit/net/test_acceptor.py::test_only_the_input_of_new_connections_makes_the_client_port_busy",
+    ),
+    Mutation(
+        "a-busy-port-accepts-slowly",
+        "coordinator/net/acceptor.py",
+        "self._sheds and self._busy()",
+        "False",
+        "tests/unit/net/test_acceptor.py::test_a_flooded_port_accepts_slowly_while_requests_wait",
+    ),
+    Mutation(
+        "the-load-includes-waiting-connections",
+        "coordinator/server/server.py",
+        "self.node.load.backlog = front.backlog",
+        "pass",
+        "tests/unit/server/test_server.py::test_the_load_includes_waiting_and_open_connections",
+    ),
+    Mutation(
+        "a-gateway-port-knows-when-it-is-busy",
+        "coordinator/server/ports.py",
+        "bool(current_scheduler().queues)",
+        "False",
+        "tests/unit/gateways/test_floods.py::test_a_flooded_gateway_accepts_slowly_while_requests_wait",
+    ),
 ]

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import socket
+import sys
 
 import pytest
 
@@ -12,6 +14,7 @@ from coordinator.gateways.redis import connection
 from coordinator.gateways.redis.requests import RequestReader
 from coordinator.gateways.zookeeper import requests
 from coordinator.gateways.zookeeper.protocol import Op
+from coordinator.net.listening import waiting_connections
 from coordinator.server.sites import HttpSite
 from coordinator.settings.core import Limits
 from coordinator.work.scheduler import (
@@ -22,6 +25,7 @@ from coordinator.work.scheduler import (
     Kind,
     current_scheduler,
 )
+from tests.support.waiting import until, wait_until
 from tests.unit.gateways.consul import conftest as consul
 from tests.unit.gateways.redis import conftest as redis
 from tests.unit.gateways.zookeeper import conftest as zookeeper
@@ -101,3 +105,26 @@ async def test_many_zookeeper_clients_make_no_turn_long_and_no_ping_wait(work_cl
             assert current_scheduler().queues
             assert {(await talk.read()).error for talk in talks} == {0}
     assert max(turns_s) <= TURN_S_MAX
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems don't report the queue")
+async def test_a_flooded_gateway_accepts_slowly_while_requests_wait(tmp_path):
+    async with redis.serving(tmp_path, Limits()) as members, contextlib.AsyncExitStack() as stack:
+        port = members.hosted[0].host._tcp["redis_address"]
+        (acceptor,) = port._acceptors
+
+        def accepted_of_five() -> int:
+            for _ in range(5):
+                stack.enter_context(socket.create_connection(acceptor._socket.getsockname()))
+            wait_until(lambda: waiting_connections(acceptor._socket) == 5)
+            acceptor._sheds = True
+            acceptor._accept_some(asyncio.get_running_loop().time())
+            return 5 - waiting_connections(acceptor._socket)
+
+        await until(lambda: not current_scheduler().queues)
+        assert accepted_of_five() == 5
+        request = current_scheduler().turn("", Kind.REQUESTS)
+        assert accepted_of_five() == 1
+        acceptor._sheds = False
+        await request
+        await until(lambda: len(port.transports()) == 10)

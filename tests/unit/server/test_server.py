@@ -22,6 +22,7 @@ from coordinator.consensus.interface import Role
 from coordinator.errors import ConfigError, FatalError
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.etcd.pb import kv_pb2 as etcd_pb2
+from coordinator.net.naming import split_address
 from coordinator.node.interface import AlarmKind
 from coordinator.server import server as server_module
 from coordinator.server.bootstrap import find_initial_cluster
@@ -33,7 +34,7 @@ from coordinator_client.errors import Compacted, LimitExceeded
 from coordinator_client.pb import kv_pb2
 from tests.support.hosts import HOST
 from tests.support.ports import find_free_ports
-from tests.support.waiting import idle, until
+from tests.support.waiting import idle, until, wait_until
 from tests.unit.state.workload import bundle
 
 
@@ -483,3 +484,20 @@ def test_a_node_that_does_not_stop_is_killed_and_prints_its_tasks(tmp_path: Path
     assert "did not stop in time" in done.stdout + done.stderr
     assert "most recent call first" in done.stderr
     assert "never_ends" in done.stderr
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems don't report the queue")
+@pytest.mark.ci
+async def test_the_load_includes_waiting_and_open_connections(tmp_path: Path) -> None:
+    settings = replace(config(tmp_path), grpc_host="front")
+    async with contextlib.AsyncExitStack() as stack:
+        server = await make(settings)
+        stack.push_async_callback(server.stop)
+        await server.start()
+        load = server.node.load
+        assert (load.backlog(), load.connections()) == (0, 0)
+        for _ in range(3):
+            stack.enter_context(socket.create_connection(split_address(settings.client_address)))
+        # The event loop does not run meanwhile.
+        wait_until(lambda: load.backlog() == 3, 5)
+        await until(lambda: (load.backlog(), load.connections()) == (0, 3))
