@@ -271,4 +271,11 @@ MUTATIONS = [
         "await self._call.read()",
         "tests/unit/client/transport/test_grpcio_async.py",
     ),
+    Mutation(
+        "an-acknowledged-write-stays-uncertain",
+        "client/coordinator_client/_async/numbered_writes.py",
+        "write.uncertain &= failures.is_forgotten(failure)",
+        "write.uncertain = False",
+        "tests/unit/client/process/test_copies.py::test_a_write_is_not_repeated_if_a_copy_acknowledged_its_lost_answer",
+    ),
 ]

@@ -84,4 +84,11 @@ MUTATIONS = [
         "return ",
         "tests/unit/gateways/consul/test_acl.py",
     ),
+    Mutation(
+        "removed-voters-have-no-clock",
+        "coordinator/node/health/clock.py",
+        "self._bases.items() if member in voters}",
+        "self._bases.items()}",
+        "tests/unit/node/test_clock.py::test_removed_voters_have_no_say",
+    ),
 ]

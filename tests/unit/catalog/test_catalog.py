@@ -323,3 +323,18 @@ async def test_followers_of_prefixes_have_a_limit() -> None:
                     await follower.next("")
                 with pytest.raises(RequestError, match="watches_max"):
                     await second.next("")
+
+
+async def test_services_that_have_ended_do_not_count_towards_the_limit() -> None:
+    async with (
+        Bus(limits=Limits(watches_max=3, watches_per_stream_max=3)) as bus,
+        following(bus) as catalog,
+    ):
+        await catalog.wait_ready()
+        with catalog.follow(Wanted(), "", "") as follower:
+            assert await follower.next("") is Signal.COMPLETE
+            for service in "abcd":
+                await write(bus, definition("a", service=service))
+                assert (await follower.next("")).endpoints
+                await write(bus, delete(f"/services/{service}/instances/a"))
+                assert not (await follower.next("")).endpoints

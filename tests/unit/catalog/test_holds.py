@@ -404,6 +404,45 @@ async def test_a_session_of_somebody_else_with_the_same_id_is_not_used(stage) ->
     assert (await stage.call()).told[0].session != id
 
 
+async def test_another_users_copy_of_the_session_is_not_used(stage) -> None:
+    await stage.log_in()
+    stage.user = "root"
+    own = stage.node.state.session((await stage.call()).told[0].session)
+    await stage.break_calls()
+    other, grace_ms = UserNode(stage.node, "pay"), own.disconnect_grace_ms
+    await open_session(
+        other, own.ttl_ms, dict(own.metadata), soon(), id=own.id, disconnect_grace_ms=grace_ms
+    )
+    await stage.call()
+    assert stage.node.state.session(stage.node.state.get(KEY).session).author == "root"
+
+
+async def test_open_and_new_calls_wait_for_an_election(stage) -> None:
+    old = await stage.call()
+    await idle(1.5)
+    stage.bus.elect(None)
+    new = stage.begin(id="b")
+    await idle(0.8)
+    assert (len(old.lines), new.lines) == (1, []), "a ping is due, but nothing was renewed"
+    stage.bus.elect(3)
+    await new.is_told(Listing.REGISTERED, "passing")
+    await until(lambda: len(old.lines) > 1)
+    assert (len(old.told), stage.causes) == (1, [])
+
+
+async def test_without_a_leader_calls_fail_and_the_run_goes_on_later(stage) -> None:
+    old = await stage.call()
+    stage.bus.elect(None)
+    calls = old, stage.begin(), stage.begin(id="b")
+    await until(lambda: all(call.task.done() for call in calls), 4.8)
+    assert [call.task.exception().reason for call in calls] == ["NO_LEADER"] * 3
+    assert [len(call.lines) for call in calls] == [1, 0, 0]
+    stage.bus.elect(3)
+    await idle(2)
+    assert (await stage.call()).told == old.told
+    assert (stage.causes, stage.node.state.session_count) == ([], 1)
+
+
 async def test_a_call_fails_within_five_seconds_if_nothing_renews_its_session(stage) -> None:
     call = await stage.call()
     stage.bus.quorum = False

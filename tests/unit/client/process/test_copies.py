@@ -13,13 +13,14 @@ import pytest
 import coordinator_client
 from coordinator.state.commands import Put, RequestId, UseVersion, Write
 from coordinator.state.model import NONCES_VERSION
-from coordinator_client import CoordinatorError, FenceStale, SessionLost, aio
+from coordinator_client import CoordinatorError, FenceStale, OutcomeUnknown, SessionLost, aio
 from coordinator_client._async import watch_stream
 from coordinator_client._async.lock import maybe_held, still_held
 from coordinator_client._model import calls
 from coordinator_client._process import clock, forks
 from coordinator_client._transport import io_async
 from coordinator_client._transport.choice import HTTP2
+from coordinator_client._transport.failures import CallFailed, Code, Failure
 from coordinator_client.pb import common_pb2, kv_pb2
 from tests.support import hosts
 from tests.support.waiting import idle, soon, until
@@ -58,6 +59,25 @@ async def test_a_write_goes_on_under_a_new_session(stage, client, count, caplog)
     assert client._writes._numbering.session.id != shared
     assert (await client.get_session(shared)).id == shared, "the copy still needs it"
     assert caplog.text.count("is a copy of the other") == 1
+
+
+async def test_a_write_is_not_repeated_if_a_copy_acknowledged_its_lost_answer(
+    stage, client, monkeypatch
+):
+    connection = client._connection
+
+    async def attempt(endpoint, method, *arguments, real=connection.attempt, **named):
+        reply = await real(endpoint, method, *arguments, **named)
+        if method is not calls.PUT:
+            return reply
+        monkeypatch.setattr(connection, "attempt", real)
+        await copy_writes(stage, client)
+        raise CallFailed(Failure(Code.UNAVAILABLE, "the connection broke"))
+
+    monkeypatch.setattr(connection, "attempt", attempt)
+    with pytest.raises(OutcomeUnknown):
+        await client.put("/own")
+    assert (await client.get("/own")).version == 1
 
 
 async def test_of_two_copies_of_a_holder_only_the_first_to_write_keeps_the_lock(stage, client):

@@ -176,6 +176,28 @@ async def test_a_node_that_may_have_missed_a_grant_sends_the_program_on(rest: Re
     assert await statuses() == [401, 401, 403, 401]
 
 
+async def test_a_node_without_a_leader_sends_programs_on(rest: Rest) -> None:
+    async with held(rest, ttl_s=0.5) as events:
+        await events.next()
+        rest.bus.elect(None)
+        # Streams of other kinds still go on at this age.
+        rest.bus.make_stale(2, age_s=rest.node.freshness.limit_s)
+        new = await rest.ask("POST", "/services/web/b/hold", BODY)
+        assert (new.status, new.reason) == (503, "NO_LEADER")
+        kind, problem = await events.next()
+        assert (kind, problem["reason"]) == ("failed", "NO_LEADER")
+        assert await events.next() == ("", None)
+
+
+async def test_a_node_refuses_no_token_before_it_has_found_its_leader(rest: Rest) -> None:
+    await with_users(rest)
+    rest.bus.make_stale(2, age_s=None)
+    for leader, status in ((None, 503), (1, 401)):
+        rest.bus.elect(leader)
+        reply = await rest.ask("POST", f"{PATH}/hold", BODY, Authorization="Bearer new")
+        assert reply.status == status
+
+
 async def test_a_run_goes_on_with_the_credentials_of_another_user(rest: Rest) -> None:
     await with_ann_registering(rest)
     sessions = set()
