@@ -14,7 +14,6 @@ from coordinator.access.user_streams import UserStreams
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
 from coordinator.catalog.subscribers import Subscribers
-from coordinator.errors import RequestError
 from coordinator.net.rpc import Call, Service
 from coordinator.node.interface import UncheckedNode
 
@@ -65,15 +64,8 @@ class AccessControl:
         `translate`: for the refusals that are made here, if the interface has errors of its own.
         `patient`: see `Host.grpc`.
         """
-
-        def identify(call: Call) -> str:
-            try:
-                return self.identify(call)
-            except RequestError as error:
-                raise translate(error, call) from None
-
         found = UserServices(
-            identify,
+            self.identify,
             lambda user: build(self.node_of(user)),
             self.streams,
             self._node.freshness,

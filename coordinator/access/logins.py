@@ -117,16 +117,6 @@ class Logins:
         await self._node.read(local=False, min_revision=0, deadline=deadline)
         return await self.login(name, password)
 
-    async def login_while_stale(self, name: str, password: str) -> str:
-        """Like `login`, but a refusal sends the client to another member, which may know a newer password."""
-        self.check_size(password)
-        try:
-            return await self.login(name, password)
-        except RequestError as error:
-            if self._node.freshness.doubts(error):
-                raise self._node.freshness.error() from None
-            raise
-
     async def login(self, name: str, password: str, *, lasting: bool = False) -> str:
         """Returns a token. Raises RequestError.
 

@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Any, Generic, TypeVar
 
+from coordinator.access.doubts import asks_this_member, judged
 from coordinator.access.user_streams import EndingStream, UserStreams
 from coordinator.errors import RequestError
 from coordinator.net.rpc import (
@@ -113,7 +114,7 @@ class UserServices:
     ) -> None:
         """`identify` returns the user of a call, or raises RequestError. `build` makes the services for a user.
 
-        `translate`: for the error of a stale member. `patient`: see `Host.grpc`.
+        `translate`: for refusals, and the error of a stale member. `patient`: see `Host.grpc`.
         """
         self._freshness = freshness
         self._translate = translate
@@ -141,23 +142,56 @@ class UserServices:
     def _required(self, call: Call) -> AbstractContextManager[None]:
         return self._freshness.required(self._freshness.patience_s if self._patient(call) else None)
 
+    def _judged(self, error: RequestError, call: Call, *, final: bool = False) -> RequestError:
+        return self._translate(error if final else judged(error, self._freshness), call)
+
+    def _doubting(self, name: _Name, caller: Call) -> SplitMethod:
+        """Returns the method for one call, whose refusal is judged by what its request asks for."""
+        method: SplitMethod | None = None
+        asked = None
+
+        def begin(call: Call, request: Any) -> Awaitable[Any]:
+            nonlocal method, asked
+            asked = request
+            method = self._find(caller).unary[name]
+            return method.begin(call, request)
+
+        def finish(result: Any) -> Any:
+            assert method is not None
+            return method.finish(result)
+
+        def ended(error: BaseException | None) -> BaseException | None:
+            if isinstance(error, RequestError) and not isinstance(error, NotCurrent):
+                error = self._judged(error, caller, final=asks_this_member(asked))
+            return error if method is None else method.ended(error)
+
+        return SplitMethod(begin, finish, ended)
+
     def _method(self, name: _Name, method: Unary | Bidi) -> Unary | Bidi:
         if isinstance(method, Unary):
 
             async def log_in(call: Call, request: Any) -> Any:
                 caller = _WithoutToken(call.peer, call.peer_certificate, call.deadline)
                 CLIENT.set(call.peer)
-                return await self._find(caller).unary[name](call, request)
+                return await self._doubting(name, caller)(call, request)
 
             async def wait(call: Call, request: Any) -> Any:
                 CLIENT.set(call.peer)
                 try:
                     with self._streams.checked(call, self._identify), self._required(call):
                         return await self._find(call).unary[name](call, request)
-                except NotCurrent as error:
+                except RequestError as error:
+                    raise self._judged(error, call) from None
+
+            def for_caller(call: Call) -> SplitMethod:
+                if not self._freshness.known_current:
+                    return self._doubting(name, call)
+                try:
+                    return self._find(call).unary[name]
+                except RequestError as error:
                     raise self._translate(error, call) from None
 
-            select = PerCaller(lambda call: self._find(call).unary[name])
+            select = PerCaller(for_caller)
             return replace(
                 method, call=log_in if method.logs_in else wait if method.waits else select
             )
@@ -174,11 +208,9 @@ class UserServices:
                     nullcontext() if method.checks_staleness else self._required(stream),
                 ):
                     await self._find(stream).streams[name](stream)
-            except NotCurrent as error:
-                raise self._translate(error, stream) from None
             except RequestError as error:
-                if self._freshness.doubts(error) and not self._patient(stream):
-                    raise self._translate(self._freshness.error(), stream) from None
-                raise
+                # Such streams, like etcd's snapshots, are meant to work without a majority.
+                final = method.checks_staleness and self._patient(stream)
+                raise self._judged(error, stream, final=final) from None
 
         return replace(method, call=run)

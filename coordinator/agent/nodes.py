@@ -23,6 +23,7 @@ from coordinator.gateways.consul.errors import (
     ConsulError,
 )
 from coordinator.gateways.consul.services.host_protocol import CLUSTER
+from coordinator.gateways.interface import STALE
 from coordinator.net.outbound.once import send_once
 from coordinator_client._shared.tls import CurrentContext, Tls
 
@@ -141,10 +142,13 @@ class Nodes:
         `repeatable`: whether it may be sent again after a node may have applied it. `wait_s`: of a blocking query,
         which continues at the next node. Each node is tried once, and again until `patience_s` has passed.
         `sink`: takes a response with status 200, whose body is then not in the reply, and has no time limit.
+
+        The refusal of a stale node stands unless a current node answers.
         """
         clock = asyncio.get_running_loop().time
         headers = {**headers, "X-Consul-Token": token} if token else headers
         waits_until, failures, ends_at = clock() + wait_s, 0, 0.0
+        refusal: Reply | None = None
         while True:
             number, began = self._current, clock()
             left_s = max(waits_until - began, 0.001) if wait_s else 0.0
@@ -156,7 +160,14 @@ class Nodes:
                     if await self.cluster.check(self._urls[number]):
                         continue
                     raise _Failed("the node belongs to another cluster", sent=False)
-                return await self._send(method, url, body, headers, limit_s, repeatable, sink)
+                reply = await self._send(method, url, body, headers, limit_s, repeatable, sink)
+                if reply.status == 403 and NOT_APPLIED in reply.headers and isinstance(body, bytes):
+                    refusal = reply
+                elif not (refusal and repeatable and STALE in reply.headers):
+                    return reply
+                raise _Failed(
+                    "the node may have missed a change of rights", sent=False, answered=True
+                )
             except _Failed as failed:
                 # The blocking queries that move along share the reason of the request that left.
                 answered = failed.answered or (number != self._current and self._left_answered)
@@ -170,6 +181,8 @@ class Nodes:
                     failures, ends_at = 0, clock() + patience_s
                 failures += 1
                 rounds, rest = divmod(failures, len(self._urls))
+                if rounds and refusal:
+                    return refusal
                 if rounds and clock() >= ends_at:
                     raise Unavailable(str(failed)) from None
                 if not rest:

@@ -95,7 +95,8 @@ class AuthService:
     async def login(self, call: Call, request: pb.LoginRequest) -> pb.LoginResponse:
         """Returns a token for a user name and a password."""
         if request.allow_stale and self._node.freshness.offers_last_state():
-            token = await self._logins.login_while_stale(request.user, request.password)
+            self._logins.check_size(request.password)
+            token = await self._logins.login(request.user, request.password)
         else:
             token = await self._logins.login_after_read(
                 request.user, request.password, self._deadline(call)

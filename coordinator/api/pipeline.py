@@ -10,6 +10,7 @@ from typing import Any
 
 import structlog
 
+from coordinator.access.doubts import asks_this_member, judged
 from coordinator.errors import INTERNAL_MESSAGE, RequestError, Status
 from coordinator.net.protobuf import (
     EncodedMessage,
@@ -52,6 +53,8 @@ CALLS = {
 }
 """The methods that can be called, by the name of the field that holds the request and its reply."""
 
+_READS = ("range", "txn", "session_get")
+"""Once these have begun, a refusal is final: either they are local, or a majority has confirmed the state."""
 _RESULTS = pipeline_pb2.PipelineResponse.DESCRIPTOR.fields_by_name["results"].number
 _RESULT = {f.name: f.number for f in pipeline_pb2.PipelineResult.DESCRIPTOR.fields}
 _ID = _RESULT["id"]
@@ -232,7 +235,7 @@ class _Pipeline:
             begun = method.begin(of, request)
             waits = begun if isinstance(begun, asyncio.Future) else asyncio.ensure_future(begun)
         except Exception as error:
-            self._fail(call.id, kind, error)
+            self._fail(call.id, kind, error, final=asks_this_member(request))
             return
         size = call.ByteSize()
         self._open.add(waits)
@@ -264,7 +267,7 @@ class _Pipeline:
                 else:
                     self._queue_reply(number, kind, parts_of(await complete_reply(reply)))
             except Exception as error:
-                self._fail(number, kind, error)
+                self._fail(number, kind, error, final=kind in _READS)
             self._open.discard(ended)
             self._open_size_bytes -= size
             if self._ready and self._is_out_of_time():
@@ -275,11 +278,11 @@ class _Pipeline:
         """Whether the next reply has to wait for a turn. That of a put is quick, and its call has had one."""
         return self._ready[0][1] != "put" and not self._scheduler.has_time()
 
-    def _fail(self, number: int, kind: str, error: Exception) -> None:
+    def _fail(self, number: int, kind: str, error: Exception, *, final: bool) -> None:
         if not isinstance(error, RequestError):
             log.error("a handler failed", method=CALLS[kind], exc_info=error)
             error = RequestError(Status.INTERNAL, "", INTERNAL_MESSAGE)
-        self._refuse(number, error)
+        self._refuse(number, error if final else judged(error, self._node.freshness))
 
     # --- replies --------------------------------------------------------------------------------
 

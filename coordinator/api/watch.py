@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, NamedTuple
 
+from coordinator.access.doubts import judged
 from coordinator.api import render
 from coordinator.api.convert import INT64_MAX, Converter
 from coordinator.api.watch_messages import EventGroup, grouped, shared_message, snapshot_message
@@ -264,9 +265,9 @@ class _StreamHandler:
         except RequestError as error:
             if error.reason == "CLUSTER_MISMATCH" and not self._grouped:
                 raise
-            freshness = self._node.freshness
-            doubted = create.allow_stale and freshness.doubts(error)
-            await self._refuse(watch_id, options, freshness.error() if doubted else error)
+            if create.allow_stale or options.requires_current:
+                error = judged(error, self._node.freshness)
+            await self._refuse(watch_id, options, error)
 
     async def _refuse(
         self, watch_id: int, options: _Options, error: RequestError, retry_after_ms: int = 0

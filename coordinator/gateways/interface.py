@@ -8,7 +8,8 @@ which checks the rights of one user.
 The host also sends clients away while the member is *stale* (`node/health/freshness.py`). If it is *behind*, which
 means that it knows that the others go on, waits, streams and connections end at once. Otherwise they end with its
 *patience*, and single requests may still get the last state, marked. Writes and linearizable reads fail on a stale
-member, unless their deadline is `Patient`.
+member, unless their deadline is `Patient`. Over HTTP and gRPC, the host also replaces the refusals that other members
+might not give (`access/doubts.py`). A gateway with a protocol of its own passes its errors to `judged` itself.
 
 `coordinator serve --help` needs this module, so it imports the rest only for type checks.
 """

@@ -13,6 +13,7 @@ from aiohttp import BasicAuth, hdrs, web
 
 from coordinator.access.browsers import HEADERS, check_name, check_page
 from coordinator.access.control import AccessControl
+from coordinator.access.doubts import judged
 from coordinator.access.identity import invalid_token
 from coordinator.errors import RequestError, Status, invalid, too_many_bytes
 from coordinator.gateways.interface import ANONYMOUS_SIZE_BYTES_MAX, STALE, Caller
@@ -144,6 +145,8 @@ class HttpSite:
             except Stopping:
                 return _protected(self._errors(stopping(), request))
             except RequestError as error:
+                if (client := _IDENTIFIED.get()) is not None and not client.accepts_stale:
+                    error = judged(error, self._freshness)
                 response = _protected(self._errors(error, request))
             if self._freshness.stale.is_set() and not response.prepared:
                 if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
@@ -172,7 +175,10 @@ class HttpSite:
         stale = stale or (self._asks_for_stale is not None and self._asks_for_stale(request))
         if not stale and self._freshness.is_behind():
             raise self._freshness.error()
-        client = await self._identify(request, user)
+        try:
+            client = await self._identify(request, user)
+        except RequestError as error:
+            raise (error if stale else judged(error, self._freshness)) from None
         reads = reads or request.method == hdrs.METH_GET
         if self._scheduler.queues:
             await self._scheduler.refuse_slowly(client.node.user, reads=reads)

@@ -6,6 +6,10 @@ from tests.mutations.host import of_host
 from tests.mutations.mutation import Mutation, of_consensus, of_node
 
 STALE = "tests/unit/server/test_stale.py"
+DOUBTS = "tests/unit/access/test_doubts.py"
+OVERRULED = (
+    "tests/unit/agent/test_nodes.py::test_only_a_current_node_overrules_the_refusal_of_a_stale_one"
+)
 STALE_VIEWS = "tests/unit/client/services/test_stale_views.py"
 
 
@@ -20,6 +24,97 @@ RESIGNATION = "consensus/engine/resignation"
 SLOW_DISKS = "tests/simulation/test_slow_disks.py"
 
 MUTATIONS = [
+    Mutation(
+        "a-stale-member-doubts-refusals",
+        "coordinator/access/doubts.py",
+        "and freshness.may_have_missed_changes()",
+        "and False",
+        DOUBTS,
+    ),
+    Mutation(
+        "status-calls-keep-their-refusal",
+        "coordinator/access/doubts.py",
+        "type(request).__name__ in _ABOUT_MEMBER",
+        "False",
+        DOUBTS,
+    ),
+    Mutation(
+        "unary-calls-doubt-refusals",
+        "coordinator/access/user_services.py",
+        "not self._freshness.known_current",
+        "False",
+        DOUBTS,
+    ),
+    Mutation(
+        "local-calls-keep-their-refusal",
+        "coordinator/access/user_services.py",
+        "asks_this_member(asked)",
+        "False",
+        DOUBTS,
+    ),
+    Mutation(
+        "pipelines-doubt-refusals",
+        "coordinator/api/pipeline.py",
+        "error if final else",
+        "error if True else",
+        DOUBTS,
+    ),
+    Mutation(
+        "http-doubts-refusals",
+        "coordinator/server/sites.py",
+        "and not client.accepts_stale",
+        "and False",
+        DOUBTS,
+    ),
+    Mutation(
+        "stale-requests-keep-their-refusal",
+        "coordinator/server/sites.py",
+        "error if stale else",
+        "error if False else",
+        DOUBTS,
+    ),
+    Mutation(
+        "agents-keep-their-refusal",
+        "coordinator/gateways/consul/errors.py",
+        "NO_HOLD in request.headers",
+        "False",
+        DOUBTS,
+    ),
+    Mutation(
+        "watches-of-etcd-doubt-refusals",
+        "coordinator/gateways/etcd/watch.py",
+        "if not node.freshness.may_have_missed_changes():",
+        "if True:",
+        DOUBTS,
+    ),
+    Mutation(
+        "zookeeper-doubts-refusals",
+        "coordinator/gateways/zookeeper/connection.py",
+        "judged(error, self._service.node.freshness)",
+        "error",
+        DOUBTS,
+    ),
+    Mutation(
+        "redis-doubts-refusals",
+        "coordinator/gateways/redis/connection.py",
+        "judged(error, self._freshness) is not error",
+        "False",
+        DOUBTS,
+    ),
+    Mutation(
+        "agents-in-an-outage-keep-their-refusal",
+        "coordinator/agent/nodes.py",
+        "if rounds and refusal:",
+        "if False:",
+        OVERRULED,
+    ),
+    Mutation(
+        "agents-at-stale-nodes-keep-their-refusal",
+        "coordinator/agent/nodes.py",
+        "STALE in reply.headers",
+        "False",
+        OVERRULED,
+    ),
     Mutation(
         "a-member-that-is-behind-gives-no-last-list",
         "coordinator/node/health/freshness.py",

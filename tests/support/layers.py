@@ -33,7 +33,7 @@ NODE = (
 
 GATEWAY = (
     "errors thresholds settings.core net.dead_peers net.naming net.rpc gateways.interface gateways.kit "
-    "net.http.statuses access.opened access.user_node access.user_catalog work "
+    "net.http.statuses access.doubts access.opened access.user_node access.user_catalog work "
     f"catalog node.messages state.accounts state.past state.view {NODE}"
 )
 """What every gateway may import."""

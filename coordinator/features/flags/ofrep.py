@@ -23,6 +23,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from coordinator.access import tokens
 from coordinator.access.browsers import HEADERS
+from coordinator.access.doubts import judged
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, too_many_bytes
 from coordinator.features.flags.reader import (
@@ -36,7 +37,7 @@ from coordinator.features.flags.reader import (
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.flags.use import UseRecorder
 from coordinator.gateways.interface import Host
-from coordinator.gateways.kit.calls import HttpCall
+from coordinator.gateways.kit.calls import HttpCall, allows_stale
 from coordinator.gateways.kit.endpoints import read_document
 from coordinator.gateways.kit.failures import failure
 from coordinator.gateways.kit.json_api import JsonApi
@@ -217,7 +218,7 @@ class OfrepGateway:
                 await Pace(call.node.user).pause()
             found = self._result(stored, name, user, attributes)
         except RequestError as error:
-            raise _Failed(error, printable(name)) from None
+            raise _Failed(self._judged(error, request), printable(name)) from None
         status = _STATUS_OF_ERROR.get(found.errorCode, 400) if isinstance(found, Failure) else 200
         return _document(found, status)
 
@@ -235,7 +236,7 @@ class OfrepGateway:
                 digest.update(encoded)
                 flags.append(msgspec.Raw(encoded))
         except RequestError as error:
-            raise _Failed(error) from None
+            raise _Failed(self._judged(error, request)) from None
         place = Place(requestUri=EVENTS + self._ticket(call.node.user))
         digest.update(place.requestUri.encode())
         response = _document(Bulk(flags=flags, eventStreams=(EventStream(endpoint=place),)))
@@ -244,6 +245,9 @@ class OfrepGateway:
             response = web.Response(status=304)
         response.headers[hdrs.ETAG] = tag
         return response
+
+    def _judged(self, error: RequestError, request: web.Request) -> RequestError:
+        return error if allows_stale(request) else judged(error, self._node.freshness)
 
     async def _context(self, request: web.Request) -> tuple[str | None, dict[str, Any]]:
         """Returns the user and its attributes. Raises RequestError."""

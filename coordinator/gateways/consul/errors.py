@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
+from coordinator.access.doubts import Doubted
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 
 NOT_APPLIED = "X-Coordinator-Not-Applied"
@@ -30,7 +31,7 @@ class ConsulError(RequestError):
     """An error that is sent exactly as it is."""
 
     def __init__(self, code: int, text: str, headers: dict[str, str] | None = None) -> None:
-        super().__init__(Status.UNKNOWN, "CONSUL", text)
+        super().__init__(Status.UNKNOWN, "PERMISSION_DENIED" if code == 403 else "CONSUL", text)
         self.code = code
         self.headers = headers
 
@@ -55,6 +56,9 @@ def translated(error: RequestError) -> ConsulError:
 def failure(error: RequestError, request: web.Request) -> web.Response:
     """Returns the response for an error."""
     found = translated(error)
+    if isinstance(error, Doubted) and NO_HOLD in request.headers:
+        # After 500 from all nodes, an agent would answer a revoked token from its memory.
+        found = ConsulError(403, translated(error.refusal).message, found.headers)
     return web.Response(
         body=found.message.encode(errors="replace"),
         status=found.code,

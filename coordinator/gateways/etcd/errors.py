@@ -102,7 +102,7 @@ def stopped() -> EtcdError:
 
 
 def permission_denied() -> EtcdError:
-    return EtcdError(Status.PERMISSION_DENIED, "permission denied")
+    return EtcdError(Status.PERMISSION_DENIED, "permission denied", "PERMISSION_DENIED")
 
 
 def no_user() -> EtcdError:
@@ -191,7 +191,8 @@ _REASONS = {
 
 def translate(error: RequestError) -> RequestError:
     """Returns etcd's error for an error of the node."""
-    if isinstance(error, EtcdError):
+    # Locks and elections send etcd's texts with another status.
+    if isinstance(error, EtcdError) or error.message.startswith(_PREFIX):
         return error
     make = _REASONS.get(error.reason)
     return error if make is None else make()

@@ -143,7 +143,7 @@ class _StreamHandler:
             return
         selector = Selector(key, None if not end else b"" if end == FROM_KEY else end)
         if not self._watches.allows(selector):
-            await self._refuse(revision, DENIED)
+            await self._deny(request)
             return
         watch_id = request.watch_id or self._free_id()
         matching = Filter(
@@ -161,6 +161,20 @@ class _StreamHandler:
         )
         # `created` must be the first message of the watch, and has the present revision.
         await self._send(watch_id, revision, created=True)
+
+    async def _deny(self, request: pb.WatchCreateRequest) -> None:
+        """Refuses a watch, unless this member may have missed the right: then the watch waits for news.
+
+        Clients never repeat a refused watch, and ending the stream early would harm its other watches.
+        """
+        node = self._node
+        if not node.freshness.may_have_missed_changes():
+            await self._refuse(node.state.revision, DENIED)
+            return
+        while node.freshness.may_have_missed_changes():
+            # No event tells that a member has caught up after its start.
+            await asyncio.sleep(node.timing.heartbeat_ms / 1000)
+        await self._create(request)
 
     def _free_id(self) -> int:
         while self._next_id in self._options:

@@ -49,7 +49,6 @@ class JsonApi:
     def __init__(self, host: Host) -> None:
         self.site = host.http(failure, token_of=_api_key, asks_for_stale=allows_stale)
         """Its errors are those of this API."""
-        self._freshness = host.node.freshness
         self._logins = host.logins
         self._workers = host.workers
         self._offered: list[Endpoint] = []
@@ -70,25 +69,6 @@ class JsonApi:
         path, _, query = request.raw_path.partition("?")
         endpoint, variables = self._find(request.method, path)
         stale = endpoint.about_node or _reads_locally(endpoint, request)
-        try:
-            response = await self._respond(request, endpoint, variables, query, stale=stale)
-        except RequestError as error:
-            if self._freshness.doubts(error) and not (stale or allows_stale(request)):
-                raise self._freshness.error() from None
-            raise
-        if not response.prepared:
-            response.headers.update(HEADERS)
-        return response
-
-    async def _respond(
-        self,
-        request: web.Request,
-        endpoint: Endpoint,
-        variables: dict[str, str],
-        query: str,
-        *,
-        stale: bool,
-    ) -> web.StreamResponse:
         public = endpoint.public
         caller = await self.site.caller_of(
             request, user=_nobody if public else None, public=public, stale=stale
@@ -107,8 +87,10 @@ class JsonApi:
             arguments["body"] = body
         reply = await endpoint.handler(call, **arguments)
         response = reply if isinstance(reply, web.StreamResponse) else _json_response(reply)
-        if call.stale and not response.prepared:
-            response.headers[STALE] = "yes"
+        if not response.prepared:
+            response.headers.update(HEADERS)
+            if call.stale:
+                response.headers[STALE] = "yes"
         return response
 
     def _find(self, method: str, path: str) -> tuple[Endpoint, dict[str, str]]:

@@ -31,7 +31,6 @@ NAME_SHOWN_MAX = 128
 SUBSCRIBED_ONLY = (
     "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
 )
-_WRONG_PASSWORD = "WRONGPASS invalid username-password pair or user is disabled."
 _NO_PASSWORD_NEEDED = (
     "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration "
     "is correct?"
@@ -139,7 +138,7 @@ class Commands:
             client.reply(replies.error(str(error)))
         except RequestError as error:
             client.spoiled = True
-            client.reply(replies.failure(error))
+            client.reply(client.failure(error))
 
     # --- channels -------------------------------------------------------------------------------------
 
@@ -297,7 +296,7 @@ class Commands:
             )
         except RequestError as error:
             if error.reason == "LOGIN_FAILED":
-                return replies.error(_WRONG_PASSWORD)
+                return client.failure(error)
             return replies.error(f"ERR {error.message}")
         return b""
 

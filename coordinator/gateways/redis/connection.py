@@ -9,6 +9,7 @@ from typing import Any, Protocol, cast
 
 import structlog
 
+from coordinator.access.doubts import judged
 from coordinator.access.opened import USER_CHANGED
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
@@ -69,15 +70,14 @@ def _join(host: str, port: int) -> str:
 class Connection(asyncio.Protocol):
     """A client."""
 
-    def __init__(
-        self, owner: Owner, caller: Caller, number: int, string_size_bytes_max: int
-    ) -> None:
+    def __init__(self, owner: Owner, caller: Caller, number: int, node: UserNode) -> None:
         self._owner = owner
         self.caller = caller
         self._loop = asyncio.get_running_loop()
         self._scheduler = current_scheduler()
         self._transport: asyncio.Transport | None = None
-        self.string_size_bytes_max = string_size_bytes_max
+        self._freshness = node.freshness
+        self.string_size_bytes_max = node.limits.request_size_bytes_max
         self._reader = RequestReader(self.string_size_bytes_max)
         self._replies: deque[_Reply] = deque()
         """Those that wait for one that is not known yet."""
@@ -246,6 +246,12 @@ class Connection(asyncio.Protocol):
         else:
             self._write(content)
 
+    def failure(self, error: RequestError) -> bytes:
+        """Returns the reply for an error. If other members might not refuse, it closes: only then do clients move."""
+        if judged(error, self._freshness) is not error:
+            self.abort()
+        return replies.failure(error)
+
     def _write(self, data: bytes) -> None:
         """Sends data, unless the connection has ended."""
         if self._transport is not None and not self._transport.is_closing():
@@ -263,7 +269,7 @@ class Connection(asyncio.Protocol):
                 return
             error = done.exception()
             if isinstance(error, RequestError):
-                place.content = replies.failure(error)
+                place.content = self.failure(error)
             elif error is not None:
                 log.error("a request of a Redis client failed", exc_info=error)
                 place.content = replies.error("ERR internal error; the node's log has more")
@@ -304,7 +310,7 @@ class Connection(asyncio.Protocol):
                     made.append(part)
                     await pace.step()
             except RequestError as error:
-                made.append(replies.failure(error))
+                made.append(self.failure(error))
             return b"".join(made)
 
         if count > AT_ONCE_MAX and not self._together:

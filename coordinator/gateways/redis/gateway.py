@@ -15,7 +15,7 @@ def setup(host: Host) -> None:
     commands, numbers = Commands(host.audit.record), itertools.count(1)
 
     def accept(caller: Caller) -> Connection:
-        return Connection(commands, caller, next(numbers), host.node.limits.request_size_bytes_max)
+        return Connection(commands, caller, next(numbers), host.node)
 
     refusal = replies.error("ERR max number of clients reached")
     host.tcp(

@@ -11,6 +11,7 @@ OK = b"+OK\r\n"
 
 _LINE_BREAKS = str.maketrans("\r\n", "  ")
 _NO_RIGHT = "NOPERM this user has no permissions to access one of the channels used as arguments"
+_WRONG_PASSWORD = "WRONGPASS invalid username-password pair or user is disabled."
 NO_LOGIN = "NOAUTH Authentication required."
 
 
@@ -26,6 +27,8 @@ def error(text: str) -> bytes:
 
 def failure(found: RequestError) -> bytes:
     """Returns the error for a refused request."""
+    if found.reason == "LOGIN_FAILED":
+        return error(_WRONG_PASSWORD)
     if found.status is Status.PERMISSION_DENIED:
         return error(_NO_RIGHT)
     if found.status is Status.UNAUTHENTICATED:

@@ -67,7 +67,7 @@ async def authenticate(
         await _add_auth(client, request)
         return b""
     except RequestError as error:
-        if error.reason in ("LOGIN_FAILED", "LIMIT_EXCEEDED"):
+        if error.reason == "LIMIT_EXCEEDED":
             raise Refusal(Error.AUTH_FAILED) from None
         raise
 

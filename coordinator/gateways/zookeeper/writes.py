@@ -100,6 +100,8 @@ def code_of(error: RequestError) -> Error | None:
         return None
     if error.reason == "SESSION_NOT_FOUND":
         return Error.SESSION_EXPIRED
+    if error.reason == "LOGIN_FAILED":
+        return Error.AUTH_FAILED
     if error.status in (Status.PERMISSION_DENIED, Status.UNAUTHENTICATED):
         return Error.NO_AUTH
     if error.status is Status.RESOURCE_EXHAUSTED and error.reason != "LIMIT_EXCEEDED":

@@ -22,8 +22,6 @@ from coordinator.thresholds import (
 )
 from coordinator.work.lateness import Lateness
 
-_REFUSALS = ("INVALID_TOKEN", "LOGIN_FAILED", "PERMISSION_DENIED")
-
 
 class NotCurrent(RequestError):
     """This member is stale, so the client should use another one."""
@@ -61,6 +59,8 @@ class Freshness:
         """Whether it is stale although the others go on. Then its last state is not the best that clients can get."""
         self.out_of_patience = False
         """Whether it is behind, or has been stale for `PATIENCE_S`."""
+        self.known_current = False
+        """Rules out `may_have_missed_changes` without a call. After the start, it may be set a little late."""
         self._election_s = timing.election_timeout_ms_max / 1000
         self._heartbeat_s = timing.heartbeat_ms / 1000
         self.limit_s = STALE_ELECTIONS * self._election_s
@@ -139,12 +139,9 @@ class Freshness:
         if self.is_stale():
             raise self.error()
 
-    def doubts(self, error: RequestError) -> bool:
-        """Returns whether an error may only mean that this member has missed a new token, password or right.
-
-        Clients give up after a refusal, so they should get `error()` instead, and ask another member.
-        """
-        if error.reason not in _REFUSALS or (consensus := self._consensus) is None:
+    def may_have_missed_changes(self) -> bool:
+        """Returns whether this member is stale, or has not caught up since its start."""
+        if (consensus := self._consensus) is None:
             return False
         # After a start, the age is only known a heartbeat after this member has begun to serve.
         unsure = consensus.status.leader is None or consensus.condition.behind
@@ -234,6 +231,7 @@ class Freshness:
             recovered_s = self.limit_s
         recovered = condition.staleness_s is not None and age_s < recovered_s
         stale = out or (not recovered if was_stale else self._too_old(age_s))
+        self.known_current = not stale and condition.staleness_s is not None
         others_ahead = (
             self._others_index > status.applied_index
             and self._loop.time() - self._others_at >= BEHIND_ELECTIONS * self._election_s

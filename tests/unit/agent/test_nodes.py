@@ -8,6 +8,7 @@ from aiohttp import web
 
 from coordinator.agent.nodes import Nodes, Unavailable
 from coordinator.gateways.consul.errors import NO_HOLD, NOT_APPLIED, ConsulError
+from coordinator.gateways.interface import STALE
 from tests.support.ports import find_free_ports
 from tests.support.waiting import forever, until
 
@@ -28,6 +29,10 @@ async def scripted(*answers, count=2):
                 return web.Response(
                     status=500, text="No cluster leader", headers={NOT_APPLIED: "yes"}
                 )
+            case "denies":
+                return web.Response(status=403, text="ACL not found", headers={NOT_APPLIED: "yes"})
+            case "lags":
+                return web.Response(text="old", headers={STALE: "yes"})
             case "doubts":
                 return web.Response(status=500, text="leadership lost while committing log")
         return web.Response(text="true")
@@ -64,6 +69,13 @@ async def test_a_refused_write_goes_to_the_next_node():
     async with scripted("refuses", "works") as (nodes, seen):
         assert (await write(nodes)).body == b"true"
         assert seen[0].host != seen[1].host
+
+
+@pytest.mark.parametrize("other", ["works", "denies", "refuses", "breaks", "lags"])
+async def test_only_a_current_node_overrules_the_refusal_of_a_stale_one(other):
+    async with scripted("denies", other) as (nodes, _):
+        reply = await nodes.ask("GET", "kv/a?", token="t", repeatable=True, patience_s=0)
+        assert reply.status == (200 if other == "works" else 403)
 
 
 async def test_a_blocking_query_has_new_patience_for_each_break(monkeypatch):
