@@ -33,6 +33,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import uvloop
 
+from benchmarks.comparison.options import StudyParser
 from benchmarks.comparison.programs import SHARED, TTL_S, EtcdProgram, Fleet, serve
 from benchmarks.comparison.systems import MEMBERS, SYSTEMS, System
 from benchmarks.comparison.usage import resident_mib, used_s
@@ -301,11 +302,9 @@ async def main(options: argparse.Namespace) -> bool:
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawTextHelpFormatter
-    )
+    parser = StudyParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--programs", type=int, default=10_000)
-    parser.add_argument("--systems", default="coordinator,etcd")
+    parser.add_argument("--systems", default="coordinator,etcd", help="separated by commas")
     parser.add_argument("--grace", type=float, default=1.0, help="the disconnect grace, in seconds")
     parser.add_argument(
         "--spread", type=float, default=SPREAD_S, help="seconds to wait after a node has returned"

@@ -31,6 +31,7 @@ import grpc
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from benchmarks.comparison.options import StudyParser
 from coordinator_client import CoordinatorError, aio
 from coordinator_client.pb import common_pb2, kv_pb2
 from tests.cluster.harness import Cluster
@@ -366,10 +367,11 @@ async def measure(cluster: Cluster, options: argparse.Namespace) -> bool:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = StudyParser(description=__doc__)
     parser.add_argument("--seconds", type=float, default=60)
     parser.add_argument("--pause", type=float, default=1, help="seconds before a habit is repeated")
-    parser.add_argument("--habits", default="", help="only those that match this pattern")
+    names = ", ".join(habit.__name__ for habit in HABITS)
+    parser.add_argument("--habits", default="", help=f"a regular expression for some of: {names}")
     parser.add_argument("--cap-mib", type=int, default=2048, help="address space of each node")
     options = parser.parse_args()
     os.environ.update({f"COORDINATOR_LIMITS_{name}": str(most) for name, most in LIMITS.items()})

@@ -7,7 +7,6 @@ Then the leader of each is killed, and the instances that were removed are count
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import contextlib
 import itertools
@@ -28,6 +27,7 @@ import uvloop
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import coordinator_client
+from benchmarks.comparison.options import StudyParser
 from benchmarks.comparison.usage import cpu_s, resident_mib
 from coordinator_client import aio
 from coordinator_client._model.calls import Method
@@ -136,9 +136,9 @@ def _changes_after_kill(cluster: Cluster, count: int) -> int:
 
 def main() -> None:
     """Prints the results; exits with 1 if a held registration costs more than the library's, or is removed."""
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser = StudyParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--programs", type=int, default=5000)
-    parser.add_argument("--slices", type=int, default=3)
+    parser.add_argument("--slices", type=int, default=3, help="periods of rest that are measured")
     options = parser.parse_args()
     # On a machine with few open files, the gateways would take those that the programs need.
     os.environ.update({f"COORDINATOR_LIMITS_{name}_CONNECTIONS_MAX": "10" for name in FEWER_FILES})

@@ -29,6 +29,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import uvloop
 
+from benchmarks.comparison.options import StudyParser
 from benchmarks.comparison.usage import cpu_s, resident_mib
 from coordinator_client import aio
 from tests.cluster.harness import Cluster
@@ -237,7 +238,7 @@ async def measure(cluster: Cluster, options: argparse.Namespace) -> list[str]:
 
 def main() -> None:
     """Prints a line for each phase; exits with 1 if a target is missed."""
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser = StudyParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--instances", type=int, default=100_000)
     parser.add_argument(
         "--deployed", type=int, default=1_000, help="instances of the deployed service"

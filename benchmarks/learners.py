@@ -23,6 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import uvloop
 
+from benchmarks.comparison.options import StudyParser
 from benchmarks.comparison.usage import resident_mib, used_s
 from coordinator.tools.localcluster.layout import plan_next_node
 from coordinator_client import aio
@@ -121,7 +122,7 @@ async def measure(cluster: Cluster, options: argparse.Namespace) -> None:
 
 def main() -> None:
     """Prints a line for each number of learners."""
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser = StudyParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--programs", type=int, default=600)
     parser.add_argument("--instances", type=int, default=1, help="of each program")
     parser.add_argument("--seconds", type=float, default=20.0, help="length of each rest")

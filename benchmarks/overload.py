@@ -34,6 +34,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 import uvloop
 
 from benchmarks.comparison import floods
+from benchmarks.comparison.options import StudyParser
 from benchmarks.comparison.usage import cpu_s, peak_resident_mib
 from coordinator_client import Put, aio, errors
 from tests.cluster.harness import Cluster
@@ -239,7 +240,7 @@ def limit_connections(flooded: str) -> None:
 
 def main() -> None:
     """Prints a line for each kind of load; exits with 1 if one misses a target."""
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser = StudyParser(description=__doc__.partition("\n")[0])
     parser.add_argument(
         "loads", nargs="*", metavar="LOAD", help=f"{', '.join(LOADS)}; default: all"
     )

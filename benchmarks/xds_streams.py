@@ -23,6 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 import grpc
 import uvloop
 
+from benchmarks.comparison.options import StudyParser
 from benchmarks.comparison.usage import used_s
 from coordinator_client import aio
 from tests.clients.xds.wire import XdsStream
@@ -146,7 +147,7 @@ async def measure(first: Cluster, second: Cluster, options: argparse.Namespace) 
 
 def main() -> None:
     """Prints one line of JSON."""
-    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser = StudyParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--followers", type=int, default=1_000, help="of each kind")
     parser.add_argument("--instances", type=int, default=20)
     parser.add_argument("--slices", type=int, default=6, help="of each kind")
