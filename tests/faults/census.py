@@ -103,6 +103,9 @@ def main() -> None:
         path, _, name = bound.rpartition(".")
         module = importlib.import_module(f"coordinator.{path}")
         setattr(module, name, min(getattr(module, name), SMALL))
+    # The marks of ages grow with the logarithm of time, which looks like a leak for the first hours.
+    ages = importlib.import_module("coordinator.node.health.ages")
+    ages.PRECISION, ages.PERIOD_S_MAX = 0.5, ages.PERIOD_S_MIN
     signal.signal(signal.SIGUSR2, report)
     importlib.import_module("coordinator.cli").main()
 
