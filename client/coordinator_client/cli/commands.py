@@ -122,6 +122,9 @@ class _ByTask(ErrorExits):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, self.commands))
+        # Programs that read the help find the commands below this heading.
+        formatter.write_paragraph()
+        formatter.write_heading("Commands")
         for heading, names in TASKS.items():
             # A narrow terminal wraps the sentences instead of cutting them.
             rows = [

@@ -87,5 +87,6 @@ def test_help_has_one_whole_line_for_each_command(program, name) -> None:
 
 def test_help_groups_the_commands_by_task() -> None:
     sections = listed(click.Context(root))
+    assert next(iter(sections)) == "Commands:" and not sections.pop("Commands:")
     assert sections["Keys:"][0].split()[0] == "put"
     assert all(2 <= len(lines) <= 12 for lines in sections.values())
