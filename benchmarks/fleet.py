@@ -5,6 +5,7 @@ measures their cost at rest, and the time until all have seen a new instance, wi
 the programs each need for that. Then it counts the live instances that are removed, or marked by the guard, when the
 leader is killed, when it is paused, when all three nodes are killed and started, and when all connections break at
 once. It exits with 1 if Coordinator removes one, and prints why the leader did, and what the program did meanwhile.
+It also fails if a program does not see a change within two minutes.
 
     --reconnects   instead: 100 programs with a disconnect grace of 0.25 s, whose connections are broken 10,000 times
 """
@@ -14,6 +15,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import math
 import multiprocessing
 import os
 import re
@@ -49,7 +51,8 @@ FAULT_S = 1.5 * TTL_S
 """How long removals are awaited after a fault."""
 SPREAD_S = 45.0
 """How long programs take to go back to a node that has returned."""
-CHANGE_S_MAX = 30.0
+LATE_S = 15.0
+"""If a change takes longer, the study prints what the last program to see it did."""
 START_S_MAX, STEP_S_MAX = 600.0, 120.0
 """A system that needs longer to start the programs, or for a measurement, is too much for the machine."""
 CHANGES, CRASHES = 15, 3
@@ -150,8 +153,13 @@ class Study:
         began = time.monotonic()
         key = f"/services/{SHARED}/instances/c{self._changes}"
         await asyncio.wait_for(self._observer.put([key]), STEP_S_MAX)
-        last: float = max(await self._all("last_to_see", CHANGE_S_MAX))
-        return last - began
+        last, number = max(await self._all("last_to_see", STEP_S_MAX))
+        if last - began > LATE_S and self._fleet.system != "etcd":
+            print(f"  i{number} is the last to see the change:", flush=True)
+            await self._print_trace(number, min(last, time.monotonic()))
+        if last == math.inf:
+            raise TimeoutError  # A program that saw it later would be counted for the next change.
+        return float(last - began)
 
     async def changes(self) -> None:
         """Measures the delay of a change, and the shares of the nodes and of the programs in the work behind it.
@@ -220,8 +228,11 @@ class Study:
             why = logged.get(revision, "no node has logged an expiry at its revision")
             print(f"  i{number}, {at - began:.2f} s after the fault began: {why}", flush=True)
             if count < TRACED_MAX:
-                for line in await self._processes[number % PROCESSES].call("trace", number, at):
-                    print(f"    {line}", flush=True)
+                await self._print_trace(number, at)
+
+    async def _print_trace(self, number: int, moment: float) -> None:
+        for line in await self._processes[number % PROCESSES].call("trace", number, moment):
+            print(f"    {line}", flush=True)
 
     async def _signal(self, members: list[int], number: signal.Signals) -> None:
         processes = self._system.processes

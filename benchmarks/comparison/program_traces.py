@@ -1,4 +1,4 @@
-"""Records what the programs of the fleet study did to stay registered, and when their process was behind.
+"""Records what the programs of the fleet study did to stay registered and current, and when their process was behind.
 
 That tells a fault of the cluster or the library from a program that sent nothing for lack of processor time.
 """
@@ -11,15 +11,15 @@ from collections import deque
 from contextvars import ContextVar
 from unittest.mock import patch
 
-from coordinator_client._async import connection, keepalive
+from coordinator_client._async import connection, keepalive, watch_stream
 from coordinator_client._transport import http2_async
 from coordinator_client._transport.failures import Failure
-from coordinator_client.pb import session_pb2
+from coordinator_client.pb import session_pb2, watch_pb2
 
 EVENTS_MAX = 100
 """For each program; at rest, they cover more than two minutes."""
-BEFORE_S, AFTER_S = 30.0, 5.0
-"""The time around a removal that is shown."""
+BEFORE_S, AFTER_S = 60.0, 5.0
+"""The time around a removal or a late change that is shown."""
 TICK_S, LAG_S_MIN = 0.1, 0.5
 
 Event = tuple[float, str, str | None]
@@ -52,6 +52,17 @@ class _KeepAlive(keepalive.KeepAlive):
         super()._lose(ids, reason)
 
 
+class _WatchStream(watch_stream.WatchStream):
+    def send(self, request: watch_pb2.WatchRequest) -> None:
+        if request.create.watch_id == 1:
+            _note("starts its watches on", self.endpoint)
+        super().send(request)
+
+    def _end(self, failure: Failure, reason: Failure | watch_stream.Lagged) -> None:
+        _note(f"has no watches on {self.endpoint}:", failure.message)
+        super()._end(failure, reason)
+
+
 class _Wire(http2_async.Wire):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         _note("waits to be accepted by", self._destination.endpoint)
@@ -73,6 +84,7 @@ class Traces:
 
     def __init__(self) -> None:
         patch.object(connection, "KeepAlive", _KeepAlive).start()
+        patch.object(connection, "WatchStream", _WatchStream).start()
         patch.object(http2_async, "Wire", _Wire).start()
         self._by_program: dict[int, deque[Event]] = {}
         self._lags: list[Event] = []

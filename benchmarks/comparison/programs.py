@@ -14,6 +14,7 @@ import contextlib
 import gc
 import json
 import logging
+import math
 import os
 import random
 import socket
@@ -197,14 +198,14 @@ class Programs:
     def __init__(self, fleet: Fleet) -> None:
         self._fleet = fleet
         self._kept: list[object] = []
-        self._seen_at: list[float] = []
-        self._count = 0
+        self._seen_at: dict[int, float] = {}
+        self._numbers: list[int] = []
         self._traces = Traces()
 
     async def start(self, numbers: range) -> None:
         """Starts programs; returns when all are registered and follow their services."""
         start = self._start_for_etcd if self._fleet.system == "etcd" else self._start
-        self._count += len(numbers)
+        self._numbers += numbers
         waiting = iter(numbers)
 
         async def start_some() -> None:
@@ -224,7 +225,7 @@ class Programs:
 
         async def look() -> None:
             async for _ in views[-1]:
-                self._seen_at.append(time.monotonic())
+                self._seen_at[number] = time.monotonic()
 
         self._kept += [client, registration, views, asyncio.create_task(look())]
 
@@ -239,7 +240,7 @@ class Programs:
 
         async def look() -> None:
             while await changes.get():
-                self._seen_at.append(time.monotonic())
+                self._seen_at[number] = time.monotonic()
 
         program = EtcdProgram(self._fleet.endpoints)
         keys = [f"/services/{service}/{kind}/i{number}" for kind in ("instances", "state")]
@@ -255,15 +256,16 @@ class Programs:
         """See `Traces.around`."""
         return self._traces.around(number, moment)
 
-    async def last_to_see(self, timeout_s: float) -> float:
-        """Returns when the last program saw the new instance of the shared service; infinity if one did not."""
+    async def last_to_see(self, timeout_s: float) -> tuple[float, int]:
+        """Returns when the last program saw the new instance of the shared service, or infinity, and its number."""
         deadline = time.monotonic() + timeout_s
         while (
-            len(self._seen_at) < self._count and time.monotonic() < deadline
+            len(self._seen_at) < len(self._numbers) and time.monotonic() < deadline
         ):  # no cost for programs
             await asyncio.sleep(0.1)
-        seen_at, self._seen_at = self._seen_at, []
-        return max(seen_at) if len(seen_at) >= self._count else float("inf")
+        seen_at, self._seen_at = self._seen_at, {}
+        times = ((seen_at.get(number, math.inf), number) for number in self._numbers)
+        return max(times, default=(0.0, 0))
 
     async def cut(self, count: int, pause_s: float) -> int:
         """Breaks connections one after the other, as a proxy might, until it has broken `count`; returns how many."""
