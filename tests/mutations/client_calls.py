@@ -9,6 +9,7 @@ SOCKETS = "tests/unit/client/transport/test_http2_transports.py"
 REGISTRATIONS = "tests/unit/client/services/test_registration.py"
 COPIES = "tests/unit/client/process/test_copies.py"
 SIGNALS = "tests/unit/client/process/test_signals.py"
+SCHEDULE = "tests/unit/client/model/test_keepalive_schedule.py"
 PAUSES = "tests/simulation/test_paused_clients.py"
 
 
@@ -277,5 +278,12 @@ MUTATIONS = [
         "write.uncertain &= failures.is_forgotten(failure)",
         "write.uncertain = False",
         "tests/unit/client/process/test_copies.py::test_a_write_is_not_repeated_if_a_copy_acknowledged_its_lost_answer",
+    ),
+    of_client(
+        "a-session-to-tie-again-follows-no-other",
+        "_model/keepalive_schedule",
+        "not (entry.repeat or entry.untied) and ",
+        "",
+        SCHEDULE,
     ),
 ]

@@ -71,4 +71,11 @@ MUTATIONS = [
         "if False:",
         TESTS,
     ),
+    Mutation(
+        "a-stage-of-several-pages-deletes-last",
+        f"{CLI}/plan.py",
+        "mover.is_one_page(changes, scale)",
+        "True",
+        "tests/unit/subtrees/test_undo.py::test_moved_keys_are_back_before_their_copies_go",
+    ),
 ]

@@ -68,4 +68,18 @@ MUTATIONS = [
         "",
         COMMANDS,
     ),
+    Mutation(
+        "mv-deletes-no-key-whose-copy-was-refused",
+        f"{CLI}/transfers.py",
+        " if each.outcome in mover.DONE",
+        "",
+        f"{COMMANDS}::test_mv_keeps_a_key_that_the_other_cluster_refuses_after_the_check",
+    ),
+    Mutation(
+        "a-backup-gives-its-counters",
+        f"{CLI}/backups.py",
+        "section == Section.COUNTERS",
+        "False",
+        f"{DETAILS}::test_a_backup_has_the_folders_that_have_a_counter_or_an_acl",
+    ),
 ]

@@ -47,6 +47,10 @@ class Wire:
             resume=lambda: None,
         )
 
+    @property
+    def ended(self) -> bool:
+        return self._task.done()
+
     def connect(self) -> None:
         self.client_side.writable = True
         self._receiver.ready()
@@ -209,6 +213,32 @@ def test_a_starved_program_leaves_the_node_on_which_it_lost_its_session(run) -> 
             await world.pause(2, True)
             await asyncio.sleep(0.1)
         assert world.lost and world.node == 2
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("first_node", ["broken", "slow"])
+def test_a_crowded_node_has_longer_to_answer_only_a_new_client(run, first_node) -> None:
+    async def scenario(world: World) -> None:
+        await asyncio.sleep(1)
+        world.crowd.spread_s = 3.0
+        if first_node == "broken":
+            world.wires[0].cut()
+        world.answer_delays_s[1:] = 2.2, 2.2
+        await asyncio.sleep(3 if first_node == "broken" else 7)
+        assert (world.lost, world.node, len(world.wires)) == ([], 2, 2)
+
+    run(scenario)
+
+
+def test_a_session_that_ends_before_its_first_keep_alive_leaves_no_stream(run) -> None:
+    async def scenario(world: World) -> None:
+        keep_alive = KeepAlive(world, 0)
+        keep_alive.add(SESSION + 1, Lifetime(TTL_S, world.loop.time()), world.lost.append, False)
+        await asyncio.sleep(1)
+        keep_alive.remove(SESSION + 1)
+        await asyncio.sleep(1)
+        assert [wire.ended for wire in world.wires] == [False, True]
 
     run(scenario)
 

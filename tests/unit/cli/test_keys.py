@@ -23,6 +23,8 @@ from coordinator_client import (
     RangeResult,
 )
 from coordinator_client.cli import keys
+from coordinator_client.cli.subtrees import mover
+from coordinator_client.cli.subtrees.sources import Cluster
 from tests.unit.cli.conftest import Coordctl
 
 KV = KeyValue(b"/a", b"1", 5, 6, 2)
@@ -248,6 +250,23 @@ def test_an_interrupted_delete_in_parts_prints_its_progress(coordctl):
     coordctl.client.answers["delete"] = LimitExceeded("too many; in_parts=True deletes them")
     stderr = coordctl.run("del", "/", "--prefix", code=1).stderr
     assert stderr == "coordctl: too many; --in-parts deletes them\n"
+
+
+def test_the_undo_of_an_interrupted_import_covers_the_page_under_way(coordctl, monkeypatch):
+    revisions = [7, 9, 11]
+
+    def write(cluster, method, request):
+        reply = method.reply(outcomes=[mover.CREATED])
+        if not request.dry_run:
+            reply.revisions.append(revisions.pop(0))
+        if reply.revisions == [9]:
+            signal.raise_signal(signal.SIGINT)
+        return reply
+
+    monkeypatch.setattr(mover, "PAGE_ITEMS", 1)
+    monkeypatch.setattr(Cluster, "ask", write)
+    stderr = coordctl.run("import", "-", stdin=b"key,value\na,1\nb,1\nc,1\n", code=130).stderr
+    assert "stopped (2 created)" in stderr and "to undo this: coordctl undo 7 9\n" in stderr
 
 
 @pytest.mark.parametrize(

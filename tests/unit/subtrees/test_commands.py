@@ -10,7 +10,7 @@ from coordinator.state import commands as c
 from coordinator.state.model import VERSION
 from coordinator_client import errors
 from coordinator_client.cli.subtrees import backups, mover
-from coordinator_client.cli.subtrees.sources import WRITE, Cluster
+from coordinator_client.cli.subtrees.sources import READ, WRITE, Cluster
 from tests.unit.subtrees.conftest import ANNS, serving
 
 
@@ -24,6 +24,19 @@ def before_writes(monkeypatch, act):
             asyncio.run_coroutine_threadsafe(act(count[0]), loop).result(30)
         return ask(self, method, request)
 
+    monkeypatch.setattr(Cluster, "ask", asking)
+
+
+def between_reads(monkeypatch, act):
+    """Makes coordctl read one key at a time, and runs `act()` before each page but the first."""
+    loop, ask = asyncio.get_running_loop(), Cluster.ask
+
+    def asking(self, method, request):
+        if method is READ and request.start:
+            asyncio.run_coroutine_threadsafe(act(), loop).result(30)
+        return ask(self, method, request)
+
+    monkeypatch.setattr("coordinator.gateways.subtrees.reading.PAGE_ITEMS", 1)
     monkeypatch.setattr(Cluster, "ask", asking)
 
 
@@ -77,6 +90,12 @@ async def test_diff(here, there):
             "~ /zk/a/null  (ACL)",
         )
     ]
+
+
+async def test_a_file_is_not_read_at_a_revision_or_from_a_cluster(here):
+    for option in (("--to-revision", 1), ("--to-endpoints", here.endpoint)):
+        done = await here.ctl("diff", "/a/", "/b/", "--to-file", "-", *option, code=2)
+        assert "a file excludes" in done.stderr
 
 
 @pytest.mark.ci
@@ -134,6 +153,14 @@ async def test_a_key_that_is_refused_does_not_stop_the_others():
         assert "/09: " in done.stderr and values.keys() - small.keys().keys() == {"/09"}
 
 
+async def test_a_refused_znode_does_not_stop_one_whose_name_begins_alike(here):
+    await here.znodes(c.CreateZnode(b"/k", bytes(30_000), ANNS), c.CreateZnode(b"/k2", b"v", ANNS))
+    async with serving(Limits(request_size_bytes_max=20_000)) as small:
+        await small.do(c.MountZnodes(b"/zk"))
+        await here.ctl("cp", "/zk/", "/zk/", "--to-endpoints", small.endpoint, code=1)
+        assert small.keys("/zk/") == {"k2": b"v"}
+
+
 @pytest.mark.parametrize("away", [False, True])
 async def test_mv_leaves_what_others_write_meanwhile(here, there, monkeypatch, away):
     monkeypatch.setattr(mover, "PAGE_ITEMS", 2)
@@ -150,6 +177,30 @@ async def test_mv_leaves_what_others_write_meanwhile(here, there, monkeypatch, a
     assert here.keys("/a/") == dict.fromkeys("015", b"new")
     await here.ctl(*words, *["--overwrite"] * away)
     assert target.keys("/b/") == dict.fromkeys("015", b"new") | dict.fromkeys("234", b"v")
+
+
+async def test_mv_leaves_what_others_write_while_it_reads(here, monkeypatch):
+    await here.put("/a/1", "/a/2")
+    between_reads(monkeypatch, lambda: here.put("/a/2", value=b"new"))
+    done = await here.ctl("mv", "/a/", "/b/", code=1)
+    assert "/a/2: it was changed meanwhile" in done.stderr
+    assert here.keys() == {"/a/2": b"new", "/b/1": b"v"}
+
+
+async def test_mv_keeps_a_key_that_the_other_cluster_refuses_after_the_check(
+    here, there, monkeypatch
+):
+    await here.put("/a/1", "/a/2")
+    before_writes(monkeypatch, lambda _: there.put("/a/2", value=b"other"))
+    await here.ctl("mv", "/a/", "/a/", "--to-endpoints", there.endpoint, code=1)
+    assert (here.keys("/a/"), there.keys("/a/")) == ({"2": b"v"}, {"1": b"v", "2": b"other"})
+
+
+async def test_cp_without_delete_ignores_what_others_write_at_the_destination(here, monkeypatch):
+    await here.put("/a/1", "/a/2")
+    between_reads(monkeypatch, lambda: here.put("/b/3"))
+    await here.ctl("cp", "/a/", "/b/")
+    assert [*here.keys("/b/")] == ["1", "2", "3"]
 
 
 async def test_a_new_key_makes_mv_fail_and_is_not_deleted_by_cp(here, monkeypatch):

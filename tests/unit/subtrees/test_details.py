@@ -72,6 +72,21 @@ async def test_a_backup_and_its_cluster_give_the_same_export(here, tmp_path):
         assert (await here.ctl("export", prefix, "--from-file", backup)).stdout == live
 
 
+async def test_a_backup_has_the_folders_that_have_a_counter_or_an_acl(here, tmp_path):
+    await here.put("/q/n-", sequence=True)
+    for path, acl, created in ((b"/acl", ANNS, 0), (b"/counter", OPEN, 5), (b"/plain", OPEN, 0)):
+        await here.znodes(
+            c.RestoreZnode(path, b"", acl, created=created), c.RestoreZnode(path + b"/k", b"", OPEN)
+        )
+    await here.znodes(c.RestoreZnode(b"/childless", b"", ANNS, created=5))
+    done = await here.ctl("export", "/", "--from-file", here.save(tmp_path / "backup"))
+    folders = [
+        line["folder"] for line in map(json.loads, done.stdout.splitlines()) if "folder" in line
+    ]
+    assert folders == ["/q/", "/zk/acl/", "/zk/counter/"]
+    assert done.stdout == (await here.ctl("export", "/")).stdout
+
+
 @pytest.mark.parametrize("prefix", ["/zk/a", "/zk/b/"])
 async def test_deleted_znodes_return_from_history(here, any_pages, prefix):
     await here.fill()
@@ -131,6 +146,14 @@ async def test_keys_of_sessions_stay_mortal(here, there):
     await here.ctl("mv", "/c/k", "/d/held", "--overwrite", code=1)
     await here.do(c.SessionClose(7))
     assert [*here.keys(), *there.keys()] == ["/b/k", "/c/k", "/d/k"]
+
+
+async def test_an_export_to_standard_output_tells_what_it_leaves_out(here):
+    await here.put("/a/k")
+    assert not (await here.ctl("export", "/a/")).stderr
+    await here.do(c.SessionOpen(7, 600_000))
+    await here.put("/a/held", session=7)
+    assert "1 exported, 1 of sessions left out" in (await here.ctl("export", "/a/")).stderr
 
 
 async def test_a_rollback_does_not_revive_documents_of_sessions(here):

@@ -110,6 +110,12 @@ def test_a_whole_table_needs_no_last_line_break():
         assert read(text)[0] == items
 
 
+@pytest.mark.parametrize("end", ["\r\n", "\r\n "])
+def test_a_table_with_its_last_line_break_is_not_taken_for_cut(end):
+    items, reader = read("key,key_base64,value,value_base64\r\n/a,,,/wAK" + end)
+    assert items == [Item(b"/a", b"\xff\0\n")] and not reader.ends_in_row
+
+
 def test_a_file_shows_what_it_covers():
     for text, covers in (
         (CONSUL, b"/consul/"),

@@ -11,6 +11,7 @@ from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator_client._sync import keys
 from coordinator_client.cli.subtrees import mover, undo
 from tests.unit.subtrees.conftest import ANNS, BOBS
+from tests.unit.subtrees.test_commands import before_writes
 
 
 async def delete(place, *arguments, **options):
@@ -113,6 +114,11 @@ async def test_it_needs_no_history_once_it_writes(here, monkeypatch):
 async def test_moved_keys_are_back_before_their_copies_go(here, monkeypatch):
     monkeypatch.setattr(mover, "PAGE_ITEMS", 1)
     await write(here, y=b"1", z=b"2")
+
+    async def has_both(number):
+        assert {*here.keys().values()} == {b"1", b"2"}
+
+    before_writes(monkeypatch, has_both)
     await here.ctl("undo", revision := await write(here, a=b"1", b=b"2", y=None, z=None))
     assert here.keys() == {"y": b"1", "z": b"2"}
     assert [here.state.get(key).mod_revision - revision for key in (b"y", b"z")] == [1, 2]

@@ -139,6 +139,29 @@ def test_unconfirmed_sessions_end() -> None:
     assert schedule.expired(3.9) == [] and schedule.expired(4) == [1] and schedule.ids() == [1, 2]
 
 
+@pytest.mark.parametrize(
+    ("stream_failed", "woken_s", "lost"),
+    [(False, 11, []), (False, 9, [1]), (False, 12, [1]), (True, 11, [1])],
+)
+def test_a_loss_waits_only_for_an_unread_answer_that_could_prevent_it(stream_failed, woken_s, lost):
+    schedule = KeepAliveSchedule()
+    schedule.add(1, Lifetime(9, 0), 0)
+    assert schedule.due(3) == [1]
+    if stream_failed:
+        schedule.failed(3)
+    assert schedule.expired(woken_s) == lost
+
+
+def test_a_session_is_tied_again_although_it_was_confirmed_with_one_without_a_grace() -> None:
+    schedule = KeepAliveSchedule()
+    schedule.add(1, Lifetime(9, 0), 3, tied=False)
+    schedule.add(2, Lifetime(9, 0), 3)
+    assert schedule.due(3) == [1, 2]
+    schedule.tie_again(3)
+    schedule.answered(alive(1, 2), 3)
+    assert schedule.due(3) == [2]
+
+
 STEPS = st.lists(
     st.tuples(st.sampled_from(["answer", "lose", "wait"]), st.floats(0, 0.3)), max_size=40
 )
