@@ -9,6 +9,7 @@ SOCKETS = "tests/unit/client/transport/test_http2_transports.py"
 REGISTRATIONS = "tests/unit/client/services/test_registration.py"
 COPIES = "tests/unit/client/process/test_copies.py"
 SIGNALS = "tests/unit/client/process/test_signals.py"
+SESSIONS = "tests/unit/client/connection/test_session.py"
 SCHEDULE = "tests/unit/client/model/test_keepalive_schedule.py"
 PAUSES = "tests/simulation/test_paused_clients.py"
 
@@ -285,5 +286,19 @@ MUTATIONS = [
         "not (entry.repeat or entry.untied) and ",
         "",
         SCHEDULE,
+    ),
+    of_client(
+        "a-session-is-lost-when-its-id-is-reopened",
+        "_async/connection",
+        "other.note_ended(session_id)",
+        "pass",
+        SESSIONS,
+    ),
+    of_client(
+        "a-reopened-id-has-keep-alives-of-its-own",
+        "_async/keepalive",
+        "if session_id in self._on_lost:\n                return",
+        "if False:\n                return",
+        SESSIONS,
     ),
 ]

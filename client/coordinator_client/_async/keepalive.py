@@ -49,6 +49,7 @@ CLOCK_JUMPED = (
     "or cloned"
 )
 COPIED = "another process uses the sessions of this client, so one is a copy of the other"
+ENDED = "it expired or was closed by someone else"
 UNCONFIRMED = "no node confirmed it within its TTL"
 """Why a session is lost."""
 
@@ -171,10 +172,15 @@ class KeepAlive:
             ids = self._schedule.ids()
         self._lose(ids, reason)
 
+    def note_ended(self, session_id: int) -> None:
+        """Reports a session as lost, if it is one of these."""
+        if session_id in self._on_lost:
+            self._lose([session_id], ENDED)
+
     def add(
         self, session_id: int, life: Lifetime, on_lost: Callable[[str], None], tied: bool
     ) -> bool:
-        """Keeps one more session alive; returns False if there is no room for it, or if this has ended.
+        """Keeps one more session alive; returns False if this has ended, is full, or has a session with that id.
 
         `life` is kept up to date. `tied`: the session ends soon after its stream breaks, so the cluster has to learn at
         once which stream that is. `on_lost` is called with the reason when the session is lost; it must not block.
@@ -182,6 +188,8 @@ class KeepAlive:
         in_doubt = self.in_doubt()
         with self._mutex:
             if self._ended or in_doubt or len(self._schedule) >= SESSIONS_MAX:
+                return False
+            if session_id in self._on_lost:
                 return False
             is_next = self._schedule.add(session_id, life, io.now_s(), tied)
             self._on_lost[session_id] = on_lost
@@ -390,7 +398,7 @@ class KeepAlive:
             ended = self._schedule.answered(message.results, now_s, crowded=message.spread_ms > 0)
             stream.needs_pings = self._schedule.unanswered
             renew = (stream.long or self._moving) and not self._schedule.unanswered
-        self._lose(ended, "it expired or was closed by someone else")
+        self._lose(ended, ENDED)
         if self._jumps != self._asked_jumps:
             with self._mutex:
                 if self._schedule.confirmed_since(self._asked_s):

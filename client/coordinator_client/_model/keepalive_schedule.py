@@ -220,15 +220,11 @@ class KeepAliveSchedule:
                 self._queue(session_id, entry)
 
     def add(self, session_id: int, life: Lifetime, now_s: float, tied: bool = True) -> bool:
-        """Adds a session; returns whether it is the next one for which something has to be done.
+        """Adds a session with a new id; returns whether it is the next one for which something has to be done.
 
         `tied`: the session ends soon after its stream breaks. Its first keep-alive, which ties it to a stream, is due
         now.
         """
-        if any(
-            session_id == first or session_id in rest for first, rest in self._followers.items()
-        ):
-            self._separate()
         before_s = self._next_s()
         due_s = now_s if tied else now_s + life.until_next_s(now_s)
         entry = self._entries[session_id] = _Entry(life, due_s, tied, self._sent_count)

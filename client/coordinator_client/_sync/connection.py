@@ -703,6 +703,12 @@ class Connection:
             keep_alive.add(session_id, life, on_lost, tied)
             return keep_alive
 
+    def note_opened(self, session_id: int, keep_alive: KeepAlive) -> None:
+        """Reports earlier sessions with the id of a new one as lost. A node would confirm their keep-alives."""
+        for other in self._keep_alives[:]:
+            if other is not keep_alive and other.cluster_id == keep_alive.cluster_id:
+                other.note_ended(session_id)
+
     def close(self) -> None:
         """Closes all connections. Calls that wait for an answer raise Closed, or OutcomeUnknown."""
         self._closed.set()

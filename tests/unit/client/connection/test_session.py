@@ -225,3 +225,34 @@ async def test_a_node_that_does_not_answer_is_left_in_time() -> None:
             await until(lambda: session.remaining_s > 0.8)
             assert session.endpoint == good.endpoint
             assert not session.lost.is_set()
+
+
+async def test_a_session_is_lost_when_its_client_opens_its_id_again(client: aio.Client) -> None:
+    """No keep-alive has shown its end yet, and the next one would be confirmed."""
+    losses = []
+    async with client.session(600) as other:
+        old = await client.session(600, id=7, on_lost=losses.append).open()
+        await client.close_session(7)
+        async with client.session(600, id=7) as new:
+            assert old.lost.is_set() and not await old.close()
+            await new.put("/new")
+            await other.put("/other")
+            await until(lambda: losses == [old])
+
+
+async def test_a_slow_close_does_not_affect_the_next_session_with_its_id(
+    client: aio.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old, new = client.session(600, id=7), client.session(600, id=7)
+
+    async def end_slowly(timeout_s: float, end=old._end) -> None:
+        await end(timeout_s)
+        await new.open()
+
+    monkeypatch.setattr(old, "_end", end_slowly)
+    await client.session(600).open()
+    await old.open()
+    assert await old.close() and not new.lost.is_set()
+    # Only sessions that are kept alive learn of this.
+    await client.close()
+    assert await new.lost.wait(5)
