@@ -96,7 +96,7 @@ class Identifier:
             raise RequestError(
                 Status.UNAVAILABLE,
                 "NOT_SET_UP",
-                "this node serves no client until a majority of the nodes runs and has turned authentication on",
+                "this node serves no client until authentication is on; in a new cluster, all nodes must start first",
                 {"applied": "no"},
             )
         elif self._login_required and not is_local(host_of(call.peer)):

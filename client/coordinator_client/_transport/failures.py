@@ -163,9 +163,11 @@ def is_busy(failure: Failure) -> bool:
 
 
 def most_helpful(earlier: Failure | None, last: Failure) -> Failure:
-    """Returns which failure to report. That a node has no leader explains more than that the next one is down."""
+    """Returns which failure to report. That a node waits for others explains more than that the next one is down."""
     is_down = not last.reason and last.message.startswith(NEVER_SENT_PREFIXES)
-    return earlier if is_down and earlier and earlier.reason == "NO_LEADER" else last
+    if is_down and earlier and earlier.reason in ("NO_LEADER", "NOT_SET_UP"):
+        return earlier
+    return last
 
 
 class Decision(enum.Enum):

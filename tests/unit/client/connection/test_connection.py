@@ -98,8 +98,9 @@ async def test_a_read_changes_the_endpoint_and_stays_there(
     assert (len(first.calls), len(second.calls)) == (1, 3)
 
 
-async def test_a_lost_majority_is_reported_rather_than_a_dead_node(monkeypatch) -> None:
-    answers = iter([Failure(Status.UNAVAILABLE, "cut off", "NO_LEADER")])
+@pytest.mark.parametrize("reason", ["NO_LEADER", "NOT_SET_UP"])
+async def test_a_waiting_node_is_reported_rather_than_a_dead_one(reason, monkeypatch) -> None:
+    answers = iter([Failure(Status.UNAVAILABLE, "cut off", reason)])
     down = Failure(Status.UNAVAILABLE, "failed to connect to all addresses: Connection refused")
 
     async def attempt(*given, **named):
