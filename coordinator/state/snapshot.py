@@ -27,7 +27,7 @@ from typing import Annotated, Any
 
 import msgspec
 
-from coordinator.errors import DamageError
+from coordinator.errors import DamageError, NewerFormat
 from coordinator.state.accounts import Accounts, Record, stored_account
 from coordinator.state.archive import ROOTS, Archive, Gap, OldVersion
 from coordinator.state.frozen_state import PAGE_RECORDS_MAX, PAGE_SIZE_BYTES, FrozenState
@@ -448,7 +448,9 @@ def _split(slices: Iterable[bytes]) -> Iterator[tuple[Section, msgspec.Raw]]:
         buffer += piece
         if not opened and len(buffer) >= start:
             _require(buffer.startswith(MAGIC), "it does not begin like a snapshot")
-            _require(1 <= buffer[start - 1] <= VERSION, "its format version is unknown")
+            if (version := buffer[start - 1]) > VERSION:
+                raise NewerFormat("the snapshot of the state", version, VERSION)
+            _require(version >= 1, "its format version is unknown")
             del buffer[:start]
             opened = True
         while opened and len(buffer) >= 4:

@@ -51,6 +51,7 @@ class StateReport(msgspec.Struct, frozen=True):
     digest: str
     archive_size_bytes: int = 0
     """Of the earlier versions of documents and flags."""
+    format: int = 0
 
 
 class SnapshotReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -339,6 +340,7 @@ def _snapshot_report(
             machine.session_count,
             machine.digest(),
             machine.archive_size_bytes,
+            machine.version,
         )
     return SnapshotReport(
         file=snapshot.name,

@@ -145,7 +145,7 @@ def _snapshot_lines(snapshot: SnapshotReport, *, with_members: bool) -> Iterator
 def _state_lines(state: StateReport) -> Iterator[str]:
     yield (
         f"          cluster {state.cluster_id:x}, revision {state.revision}, compacted up to "
-        f"{state.compacted_revision}"
+        f"{state.compacted_revision}, format {state.format}"
     )
     yield f"          {state.key_count} keys, {state.session_count} sessions, digest {state.digest}"
     if state.archive_size_bytes:

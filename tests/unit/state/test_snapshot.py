@@ -232,7 +232,8 @@ def test_truncated_snapshots_are_refused(machine: StateMachine) -> None:
 
 def test_files_that_are_no_snapshots_are_refused(machine: StateMachine) -> None:
     refuses(machine, [b"GIF89a and more"], "does not begin like a snapshot")
-    refuses(machine, [snapshot.MAGIC + bytes((VERSION + 1,))], "format version")
+    refuses(machine, [snapshot.MAGIC + bytes(1)], "format version")
+    refuses(machine, [snapshot.MAGIC + bytes((VERSION + 1,))], "the program that wrote it")
     refuses(machine, [START + b"\0\0\0\x01\x91"])
     refuses(machine, [START + (9000).to_bytes(4, "big") + b"\x91" * 9000])
 

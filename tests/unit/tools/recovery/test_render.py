@@ -21,6 +21,7 @@ def test_all_findings_are_printed(tmp_path: Path) -> None:
     for part in ("member    n1, id 1", "n2 at 127.0.0.1:7002, voter", "entries 5 to 7", "term 4"):
         assert part in text
     assert "torn tail: 4 bytes" in text and "3 keys, 1 sessions, digest" in text
+    assert ", format 1\n" in text
     assert text.endswith("\nok")
 
 
