@@ -152,6 +152,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         `ttl`: how many seconds it lives without a keep-alive. `id`: a number of your choice. `disconnect_grace`: how
         many seconds it lives after its connection broke. `on_lost`: called once, in the background, if it ends without
         `close`.
+
+        Don't use one `id` in two clients: if the session ends and the other client opens that id before the next
+        keep-alive, this one does not notice.
         """
         request = open_request(ttl, disconnect_grace, metadata, owner_id(id, "id"))
         callbacks.check(on_lost=on_lost)
