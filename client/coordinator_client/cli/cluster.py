@@ -195,7 +195,7 @@ def upgrade() -> None:
 def finalize() -> None:
     """Switches the cluster to the newest format. No node can go back to an earlier release afterwards.
 
-    Fails, and changes nothing, while a member is down or not upgraded.
+    Fails, and changes nothing, while a member is down, or knows fewer formats than another.
     """
     with options().connect() as client:
         format = client.finalize_upgrade()
@@ -218,7 +218,7 @@ PROGRESS_PERIOD_S = 0.5
 
 @click.group()
 def snapshot() -> None:
-    """Saves snapshots of the cluster. `coordinator restore` creates a new cluster from one."""
+    """Saves backups, for `coordinator restore`."""
 
 
 @snapshot.command("save", short_help="Saves the state of the cluster to a file.")

@@ -201,11 +201,15 @@ def test_a_member_that_knows_a_newer_format(patient: Patient) -> None:
     own = patient.c._progress._vitals
 
     def newer(*arguments: Any) -> Any:
-        return msgspec.structs.replace(own(*arguments), format_max=99)
+        return msgspec.structs.replace(own(*arguments), format_max=99, format_held=held)
 
+    held = False
     assert patient.run("upgrade", "finalize").stdout.startswith("the cluster uses format")
     patient.c._progress._vitals = newer
-    assert "with formats up to 99 on c" in patient.finds(1, "warning versions")
+    found = patient.finds(1, "warning versions")
+    assert "with formats up to 99 on c" in found and "hold_format" in found
+    held = True
+    assert "hold_format" not in patient.finds(1, "warning versions")
     assert "upgrade a, b, then finalize" in patient.run("upgrade", "finalize", code=1).stderr
 
 

@@ -245,12 +245,11 @@ def _versions(case: _Case) -> _Found:
             names[f"{vitals.version} with formats up to {vitals.format_max}"].append(each.name)
     if len(names) > 1:
         versions = "; ".join(f"{version} on {_listed(names[version])}" for version in sorted(names))
-        yield (
-            "warning",
-            "",
-            f"The members run different versions: {versions}.",
-            "Upgrade the remaining nodes one at a time, or take the others back.",
-        )
+        advice = "Upgrade the remaining nodes one at a time, or take the others back."
+        switches = any(vitals.format < vitals.format_max for vitals in reports)
+        if switches and not any(vitals.format_held for vitals in reports):
+            advice += " Without the setting `hold_format`, there is no way back once the last node is upgraded."
+        yield "warning", "", f"The members run different versions: {versions}.", advice
     elif held := [vitals for vitals in reports if vitals.format_held]:
         yield (
             "info",
