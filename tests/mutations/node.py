@@ -492,6 +492,27 @@ SESSIONS = [
         "if True:",
         "sessions",
     ),
+    of_node(
+        "a-session-depends-on-all-who-report-it",
+        "sessions/deadlines",
+        "several if other else only",
+        "only",
+        "excuses",
+    ),
+    of_node(
+        "outdated-deadlines-are-dropped",
+        "sessions/deadlines",
+        "self._queued.get(session_id) != queued or ",
+        "",
+        "sessions",
+    ),
+    of_node(
+        "each-route-has-its-own-excuse",
+        "sessions/excuses",
+        "None if moving else (route.member, route.sure)",
+        "None",
+        "excuses",
+    ),
 ]
 
 WATCHES = [

@@ -103,4 +103,18 @@ MUTATIONS = [
         "",
         "tests/unit/tools/recovery/test_nearby.py",
     ),
+    Mutation(
+        "an-empty-folder-counts-as-unread",
+        "coordinator/tools/recovery/histories.py",
+        " if folder.position[1] > 1",
+        "",
+        "tests/unit/tools/recovery/test_plan.py::test_the_plan_names_the_members_of_which_nothing_was_read",
+    ),
+    Mutation(
+        "a-gap-may-hide-newer-writes",
+        "coordinator/tools/recovery/nearby.py",
+        "> kept or best.losses",
+        "> kept",
+        "tests/unit/tools/recovery/test_nearby.py::test_a_longer_log_with_a_gap_counts_whatever_its_revision",
+    ),
 ]

@@ -48,4 +48,11 @@ MUTATIONS = [
         "taking, giving = steps_of(",
         "tests/unit/access/test_whole_changes.py::test_a_node_dies_after_each_entry_of_a_change",
     ),
+    Mutation(
+        "steps-grant-the-new-roles",
+        "coordinator/access/replacements.py",
+        "if each not in held]",
+        "if False]",
+        "tests/unit/gateways/consul/test_replacements.py::test_roles_are_replaced_during_an_upgrade",
+    ),
 ]

@@ -82,4 +82,11 @@ MUTATIONS = [
         "True",
         "a_session_depends_on_the_checks_with_which_it_began",
     ),
+    of(
+        "a-new-value-has-a-new-author",
+        "catalog/ownership",
+        "kv.value == before.value and ",
+        "",
+        "who_replaces_a_definition_and_drops_its_session_is_its_author",
+    ),
 ]

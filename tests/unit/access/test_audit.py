@@ -16,6 +16,7 @@ from coordinator.gateways.etcd.pb import auth_pb2 as etcd_auth
 from coordinator.gateways.etcd.pb import kv_pb2 as etcd_kv
 from coordinator.gateways.etcd.pb import lease_pb2
 from coordinator.gateways.etcd.pb import watch_pb2 as etcd_watch
+from coordinator.state import sessions
 from coordinator.state.commands import (
     AccountChange,
     ChangeAccounts,
@@ -256,3 +257,19 @@ async def test_the_search_is_for_root(gated: Gated) -> None:
     assert (entry.event, entry.user, entry.client, entry.action) == ("denied", "ann", HERE, "write")
     assert (entry.selector.key, entry.selector.range_end) == (b"/b/1\x1b[2J", b"")
     assert (entry.result, entry.count, found.next_position) == (REFUSED, 1, "")
+
+
+async def test_only_its_owner_learns_that_a_session_keeps_too_many_results(gated, monkeypatch):
+    monkeypatch.setattr(sessions, "RESULTS_MAX", 1)
+    await gated.apply(SessionOpen(7, 60_000, None, (), "bob"))
+
+    def put(user: str, key: bytes, sequence: int):
+        request = kv_pb2.PutRequest(key=key, request={"session": 7, "sequence": sequence})
+        return gated.call(user, "coordinator.v1.KV/Put", request)
+
+    await put("bob", b"/b/1", 1)
+    with pytest.raises(grpc.aio.AioRpcError, match="RESOURCE_EXHAUSTED"):
+        await put("bob", b"/b/1", 2)
+    with pytest.raises(grpc.aio.AioRpcError, match="PERMISSION_DENIED"):
+        await put("ann", b"/a/1", 2)
+    assert [each.action for each in await gated.audited(user="ann")] == ["use session"]

@@ -17,6 +17,10 @@ async def test_raising_alarms(gated: Gated) -> None:
         await gated.call("ann", f"{MAINTENANCE}/Alarm", request)
     assert code_of(error) is grpc.StatusCode.PERMISSION_DENIED and not gated.node.alarms()
     assert (await gated.call("root", f"{MAINTENANCE}/Alarm", request)).alarms
+    request.action = pb.AlarmRequest.DEACTIVATE
+    await gated.call("root", f"{MAINTENANCE}/Alarm", request)
+    actions = [each.action for each in await gated.audited(user="root")]
+    assert actions == ["raise alarm", "clear alarm"]
 
 
 async def test_downloading_snapshots(gated: Gated) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from coordinator.state.commands import RevokeRole
+from coordinator.state.commands import RevokePermission, RevokeRole
 from coordinator.state.model import Access
 from tests.unit.access.teams import sharing
 
@@ -25,3 +25,12 @@ async def test_a_stream_needs_its_right_until_the_end(path: str) -> None:
             await teams.put("root", "/services/pay-a/instances/1", {"address": "secret", "port": 1})
             rest = await stream.read()
             assert b"event: failed" in rest and b"secret" not in rest
+
+
+async def test_a_stream_outlasts_the_loss_of_another_right() -> None:
+    async with sharing() as teams, teams.request("shop", "GET", "/api/v1/endpoints/pay") as stream:
+        await stream.content.readuntil(b"\n\n")
+        await teams.change(RevokePermission("shop", b"/locks/shop/", b"/locks/shop0"))
+        await teams.put("root", "/services/pay/instances/1", {"address": "newcomer", "port": 1})
+        while b"newcomer" not in (line := await stream.content.readline()):
+            assert line and b"event: failed" not in line

@@ -45,3 +45,13 @@ def test_addresses_of_this_machine() -> None:
     for host in ("127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1"):
         assert is_local(host)
     assert not is_local("unknown") and not is_local("")
+
+
+async def test_a_certificate_of_root_is_recorded_once_while_it_is_remembered(gated, monkeypatch):
+    monkeypatch.setattr(identity, "ROOT_CERTIFICATES_MAX", 2)
+    events, call = [], call_from("127.0.0.1")
+    identify = Identifier(gated.node, events.append)
+    for serial in "ABABCA":
+        call.peer_certificate = {"subject": [[("commonName", "root")]], "serialNumber": serial}
+        assert identify(call) == "root"
+    assert [dict(each.details)["certificate"] for each in events] == list("ABCA")

@@ -271,3 +271,10 @@ async def test_the_check_of_a_service_never_passes_for_one_of_the_node(teams, ow
     await teams.put("shop", definition_key("shop", f"x@{NODE}"), definition)
     (check,) = await teams.read("/v1/health/state/critical")
     assert check["ServiceID"] and check["CheckID"] != "serfHealth"
+
+
+async def test_who_replaces_a_definition_and_drops_its_session_is_its_author(teams):
+    key, session = "/services/shop/instances/s", session_in(await session_of(teams, "root"))
+    await teams.put("root", key, eureka_definition("shop"), session)
+    await teams.put("shop", key, eureka_definition("bank"))
+    assert await behind(teams, "bank") == []

@@ -155,6 +155,9 @@ async def test_the_own_service_is_known_by_the_connection_or_guessed_by_the_addr
         assert await edges(teams, "root") == [("shop", "", "bank", True)]
         await teams.node.propose(commands.SessionOpen(7, 600_000, None, (), "shop"), soon())
         await register(teams, "shop", THERE, session=7)
+        # To own the state of an instance is not to be that instance.
+        await teams.grant("shop", "/services/cron/state/")
+        await teams.put("shop", "/services/cron/state/1", {"state": "draining"}, 7)
         renewal = session_pb2.SessionKeepAliveRequest(ids=[7])
         async with streaming(teams, "shop", "coordinator.v1.Session/KeepAlive", renewal):
             assert await listed(teams, "root", "services", "guessed") == [(["shop"], False)]

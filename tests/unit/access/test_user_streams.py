@@ -265,3 +265,23 @@ async def test_what_a_connection_opened_ends_when_its_user_changes(gated: Gated,
     assert subscriber.failure.reason == "USER_CHANGED"
     with pytest.raises(RequestError, match="permission denied"):
         subscription.take()
+
+
+async def test_a_stream_that_is_cancelled_while_its_user_ends_stays_cancelled(gated: Gated) -> None:
+    streams = UserStreams(gated.node)
+    begun = asyncio.Event()
+
+    async def serve() -> None:
+        with streams.checked(cast(Call, None), lambda _: "ann"):
+            begun.set()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                serving.cancel()
+                await asyncio.Event().wait()
+
+    serving = asyncio.create_task(serve())
+    await begun.wait()
+    await gated.change(DeleteUser("ann"))
+    with pytest.raises(asyncio.CancelledError):
+        await serving

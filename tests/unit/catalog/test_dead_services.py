@@ -8,7 +8,7 @@ import itertools
 import pytest
 
 from coordinator.catalog import dead_services, departures
-from coordinator.catalog.catalog import Catalog
+from coordinator.catalog.catalog import RECALLED_REVISIONS, Catalog
 from coordinator.catalog.dead_services import CURSOR, RECORDS, record_key
 from coordinator.catalog.encoding import definition_key, encode_state, state_key
 from coordinator.state.commands import Compact, DeleteRange, Put, Range, Selector, Txn, Write
@@ -173,3 +173,11 @@ async def test_spoilt_keys_hide_no_later_death(scene, value):
     await scene.kill("web")
     assert await scene.record() == 1
     assert list(await scene.dead()) == ["web"]
+
+
+async def test_a_member_that_starts_finds_deaths_throughout_a_long_history(scene):
+    await scene.kill("early")
+    for _ in range(RECALLED_REVISIONS):
+        await scene.write(Put(b"/elsewhere", b""))
+    await scene.kill("late")
+    assert list(await scene.dead()) == ["late", "early"]

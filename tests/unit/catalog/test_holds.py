@@ -653,3 +653,32 @@ async def test_a_run_is_forgotten_with_history(stage) -> None:
     await stage.call(id="b")
     await stage.node.propose(Compact(stage.node.state.revision), soon())
     assert (await stage.call()).told[0].status == "passing"
+
+
+async def test_a_run_that_is_overtaken_while_it_begins_leaves_the_id_to_the_newer_one(
+    stage, monkeypatch
+) -> None:
+    keep_alive = stage.bus.nodes[2].keep_alive
+
+    async def overtaken(*args):
+        monkeypatch.undo()
+        await stage.call(1, "new", port=2)
+        return await keep_alive(*args)
+
+    monkeypatch.setattr(stage.bus.nodes[2], "keep_alive", overtaken)
+    assert (await stage.call(2, "old", port=1)).told[0].listing is Listing.REPLACED
+    assert b'"port":2' in stage.node.state.get(KEY).value
+
+
+@pytest.mark.parametrize(
+    ("run", "port", "status"), [("one", 80, "draining"), ("two", 81, "passing")]
+)
+async def test_without_history_the_definition_tells_whose_drain_the_guard_kept(
+    stage, run, port, status
+) -> None:
+    first = await stage.call()
+    await stage.drain()
+    await stage.crash_under_guard(first)
+    await stage.call(id="b")
+    await stage.node.propose(Compact(stage.node.state.revision), soon())
+    assert (await stage.call(2, run, port=port)).told[0].status == status

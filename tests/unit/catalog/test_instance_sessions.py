@@ -70,3 +70,13 @@ async def test_a_session_that_was_refused_is_not_closed() -> None:
                 raise AssertionError
         await bus.settle()
         assert len(bus.log) == before
+
+
+async def test_a_member_that_has_stopped_does_not_keep_trying() -> None:
+    async with Bus("a") as bus:
+        with pytest.raises(ValueError, match="stopped"):
+            async with opened(bus):
+                await bus.nodes[0].stop()
+                before = asyncio.all_tasks()
+                raise ValueError("stopped")
+        await until(lambda: asyncio.all_tasks() <= before)

@@ -6,6 +6,8 @@ import msgspec
 import pytest
 
 from coordinator.access.user_node import UserNode
+from coordinator.catalog.encoding import FieldError
+from coordinator.catalog.instances import OWN_SIZE_BYTES_MAX
 from coordinator.catalog.registration import (
     Port,
     Registration,
@@ -107,3 +109,15 @@ def test_the_order_of_names_does_not_change_the_definition():
         ).definition()
 
     assert definition("ab") == definition("ba")
+
+
+def test_a_definition_leaves_out_the_optional_fields():
+    fields = msgspec.json.decode(PAY.definition())
+    assert fields.keys() == {"service", "id", "address", "port", "metadata"}
+
+
+def test_an_interface_may_store_only_as_much_as_the_catalog_reads_back():
+    fitting = "x" * (OWN_SIZE_BYTES_MAX - len('""'))
+    assert fitting.encode() in msgspec.structs.replace(PAY, own=fitting).definition()
+    with pytest.raises(FieldError, match="own: takes"):
+        msgspec.structs.replace(PAY, own=fitting + "x").definition()

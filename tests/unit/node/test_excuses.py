@@ -213,3 +213,23 @@ async def test_the_doctor_tells_of_a_restarted_ttl(bus: Bus) -> None:
         "The expiry of 1 session is postponed because a change of leader has restarted the TTL."
     )
     assert await findings(bus) == [("info", "", problem)]
+
+
+@pytest.mark.parametrize("node", [0, 1])
+async def test_a_session_that_two_members_report_to_a_new_leader_depends_on_both(bus: Bus, node):
+    await renew(bus, 0)
+    await renew(bus, 1)
+    bus.elect(3)
+    crowded(bus, node)
+    assert await lifetime_s(bus) == POSTPONED
+
+
+@pytest.mark.parametrize(
+    ("node", "expected"), [(1, [POSTPONED, ON_TIME]), (2, [ON_TIME, POSTPONED])]
+)
+async def test_sessions_that_are_due_together_have_their_own_excuses(bus: Bus, node, expected):
+    await bus.nodes[2].propose(SessionOpen(8, int(1000 * TTL_S)), soon())
+    await renew(bus, 1)
+    await bus.nodes[2].keep_alive([8], soon())
+    crowded(bus, node)
+    assert await asyncio.gather(lifetime_s(bus, 7), lifetime_s(bus, 8)) == expected

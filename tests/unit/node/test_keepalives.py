@@ -209,3 +209,17 @@ async def test_a_lost_client_connection_is_reported_to_the_leader_if_there_is_on
         {7: 1}
     )  # a stopping member closes its streams itself and reports nothing
     assert len(reports) == 1
+
+
+@pytest.mark.parametrize("reply_first", [True, False])
+async def test_a_reply_and_a_change_of_leader_may_come_in_one_turn(bus: Bus, reply_first) -> None:
+    await opened(bus, 7, 10_000)
+    held = hold_requests(bus)
+    answer = asyncio.create_task(bus.nodes[2].keep_alive([7], soon()))
+    await bus.settle()
+    bus.tap = lambda *_: True
+    reply = encode_message(KeepAliveReply(held[0].number, (Renewal(1),)))
+    events = [lambda: bus.nodes[2].message_received(1, reply), lambda: bus.elect(2)]
+    for event in events if reply_first else reversed(events):
+        event()
+    assert ttls(await answer) == [10_000]

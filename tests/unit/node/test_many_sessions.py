@@ -373,3 +373,13 @@ async def test_large_containers_are_emptied_in_steps() -> None:
     assert all(containers)
     await queue.finished()
     assert not any(containers)
+
+
+async def test_renewed_sessions_are_not_looked_at_when_their_old_deadline_passes(
+    bus: Bus, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await asyncio.sleep(TTL_S / 2)
+    await attach(bus, 0)
+    looks = count_looks(bus, monkeypatch)
+    await asyncio.sleep(0.75 * TTL_S)
+    assert looks.total() < len(IDS) == bus.nodes[0].state.session_count

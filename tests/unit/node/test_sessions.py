@@ -372,3 +372,11 @@ async def test_a_grace_does_not_extend_the_ttl(bus: Bus) -> None:
     assert bus.nodes[0]._expirer._deadlines.ends[7] == deadline
     ended = await wait_until_ended(bus, 7, 5.0)
     assert ended - start < 0.6 + SLACK_S
+
+
+async def test_the_deadline_of_a_closed_session_keeps_no_other_from_expiring(bus: Bus) -> None:
+    await opened(bus, 7)
+    await opened(bus, 8, 2 * TTL_MS)
+    await bus.nodes[0].propose(SessionClose(7), soon())
+    await asyncio.sleep(3 * TTL_MS / 1000)
+    assert bus.nodes[0].state.session(8) is None

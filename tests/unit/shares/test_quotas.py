@@ -10,7 +10,7 @@ import pytest
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.node.reads.watches import Filter
-from coordinator.shares import quota_table
+from coordinator.shares import quota_table, quotas
 from coordinator.state.commands import (
     ConsulSessionOpen,
     CreateZnode,
@@ -253,3 +253,29 @@ async def test_sizes_are_right_although_keys_change_while_they_are_measured(seed
             kvs = t.state.range(Range(with_prefix(quota.prefix))).kvs
             size = sum(len(kv.key) + len(kv.value) for kv in kvs)
             assert quota.used == {"keys": len(kvs), "size_bytes": size}
+
+
+async def test_an_examination_has_the_fullest_quotas_that_its_user_may_see():
+    async with teams() as t:
+        await put(t.ann, b"/a/1")
+        await t.limit(b"/a/", keys=4)
+        await t.limit(b"/a/closed/", keys=0)
+        await t.limit(b"/b/", keys=1)
+        await t.limit(user="ann", sessions=2)
+        await run(t.ann, opening())
+        found = (await t.ann.examine(1)).quotas
+        assert [(q.prefix, q.user, q.resource, q.used, q.limit) for q in found] == [
+            ("", "ann", "sessions", 1, 2),
+            ("/a/", "", "keys", 1, 4),
+        ]
+
+
+async def test_the_number_of_quotas_of_each_kind_is_limited(monkeypatch):
+    monkeypatch.setattr(quotas, "QUOTAS_MAX", 1)
+    async with teams() as t:
+        for first, second in ((b"/a/", ""), (b"/b/", "")), ((b"", "ann"), (b"", "bob")):
+            limit = "keys" if first[0] else "sessions"
+            await t.limit(*first, **{limit: 1})
+            with pytest.raises(RequestError, match="the number of such quotas"):
+                await t.limit(*second, **{limit: 1})
+            await t.limit(*first, **{limit: 2})

@@ -128,3 +128,13 @@ async def test_during_an_upgrade(monkeypatch):
         with pytest.raises(RequestError, match="token does not exist"):
             await replacements.make(node, c.ReplaceToken("ann", TOKEN))
         assert node.state.accounts.user("ann").tokens == (), "a revoked token stays revoked"
+
+
+async def test_roles_are_replaced_during_an_upgrade():
+    async with Bus("a", version=REPLACEMENTS_VERSION - 1, holding="a") as bus:
+        node = UserNode(bus.nodes[0], SYSTEM)
+        for role in "abc":
+            await node.propose(c.ChangeAccounts(c.AddRole(role)), soon())
+        for change in c.SetRoles("ann", ("a", "b"), new=True), c.SetRoles("ann", ("b", "c")):
+            await replacements.make(node, change)
+            assert node.state.accounts.user("ann").roles == change.roles

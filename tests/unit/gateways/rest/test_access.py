@@ -204,3 +204,9 @@ async def test_unknown_paths_and_methods(rest: Rest) -> None:
         assert (await rest.get(path)).reason == "PATH_NOT_FOUND"
     refused = await rest.ask("PATCH", "/keys/a")
     assert (refused.status, refused.headers["Allow"]) == (405, "DELETE, GET, PUT")
+
+
+async def test_browsers_may_use_the_name_of_a_member(rest: Rest) -> None:
+    rest.bus.addresses[1] = "N1.example:2379"
+    for host, status in ("n1.example:8080", 200), ("n9.example:2379", 403):
+        assert (await rest.get("/range", Host=host, Accept_Language="en")).status == status

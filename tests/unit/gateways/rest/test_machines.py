@@ -176,3 +176,10 @@ async def test_bad_input_and_too_many_instances(teams, monkeypatch):
     await register(teams, "b")
     assert (await teams.ask("root", "POST", f"{MACHINE}/drain", {})).status == 413
     assert set(states(teams).values()) == {"passing"}
+
+
+async def test_only_the_drain_of_the_machine_counts_as_one(teams):
+    await register(teams, "by-hand", state="draining")
+    await register(teams, "noted", state="maintenance", note="machine drained")
+    shown = await teams.read(MACHINE)
+    assert (shown["count"], shown["drained"]) == (2, 0)

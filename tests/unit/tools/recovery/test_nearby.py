@@ -7,7 +7,7 @@ from click.testing import CliRunner
 from structlog.testing import capture_logs
 
 from coordinator import cli
-from coordinator.state.commands import LeaderElected
+from coordinator.state.commands import DeleteRange, LeaderElected, Put, Selector, Write
 from coordinator.tools.recovery.remains import Remains
 from tests.unit.state.workload import bundle
 from tests.unit.tools.recovery.stage import TERM, entries
@@ -56,3 +56,12 @@ def test_a_restore_warns_first_and_goes_on(tmp_path, keys):
     done = run("restore", backup, "--data-dir", tmp_path / "data")
     assert done.exit_code == 0
     assert ("data.before has newer writes" in done.output.splitlines()[0]) == (keys == 2)
+
+
+def test_a_longer_log_with_a_gap_counts_whatever_its_revision(tmp_path):
+    own = write_folder(tmp_path / "own", contents=entries(2))
+    later = [
+        bundle([Write(op)]) for op in (Put(b"/a", b"lost value"), DeleteRange(Selector(b"/a")))
+    ]
+    spoil(new := write_folder(tmp_path / "new", contents=entries(2) + later), b"lost value")
+    assert f"{new} has newer writes" in run("force-new-cluster", "--data-dir", own).output

@@ -10,6 +10,7 @@ from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.folder import Storage
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.journal import NO_OP, REGULAR
+from coordinator.consensus.recovery import IDENTITY
 from coordinator.consensus.settings import EngineSettings
 from coordinator.state.commands import LeaderElected, Put, Write
 from coordinator.tools.recovery.inspection import compare, inspect
@@ -58,12 +59,14 @@ def test_damaged_folders_count_and_revocations_are_carried_over(tmp_path):
     (new / "revoked.json").write_text("{}")
     _, plan = compare([old, new])
     assert f"coordinator salvage {old} {new} " in plan.steps[0]
+    assert plan.steps[1] == f"Run `mv {old} {old}.before`"
     assert f"Run `cp -p {new}.before/revoked.json {new}`" in plan.steps
 
 
 def test_the_only_voter_is_told_of_its_learner(tmp_path):
     voter = member(tmp_path / "n1", [1, 1], peers=(PEERS[0], Peer(2, "n2", "h:1", False)))
     spoil(voter, b"/1/3")
+    assert "n2 at h:1, learner" in run("inspect", voter).output
     advice = inspect(voter).advice
     assert "a learner" in advice and "salvage" not in advice and "replace" not in advice
 
@@ -99,3 +102,25 @@ def test_wrong_paths_are_refused(tmp_path):
         assert "stop its node first" in run("inspect", "--plan", folder).output
     finally:
         storage.release()
+
+
+def test_the_plan_names_the_members_of_which_nothing_was_read(tmp_path):
+    _, plan = compare([member(tmp_path / "n1", [1]), member(tmp_path / "n2", [])])
+    assert plan.notes[0].startswith("No data of n2, n3 was read")
+
+
+def test_the_plan_says_how_far_each_copy_goes(tmp_path):
+    n1, n2, n3 = (member(tmp_path / f"n{n}", [1] * (3 - n)) for n in (1, 2, 3))
+    assert compare([n1, n2, n3])[1].copies == [
+        f"{n1}: intact, up to entry 3 of term 1",
+        f"{n2}: intact, up to entry 2 of term 1; it lacks the writes up to entry 3 of term 1",
+        f"{n3}: no entry can be read",
+    ]
+
+
+def test_a_whole_journal_is_salvaged_if_the_members_are_not_known(tmp_path):
+    folder = member(tmp_path / "n1", [1, 1])
+    (folder / IDENTITY).write_bytes(b"damaged")
+    _, plan = compare([folder])
+    assert not plan.losses and f"coordinator salvage {folder} " in plan.steps[0]
+    assert plan.steps[1].startswith("Restore that file with the settings of each node")
