@@ -46,6 +46,7 @@ class Wire:
     """One connection."""
 
     dialer: SimTransport
+    accepted_at: float
     last_arrival: dict[Way, float] = field(default_factory=dict)
     held: dict[Way, list[bytes]] = field(default_factory=dict)
     """Messages on a blocked path, which the operating systems keep sending again."""
@@ -75,6 +76,7 @@ class SimTransport:
         """The connections that this end knows, by the other member."""
         self.absent_since: dict[int, float] = {}
         self.next_dial: dict[int, float] = {}
+        self.last_dialed: dict[int, Wire] = {}
         self._network = network
 
     async def start(self) -> None:
@@ -352,14 +354,18 @@ class Network:
             return
         if dialer.member < end.member and dialer.member in end.open:
             return
-        wire = Wire(dialer)
+        wire = Wire(dialer, self.loop.now)
         # The greeting: everything that this end sends arrives after it.
         self._carry(wire, way, b"")
         self._attach(end, dialer.member, wire, dialer.client_address)
 
     def _complete(self, wire: Wire, other: int, dialer: SimTransport) -> None:
         """Called when the greeting arrives at the member that dialed."""
-        if dialer.started:
+        if wire.accepted_at < dialer.last_dialed.get(other, wire).accepted_at:
+            # The transport ends an attempt before it begins the next one.
+            wire.closed.add(dialer.member)
+        elif dialer.started:
+            dialer.last_dialed[other] = wire
             target = self.ends.get(other)
             address = "" if target is None else target.client_address
             self._attach(dialer, other, wire, address)

@@ -110,6 +110,20 @@ def test_messages_arrive_in_order() -> None:
     assert stage.notes[2].seen == ["+1"]
 
 
+def test_a_slow_attempt_does_not_replace_a_later_connection() -> None:
+    async def work(stage: Stage) -> None:
+        stage.network.path(1, 2).delay_s = (2.0, 2.0)
+        await stage.connect(1, 2)
+        while not stage.ends[1].send(2, Probe(1, 1)):
+            await asyncio.sleep(0.001)
+        stage.network.path(1, 2).delay_s = (0.001, 0.001)
+        await asyncio.sleep(3)
+        assert stage.ends[1].send(2, Probe(1, 2))
+        await asyncio.sleep(1)
+
+    assert staged(work).notes[2].numbers == [2]
+
+
 def test_a_reset_loses_messages_in_flight() -> None:
     async def work(stage: Stage) -> None:
         await stage.connect(1, 2)
