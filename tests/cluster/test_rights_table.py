@@ -24,6 +24,7 @@ from coordinator_client._shared.purposes import PURPOSES
 from coordinator_client.cli.commands import root
 from scripts.environment import ROOT
 from tests.cluster.harness import Cluster
+from tests.support import hosts
 from tests.unit.cli.test_purposes import USES, enter
 
 WAIT_S = 60
@@ -246,6 +247,7 @@ def test_the_table_has_every_purpose_and_every_row_is_tried() -> None:
 
 
 @pytest.mark.ci
+@pytest.mark.skipif(hosts.HOST != "front", reason="grpcio's server only supports HTTP/2")
 @pytest.mark.parametrize("task", TASKS)
 def test_row(served: tuple[Node, Client], task: str, tmp_path: Path) -> None:
     node, admin = served
