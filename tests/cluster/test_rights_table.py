@@ -65,6 +65,8 @@ class Caller:
     folder: Path
 
     def http(self, method: str, path: str, port: str = "client", **options) -> str:
+        if port == "client" and hosts.HOST != "front":
+            pytest.skip("grpcio's server only supports HTTP/2")
         headers = {"Authorization": f"Bearer {self.token}"} if self.token else {}
         url = f"http://{self.node.addresses[port]}{path}"
         reply = httpx.request(
@@ -247,7 +249,6 @@ def test_the_table_has_every_purpose_and_every_row_is_tried() -> None:
 
 
 @pytest.mark.ci
-@pytest.mark.skipif(hosts.HOST != "front", reason="grpcio's server only supports HTTP/2")
 @pytest.mark.parametrize("task", TASKS)
 def test_row(served: tuple[Node, Client], task: str, tmp_path: Path) -> None:
     node, admin = served
