@@ -66,6 +66,13 @@ WAITING_END = 0.8
 """The files that wait are spread over this share of all files."""
 
 
+@pytest.fixture
+def front_only(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For tests that fork beside a server, or use HTTP/1.1 on the client port: grpcio's server supports neither."""
+    monkeypatch.setattr("tests.support.hosts.HOST", "front")
+    monkeypatch.setenv("COORDINATOR_GRPC_HOST", "front")
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if hasattr(config, "workerinput"):
         places = places_of(sorted({item.path for item in items}))

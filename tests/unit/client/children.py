@@ -6,6 +6,7 @@ import ast
 import gc
 import os
 import signal
+import threading
 import traceback
 import warnings
 from collections.abc import Callable
@@ -35,6 +36,11 @@ class Child:
         # Objects of grpc.aio from earlier tests wait for their thread when they are deleted, and a child does not have
         # that thread.
         gc.collect()
+        if choose(None) == GRPCIO:
+            # A fork while grpcio opens a connection can crash or hang either process.
+            for thread in threading.enumerate():
+                if thread.name == "coordinator-compare-endpoints" and thread.is_alive():
+                    thread.join(CHILD_S)
         self._answer, answers = os.pipe()
         with warnings.catch_warnings():
             # From 3.12 on, Python warns about each fork of a process that has threads.

@@ -171,6 +171,7 @@ async def test_flags_follow_to_another_cluster(
 
 
 @pytest.mark.ci
+@pytest.mark.usefixtures("front_only")
 def test_flags_go_on_in_a_forked_process(blocking: Client) -> None:
     blocking.put_flag("a", {"variants": {"v": 1}, "defaultVariant": "v"})
     with blocking.flags() as flags:

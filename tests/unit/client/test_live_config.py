@@ -181,6 +181,7 @@ def test_the_blocking_client(blocking: Client) -> None:
 
 
 @pytest.mark.ci
+@pytest.mark.usefixtures("front_only")
 def test_a_forked_child_follows_changes(blocking: Client) -> None:
     blocking.put("/config/orders/default.yaml", "port: 1")
     with blocking.config("orders", into=Settings) as config:

@@ -340,6 +340,7 @@ def guarded_thread() -> Iterator[StageThread]:
 
 
 @pytest.mark.ci
+@pytest.mark.usefixtures("front_only")
 def test_threads_and_forked_children(
     guarded_thread: StageThread, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -22,7 +22,6 @@ from coordinator_client._transport import io_async
 from coordinator_client._transport.choice import HTTP2
 from coordinator_client._transport.failures import CallFailed, Code, Failure
 from coordinator_client.pb import common_pb2, kv_pb2
-from tests.support import hosts
 from tests.support.waiting import idle, soon, until
 from tests.unit.client.children import Child, without_hooks
 
@@ -138,12 +137,6 @@ async def test_the_answer_to_another_write_is_not_taken_for_the_own(client, monk
 
     monkeypatch.setattr(connection, "attempt", attempt)
     assert (await client.put("/own")).revision == (await client.get("/own")).mod_revision
-
-
-@pytest.fixture
-def front_only(monkeypatch):
-    """A server of grpcio in this process makes children crash, and their replacements are forked at a busy time."""
-    monkeypatch.setattr(hosts, "HOST", "front")
 
 
 @pytest.mark.ci

@@ -25,6 +25,8 @@ from tests.support.ports import NOWHERE
 from tests.unit.client.children import ATTEMPTS_MAX, Child, in_child, without_hooks
 from tests.unit.client.stage import Stage, StageThread
 
+pytestmark = pytest.mark.usefixtures("front_only")
+
 WAIT_S = 10
 
 

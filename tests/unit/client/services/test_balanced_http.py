@@ -238,6 +238,7 @@ def test_certificates_name_the_service(tmp_path: Path, connect: Open) -> None:
         other.stop()
 
 
+@pytest.mark.usefixtures("front_only")
 def test_a_forked_process_makes_its_own_connections(
     view: View, servers: list[WebServer], connect: Open
 ) -> None:

@@ -43,6 +43,7 @@ def test_instances_come_and_go(view: View, servers: list[Echo], open_channel: Op
 
 
 @pytest.mark.ci
+@pytest.mark.usefixtures("front_only")
 def test_a_forked_process_makes_its_own_connections(
     view: View, servers: list[Echo], open_channel: Open
 ) -> None:
