@@ -405,6 +405,7 @@ FURTHER_STEPS = {
         pytest.param(2, id="long", marks=[pytest.mark.full, pytest.mark.timeout(1800)]),
     ],
 )
+@pytest.mark.usefixtures("front_only")
 async def test_calls_reach_what_the_model_allows(cluster: Cluster, rounds: int) -> None:
     need_addresses(BALANCER)
     seed = int(os.environ.get("SEED") or random.randrange(1 << 30))

@@ -20,6 +20,7 @@ from coordinator_client import ChangeType, Client, Put, connect
 from coordinator_client.cli.commands import root
 from tests.cluster.harness import Cluster, wait_until
 from tests.support.commands import Commands
+from tests.support.hosts import HOST
 from tests.support.ports import NOWHERE
 
 pytestmark = pytest.mark.ci
@@ -297,6 +298,10 @@ def test_sessions(shell: Shell, client: Client) -> None:
     assert opened["id"] in shell.text("session", "list")
     assert shell.json("session", "close", opened["id"]) == {"id": opened["id"], "deleted": 1}
     shell.run("get", "/s/a", code=3)
+
+
+@pytest.mark.skipif(HOST != "front", reason="grpcio's server only supports HTTP/2")
+def test_a_session_is_kept_until_a_signal(shell: Shell, client: Client) -> None:
     with shell.running("session", "open", "--ttl", "9", "--keep") as keeping:
         id = int(next(lines_of(keeping)))
         url, left_s = f"http://{client.endpoints[0]}/api/v1/sessions/{id}", []

@@ -363,7 +363,7 @@ class Operator:
 
 
 @pytest.fixture
-def operator(cluster, tmp_path) -> Iterator[Operator]:
+def operator(front_only, cluster, tmp_path) -> Iterator[Operator]:
     seed = int(os.environ.get("SEED") or random.randrange(10**6))
     print(f"SEED={seed}")
     chance, over = random.Random(seed), threading.Event()

@@ -78,6 +78,7 @@ def test_a_crash_is_noticed_through_a_proxy(cluster: Cluster, tmp_path, how, kin
 
 
 @pytest.mark.ci
+@pytest.mark.usefixtures("front_only")
 def test_a_node_that_wakes_up_does_not_remove_a_program_that_has_left_it(cluster: Cluster) -> None:
     first = cluster.leader() % 3 + 1
     other = cluster.endpoints[first % 3]

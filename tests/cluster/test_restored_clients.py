@@ -18,7 +18,6 @@ from coordinator.tools.recovery.new_cluster import force_new_cluster, restore
 from coordinator_client import connect
 from tests.cluster.harness import Cluster
 from tests.eureka.api import JSON, Copy, ask, instances_in, registration
-from tests.support import hosts
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(400)]
@@ -176,7 +175,7 @@ def save(cluster: Cluster, file: Path) -> Path:
     return file
 
 
-@pytest.mark.skipif(hosts.HOST != "front", reason="grpcio's server only supports HTTP/2")
+@pytest.mark.usefixtures("front_only")
 @pytest.mark.parametrize("replace", [from_backup, from_survivor])
 def test_no_client_goes_on_as_before(
     cluster: Cluster, tmp_path: Path, replace: Callable[[Cluster, Path], None]
