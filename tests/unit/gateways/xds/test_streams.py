@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections import deque
 
@@ -375,6 +376,21 @@ async def test_grpc_js_keeps_its_lists_on_a_node_that_is_behind(outage):
     await stream.ask("a", version_info="1")
     await stream.ask("a", "b", type_url=CLUSTER)
     assert await waiting(stream) == {"b"}
+
+
+async def test_a_node_that_falls_behind_does_not_empty_a_list_that_it_gave_grpc_js(outage):
+    stream = outage.stream(agent=clients.JS)
+    await stream.ask("a")
+    assert await stream.ports("a") == [1]
+    bus = outage.bus
+    bus.held = True
+    adding = asyncio.create_task(outage.add("a", 3))
+    await until(lambda: len(bus.log) > bus.committed)
+    bus.make_stale(1, behind=True)
+    bus.held = False
+    bus.commit()
+    await asyncio.gather(adding, return_exceptions=True)
+    assert await stream.ports("a") == [1, 3]
 
 
 async def test_a_new_target_of_grpc_js_waits_while_its_node_is_behind(outage):
