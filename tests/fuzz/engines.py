@@ -20,7 +20,7 @@ from tests.unit.consensus.toy import ToyApplication
 STEPS_MAX = 30
 HUGE = 1 << 62
 STOPS = re.compile(
-    r"both lead term|committed entry \d+ is of term|would overwrite entry|of a kind that this version"
+    r"both lead term|lacks entry \d+, or has another one|of a kind that this version"
     r"|a configuration in the log can't be read|leader's snapshot has [\d.]+ \w+|this member was removed"
 )
 """The only reasons for which an engine may stop: conflicting histories, or another version."""
@@ -236,6 +236,8 @@ def seeds() -> list[bytes]:
     follow = bytes([200, 0, 1, 18, 4, 0, 1, 2, 1, 2, 40, 41])
     acked = bytes([28, 0, 12, 0, 100, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0])
     chunk = bytes([100, 0, 1, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0])
+    # Two members send different entries with the same index and term.
+    forked = bytes.fromhex("c80001120400010201022829c80201022829c80001120400010201022829")
     return [
         b"".join(steps) * 3,
         follow * 4,
@@ -244,6 +246,7 @@ def seeds() -> list[bytes]:
         bytes(range(256)),
         bytes(255 - number for number in range(256)),
         acked + follow * 2 + chunk,
+        forked,
     ]
 
 
