@@ -280,6 +280,19 @@ def test_nothing_is_unfinished_or_contains_paths_of_a_machine() -> None:
     report(complaints)
 
 
+def test_no_simple_queue_is_read_with_a_timeout() -> None:
+    """Before Python 3.13, its `get` waits for ever if the timeout passes while the thread does not sleep in it."""
+    report(
+        [
+            f"{source.name}: the timeout of {name}.get is unreliable: use queue.Queue, or the client's Mailbox"
+            for source in sources()
+            if "SimpleQueue" in source.text
+            for name in re.findall(r"(\w+)(?::[^=\n]*)? = (?:queue\.)?SimpleQueue", source.text)
+            if re.search(rf"\b{name}\.get\([^)]", source.text)
+        ]
+    )
+
+
 def test_nothing_runs_code_from_data() -> None:
     remedy = "decode with msgspec or protobuf into typed values"
     imports = [

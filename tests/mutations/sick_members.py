@@ -272,8 +272,8 @@ MUTATIONS = [
     of_consensus(
         "the-loop-waits-only-briefly-for-a-sync",
         "engine/durability",
-        "self._outcomes.get(timeout=wait_s)",
-        "self._outcomes.get()",
+        "job.ended.acquire(timeout=wait_s)",
+        "job.ended.acquire()",
         "durability",
     ),
     of_node(

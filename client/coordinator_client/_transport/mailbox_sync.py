@@ -1,9 +1,15 @@
-"""How threads wait for each other. A signal handler can leave a `threading.Event` locked, but not these."""
+"""How threads wait for each other.
+
+The standard classes don't suffice. A signal handler can leave a `threading.Event` or a `queue.Queue` locked. Before
+Python 3.13, a `queue.SimpleQueue` waits for ever if its timeout passes during a handler, or while the wait begins.
+"""
 
 from __future__ import annotations
 
-import queue
+import math
 import threading
+import time
+from collections import deque
 from typing import Generic, TypeVar
 
 from coordinator_client._process import forks, signals
@@ -12,30 +18,65 @@ from coordinator_client._shared import validation
 Item = TypeVar("Item")
 
 
+class _Waiters:
+    """Threads that wait, each on a lock of its own."""
+
+    def __init__(self) -> None:
+        self._locks: dict[threading.Lock, None] = {}
+
+    def wait(self, ready: object, timeout_s: float) -> bool:
+        """Waits for `wake`, unless `ready` is true; returns False after the timeout."""
+        timeout_s = -1 if timeout_s > threading.TIMEOUT_MAX else max(0.0, timeout_s)
+        lock = threading.Lock()
+        lock.acquire()
+        try:
+            self._locks[lock] = None
+            if ready:
+                return True
+            if signals.interruptible():
+                return signals.lends(lambda: lock.acquire(timeout=timeout_s))
+            return lock.acquire(timeout=timeout_s)
+        finally:
+            self._locks.pop(lock, None)
+
+    def wake(self) -> None:
+        """Wakes all. If a handler's exception interrupts this, the caller repeats it."""
+        for lock in self._locks.copy():
+            try:
+                if lock.locked():
+                    lock.release()
+            except RuntimeError:
+                # Another thread has just released it.
+                signals.pass_on()
+
+
 class Mailbox(Generic[Item]):
     """An unbounded queue with one reader."""
 
     def __init__(self) -> None:
-        self._queue: queue.SimpleQueue[Item] = queue.SimpleQueue()
+        self._items: deque[Item] = deque()
+        self._waiters = _Waiters()
 
     def __len__(self) -> int:
-        return self._queue.qsize()
+        return len(self._items)
 
     def put(self, item: Item) -> None:
         """Adds an item; never waits."""
-        self._queue.put(item)
+        try:
+            self._items.append(item)
+            self._waiters.wake()
+        except BaseException:
+            self._waiters.wake()
+            raise
 
     def next(self, timeout_s: float | None = None) -> Item:
         """Removes and returns the next item; raises TimeoutError."""
-        if timeout_s is not None:
-            timeout_s = min(max(0.0, timeout_s), threading.TIMEOUT_MAX)
-        try:
-            if self._queue.empty() and signals.interruptible():
-                return signals.lends(lambda: self._queue.get(timeout=timeout_s))
-            return self._queue.get(timeout=timeout_s)
-        except queue.Empty:
-            signals.pass_on()
-            raise TimeoutError from None
+        deadline_s = math.inf if timeout_s is None else time.monotonic() + timeout_s
+        while not self._items:
+            woken = self._waiters.wait(self._items, deadline_s - time.monotonic())
+            if not (woken or self._items):
+                raise TimeoutError
+        return self._items.popleft()
 
 
 class Flag:
@@ -48,7 +89,7 @@ class Flag:
 
     def restart_in_child(self) -> None:
         """See `forks`."""
-        self._waiters: dict[Mailbox[bool], None] = {}
+        self._waiters = _Waiters()
 
     def is_set(self) -> bool:
         """Whether it is set."""
@@ -61,14 +102,10 @@ class Flag:
         """Sets it, which wakes all that wait for it."""
         try:
             self._set = True
-            self._wake()
+            self._waiters.wake()
         except BaseException:
-            self._wake()
+            self._waiters.wake()
             raise
-
-    def _wake(self) -> None:
-        for waiter in self._waiters.copy():
-            waiter.put(True)
 
     def clear(self) -> None:
         """Unsets it."""
@@ -78,12 +115,4 @@ class Flag:
         """Waits until it is set, at most `timeout_s` seconds; returns whether it is."""
         if timeout_s is not None:
             validation.wait(timeout_s)
-        waiter: Mailbox[bool] = Mailbox()
-        try:
-            self._waiters[waiter] = None
-            return self._set or waiter.next(timeout_s)
-        except TimeoutError:
-            signals.pass_on()
-            return self._set
-        finally:
-            self._waiters.pop(waiter, None)
+        return self._waiters.wait(self, math.inf if timeout_s is None else timeout_s) or self._set

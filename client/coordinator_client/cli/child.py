@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import math
-import queue
 import signal
 import threading
 import time
@@ -17,6 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from coordinator_client import errors
 from coordinator_client._process import clock
+from coordinator_client._transport.mailbox_sync import Mailbox
 from coordinator_client.cli import group_signals, job_control
 from coordinator_client.cli.job import Job, started
 from coordinator_client.cli.job_control import JobControl
@@ -77,7 +77,7 @@ class Child:
         self._kill_after_s = kill_after_s
         self._remaining_s = remaining_s
         self._notice_s = notice_s
-        self._signals = queue.SimpleQueue[int]()
+        self._signals = Mailbox[int]()
         self._group_signals = group_signals.GroupSignals()
         self._received: set[int] = set()
         self._fatal_signal = 0
@@ -106,8 +106,8 @@ class Child:
         ):
             while not job.has_ended():
                 self._step(job, control)
-        while not self._signals.empty():
-            self._received.add(self._signals.get())
+        while self._signals:
+            self._received.add(self._signals.next())
         code = -signal.SIGKILL if job.code is None else job.code
         if -code in self._received or (control is not None and control.interrupted):
             self._fatal_signal = -code
@@ -135,8 +135,8 @@ class Child:
 
     def _step(self, job: Job, control: JobControl | None) -> None:
         try:
-            self._forward(self._signals.get(timeout=POLL_S), job, control)
-        except queue.Empty:
+            self._forward(self._signals.next(POLL_S), job, control)
+        except TimeoutError:
             self._group_signals.expire()
         stopped_by = job.poll()
         resume = control and stopped_by and control.follow_stop(stopped_by)

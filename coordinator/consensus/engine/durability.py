@@ -12,8 +12,8 @@ import contextlib
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor
-from queue import Empty, SimpleQueue
-from threading import Thread
+from queue import SimpleQueue
+from threading import Lock, Thread
 from time import perf_counter
 from typing import Any, NamedTuple
 
@@ -253,6 +253,27 @@ class _Job(NamedTuple):
     call: Callable[[], Any]
 
 
+class _AwaitedJob:
+    """A call for which the loop blocks. It does so on a lock: before Python 3.13, `SimpleQueue` can miss a timeout."""
+
+    def __init__(self, call: Callable[[], None]) -> None:
+        self._call = call
+        self._error: Exception | None = None
+        self.ended = Lock()
+        self.ended.acquire()
+
+    def run(self) -> None:
+        try:
+            self._call()
+        except Exception as error:
+            self._error = error
+        self.ended.release()
+
+    def raise_error(self) -> None:
+        if self._error is not None:
+            raise self._error
+
+
 class JournalThread(Executor):
     """One thread that runs calls in order.
 
@@ -261,9 +282,7 @@ class JournalThread(Executor):
     """
 
     def __init__(self) -> None:
-        self._jobs: SimpleQueue[_Job | Callable[[], None] | None] = SimpleQueue()
-        self._outcomes: SimpleQueue[Exception | None] = SimpleQueue()
-        """Of the calls of `run_within`."""
+        self._jobs: SimpleQueue[_Job | _AwaitedJob | None] = SimpleQueue()
         self._thread: Thread | None = None
 
     def submit(self, call: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
@@ -275,17 +294,14 @@ class JournalThread(Executor):
 
     def run_within(self, wait_s: float, call: Callable[[], None]) -> asyncio.Future[None] | None:
         """Blocks until a call has ended, and raises its error. If it takes longer, returns a future for its end."""
-        self._put(call)
-        try:
-            outcome = self._outcomes.get(timeout=wait_s)
-        except Empty:
-            return asyncio.get_running_loop().run_in_executor(
-                self, lambda: _raise(self._outcomes.get())
-            )
-        _raise(outcome)
+        job = _AwaitedJob(call)
+        self._put(job)
+        if not job.ended.acquire(timeout=wait_s):
+            return asyncio.get_running_loop().run_in_executor(self, job.raise_error)
+        job.raise_error()
         return None
 
-    def _put(self, job: _Job | Callable[[], None]) -> None:
+    def _put(self, job: _Job | _AwaitedJob) -> None:
         if self._thread is None:
             self._thread = Thread(target=self._work, name="journal", daemon=True)
             self._thread.start()
@@ -299,13 +315,8 @@ class JournalThread(Executor):
 
     def _work(self) -> None:
         while (job := self._jobs.get()) is not None:
-            if not isinstance(job, _Job):
-                try:
-                    job()
-                except Exception as error:
-                    self._outcomes.put(error)
-                else:
-                    self._outcomes.put(None)
+            if isinstance(job, _AwaitedJob):
+                job.run()
                 continue
             # Raised if the loop is closed: then no one waits for the result.
             with contextlib.suppress(RuntimeError):
@@ -315,11 +326,6 @@ class JournalThread(Executor):
                     job.loop.call_soon_threadsafe(_fail, job.ended, error)
                 else:
                     job.loop.call_soon_threadsafe(_fulfil, job.ended, result)
-
-
-def _raise(error: Exception | None) -> None:
-    if error is not None:
-        raise error
 
 
 def _fulfil(ended: asyncio.Future[Any], result: Any) -> None:

@@ -110,7 +110,7 @@ class Trees:
         self._source_root, self._root = roots
         self._overwrites = overwrites
         self.source, self.target, self.blind_spots = source.name, target.name, writer.blind_spots
-        self._changed: queue.SimpleQueue[str | Ensemble] = queue.SimpleQueue()
+        self._changed: queue.Queue[str | Ensemble] = queue.Queue()
         """Paths from events, or the side that has lost its connection, and with it watches or ephemeral znodes."""
         self._watch = self._notice if follows else None
         self._known: set[str] = set()

@@ -125,7 +125,7 @@ def test_a_session_moves_to_another_node(stage_thread: StageThread, blocking: Cl
 
 
 def test_a_lost_session_is_reported_once(blocking: Client) -> None:
-    reported: queue.SimpleQueue[Session] = queue.SimpleQueue()
+    reported: queue.Queue[Session] = queue.Queue()
     with blocking.session(2, on_lost=reported.put) as session:
         blocking.close_session(session.id)
         assert session.lost.wait(WAIT_S)

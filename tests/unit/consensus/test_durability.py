@@ -498,6 +498,17 @@ async def test_a_sync_for_which_the_loop_waits_overtakes_no_call() -> None:
     assert seen == ["record", "sync"]
 
 
+@pytest.mark.timeout(30)
+async def test_the_wait_for_a_sync_ends_if_its_time_passes_while_it_begins() -> None:
+    thread, disk = JournalThread(), threading.Semaphore(0)
+    for _ in range(2000):
+        unfinished = thread.run_within(1e-9, disk.acquire)
+        assert not unfinished.done()
+        disk.release()
+        await unfinished
+    thread.shutdown()
+
+
 async def test_the_journal_thread_returns_exceptions_and_continues() -> None:
     thread, loop = JournalThread(), asyncio.get_running_loop()
 
