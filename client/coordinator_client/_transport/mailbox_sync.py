@@ -33,6 +33,9 @@ class _Waiters:
             self._locks[lock] = None
             if ready:
                 return True
+            if not timeout_s:
+                # Under gevent, this form lets other greenlets run, and is allowed in the hub.
+                return lock.acquire(blocking=False)
             if signals.interruptible():
                 return signals.lends(lambda: lock.acquire(timeout=timeout_s))
             return lock.acquire(timeout=timeout_s)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import signal
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -71,3 +73,21 @@ def test_no_item_of_several_writers_is_missed():
         seen[writer].append(number)
         answers[writer].put(None)
     assert seen == [list(range(500))] * 4
+
+
+POLLS_UNDER_GEVENT = """
+import gevent.monkey
+gevent.monkey.patch_all()
+from coordinator_client._transport.mailbox_sync import Flag
+
+flag = Flag()
+gevent.get_hub().loop.run_callback(lambda: print(flag.wait(0)))
+gevent.spawn(flag.set)
+while not flag.wait(0):
+    pass
+"""
+
+
+@pytest.mark.ci
+def test_under_gevent_polling_works_in_the_hub_and_lets_others_run():
+    assert subprocess.check_output([sys.executable, "-c", POLLS_UNDER_GEVENT]) == b"False\n"
