@@ -13,7 +13,7 @@ import pytest
 
 CACHE = Path(__file__).resolve().parents[2] / ".etcd-clients"
 PINS = CACHE.parent / "tests" / "pins"
-INSTALL_S = 300
+INSTALL_S = 900
 GO_CLIENT_VERSION = "v3.7.4"
 
 

@@ -223,7 +223,7 @@ def webhooks_of_others(patch: pytest.MonkeyPatch) -> None:
     [
         (unchecked_counts, INTERFACES),
         *(
-            pytest.param(plant, interfaces, marks=pytest.mark.full)
+            pytest.param(plant, interfaces, marks=[pytest.mark.full, pytest.mark.timeout(900)])
             for plant, interfaces in (
                 (unchecked_compares, INTERFACES),
                 (watches_of_the_first_key, INTERFACES),

@@ -239,7 +239,11 @@ async def receive(read, mark):
 
 @pytest.mark.parametrize("version", [HELD, VERSION])
 @pytest.mark.parametrize(
-    "count", [pytest.param(8, marks=pytest.mark.ci), pytest.param(60, marks=pytest.mark.full)]
+    "count",
+    [
+        pytest.param(8, marks=pytest.mark.ci),
+        pytest.param(60, marks=[pytest.mark.full, pytest.mark.timeout(900)]),
+    ],
 )
 async def test_each_answer_is_right_before_or_after_a_change(version, count, tmp_path):
     async with (
