@@ -8,10 +8,8 @@ from dataclasses import dataclass
 
 from coordinator_client import aio
 
-SESSION_TTL_S = 20.0
-"""Much longer than faults leave three nodes without a leader."""
-SESSION_TTL_S_MANY = 40.0
-"""For more nodes. Five need up to 18 s to restart on two cores, and a session survives two thirds of its TTL."""
+SESSION_TTL_S = 40.0
+"""On two cores, restarts leave a cluster without a leader for up to 18 s. A session survives two thirds of its TTL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,9 +81,7 @@ class KeptSession:
         self.key = f"/sessions/{number}"
         turn = number % len(endpoints)
         self._client = aio.connect([*endpoints[turn:], *endpoints[:turn]], shuffle=False)
-        self._session = self._client.session(
-            ttl=SESSION_TTL_S_MANY if len(endpoints) > 3 else SESSION_TTL_S
-        )
+        self._session = self._client.session(ttl=SESSION_TTL_S)
 
     async def open(self) -> None:
         await self._session.open()
