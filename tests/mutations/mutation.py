@@ -57,7 +57,10 @@ def run_mutated(mutation: Mutation, folder: Path) -> str | None:
     for marks in ("not ci", "ci"):
         try:
             result = _run_tests(mutation, folder, marks)
-        except subprocess.TimeoutExpired:
+        except subprocess.TimeoutExpired as expired:
+            # A test that fails by its timeout may leave threads behind, for which pytest then waits without a limit.
+            if re.search(rb"^[.sx]*F", expired.stdout or b"", re.MULTILINE):
+                return None
             return f"{mutation.name}: its tests did not end within {TIMEOUT_S} s"
         if result.returncode not in (ExitCode.OK, ExitCode.NO_TESTS_COLLECTED):
             break

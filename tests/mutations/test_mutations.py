@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import subprocess
 import zlib
 from dataclasses import replace
 from pathlib import Path
@@ -74,6 +75,18 @@ def test_a_missing_text_is_reported() -> None:
     problem = problem_of(gone)
     assert problem is not None
     assert gone.file in problem
+
+
+@pytest.mark.parametrize(
+    ("output", "detected"),
+    [(None, False), (b"..", False), (b".E", False), (b"F", True), (b".. [ 50%]\n.sF", True)],
+)
+def test_a_run_that_hangs_detects_only_after_a_failure(output, detected, monkeypatch, tmp_path):
+    def hang(*_):
+        raise subprocess.TimeoutExpired("pytest", 1, output)
+
+    monkeypatch.setattr("tests.mutations.mutation._run_tests", hang)
+    assert (run_mutated(MUTATIONS[0], tmp_path) is None) == detected
 
 
 @pytest.mark.full
