@@ -334,7 +334,7 @@ async def test_java_keeps_newer_routes(outage):
     for type_url in (LISTENER, CLUSTER):
         await stream.ask("a", type_url=type_url, version_info="1000")
     assert "a" in await stream.next(CLUSTER)
-    # If both requests arrived together, the routes would follow the clusters.
+    # Routes that are sent too early may also follow the first clusters.
     await stream.ask("a", "b", type_url=CLUSTER, version_info="1000")
     assert "b" in await stream.next(CLUSTER)
     outage.bus.make_current(1)
