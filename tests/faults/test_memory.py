@@ -7,6 +7,7 @@ import json
 import os
 import signal
 from collections import Counter
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from pathlib import Path
@@ -22,10 +23,12 @@ from tests.faults import census
 from tests.faults.churn import VISITS, WAIT_S
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(2400)]
 
-PHASES = 4
+PHASES_MIN = 4
 """The first one fills history and caches."""
+PHASES_MAX = 8
+"""A cache that is emptied when it is full has four rising sizes in one of 24 runs, but eight in one of 40,320."""
 ROUNDS = int(os.environ.get("ROUNDS", "50"))
 """How often each interface of each node is visited in a phase."""
 GROWTH_MIB_MAX = 1.0
@@ -78,6 +81,19 @@ def least_growth(values: list[float]) -> float:
     return min(after - before for before, after in pairwise(values))
 
 
+def growing(phases: list[list[Memory]]) -> Iterator[str]:
+    """Describes what has grown in every phase."""
+    for number, of_node in enumerate(zip(*phases, strict=True), 1):
+        resident = [round(each.resident_mib, 1) for each in of_node]
+        if least_growth(resident) > GROWTH_MIB_MAX:
+            yield f"n{number}, MiB: {resident}"
+        for owner in of_node[-1].references:
+            counts = [each.references[owner] for each in of_node]
+            # One reference that is left of each visit to one interface is enough.
+            if least_growth(counts) >= 0.8 * ROUNDS:
+                yield f"n{number}, references of {owner}: {counts}"
+
+
 def test_memory_levels_off(tmp_path, monkeypatch):
     for name, value in SETTINGS.items():
         monkeypatch.setenv(f"COORDINATOR_{name}", str(value))
@@ -87,20 +103,12 @@ def test_memory_levels_off(tmp_path, monkeypatch):
     with contextlib.closing(Cluster(tmp_path / "cluster", launch.spawn)) as cluster:
         cluster.start()
         cluster.wait_accounts()
-        for phase in range(PHASES):
+        for phase in range(PHASES_MAX):
             churn(cluster, phase)
             phases.append([memory_of(node.pid, tmp_path) for node in cluster.nodes])
-    growing = []
-    for number, of_node in enumerate(zip(*phases, strict=True), 1):
-        resident = [round(each.resident_mib, 1) for each in of_node]
-        print(
-            f"n{number}: {resident} MiB, {[each.references.total() for each in of_node]} references"
-        )
-        if least_growth(resident) > GROWTH_MIB_MAX:
-            growing.append(f"n{number}, MiB: {resident}")
-        for owner in of_node[-1].references:
-            counts = [each.references[owner] for each in of_node]
-            # One reference that is left of each visit to one interface is enough.
-            if least_growth(counts) >= 0.8 * ROUNDS:
-                growing.append(f"n{number}, references of {owner}: {counts}")
-    assert not growing, "\n".join(growing)
+            print(
+                [f"{m.resident_mib:.1f} MiB, {m.references.total()} references" for m in phases[-1]]
+            )
+            if len(phases) >= PHASES_MIN and not any(growing(phases)):
+                break
+    assert not any(growing(phases)), "\n".join(growing(phases))
