@@ -79,7 +79,7 @@ def _nursery(number: int) -> subprocess.Popen[bytes]:
 
 
 def main() -> None:
-    """Forks a node for each line of standard input, and prints its pid."""
+    """Forks a node for each line of standard input, and prints its pid. Kills those that are left at its end."""
     # These are imported here because tests that use nodes need neither. The command itself imports the server only when
     # it serves.
     with quick_imports():
@@ -90,14 +90,19 @@ def main() -> None:
 
     # So that no ended node remains as a zombie.
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    nodes = {}
     while line := sys.stdin.buffer.readline():
         if pid := os.fork():
+            nodes[pid] = launch.identity(pid)
             os.write(1, b"%d\n" % pid)
         else:
             birth = json.loads(line)
             if birth["namespace"]:
                 _enter(birth["namespace"])
             become_node(birth["arguments"], birth["settings"], birth["log"])
+    for pid, started in nodes.items():
+        if started and launch.identity(pid) == started:
+            launch.send(pid, signal.SIGKILL)
 
 
 def become_node(arguments: Sequence[str], settings: dict[str, str], log: str) -> NoReturn:

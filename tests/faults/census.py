@@ -9,6 +9,8 @@ import json
 import os
 import signal
 import sys
+import threading
+import time
 from collections import Counter, OrderedDict, defaultdict, deque
 from pathlib import Path
 from types import ModuleType
@@ -90,7 +92,15 @@ def report(*_: object) -> None:
             os._exit(0)
 
 
+def end_with(parent: int) -> None:
+    """Ends the node if the test is killed."""
+    while os.getppid() == parent:
+        time.sleep(1)
+    os._exit(1)
+
+
 def main() -> None:
+    threading.Thread(target=end_with, args=[os.getppid()], daemon=True).start()
     lru_cache = functools.lru_cache
 
     def small_cache(maxsize=SMALL, typed=False):
