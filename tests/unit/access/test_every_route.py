@@ -476,6 +476,6 @@ async def test_nothing_changes_for_another_team(run):
             await use_every_route(teams, chance, [banks, own, own])
             await idle(PERIOD_S)
             assert await view(teams) == before, f"SEED={seed}"
-        assert teams.catalog.service("shop") or teams.catalog.emptied(), (
-            "shop's writes had no effect"
+        assert "shop" in (*teams.catalog.services(), *teams.catalog.emptied()), (
+            f"SEED={seed}: shop's writes had no effect"
         )
