@@ -16,6 +16,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import cache, partial
 from pathlib import Path
 from typing import NoReturn
@@ -94,7 +95,8 @@ def main() -> None:
     while line := sys.stdin.buffer.readline():
         if pid := os.fork():
             nodes[pid] = launch.identity(pid)
-            os.write(1, b"%d\n" % pid)
+            with suppress(BrokenPipeError):  # The tests were killed meanwhile.
+                os.write(1, b"%d\n" % pid)
         else:
             birth = json.loads(line)
             if birth["namespace"]:
