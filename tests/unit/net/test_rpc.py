@@ -28,10 +28,8 @@ async def test_a_call_without_deadline_gets_the_default() -> None:
         < deadline_of(cast(Call, Fixed(now + 1)), Timing(request_timeout_ms_default=5_000))
         < now + 1
     )
-    assert (
-        deadline_of(cast(Call, Fixed(now + 100)), Timing(request_timeout_ms_default=5_000))
-        == now + 99.9
-    )
+    distant = deadline_of(cast(Call, Fixed(now + 100)), Timing(request_timeout_ms_default=5_000))
+    assert distant - now == pytest.approx(99.9)
 
 
 def test_errors_name_the_field_and_the_limit() -> None:
