@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 import structlog
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, Phase, settings
 
 import tests.support.cheap_passwords  # noqa: F401
 from tests.support.thoroughness import share
@@ -30,6 +30,10 @@ settings.register_profile(
     derandomize=bool(os.environ.get("SEED")),
 )
 settings.load_profile("coordinator")
+# Any failing example detects a mutation, and shrinking it can take minutes.
+settings.register_profile(
+    "mutations", settings.get_profile("coordinator"), phases=[Phase.explicit, Phase.generate]
+)
 
 # structlog's own format of tracebacks takes 50 ms for each.
 structlog.configure(

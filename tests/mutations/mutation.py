@@ -66,10 +66,15 @@ def run_mutated(mutation: Mutation, folder: Path) -> str | None:
             break
     else:
         return f"{mutation.name} survived: {mutation.tests} don't detect it; add a test"
-    # In the second case, tests/conftest.py ended a test that ignored its timeout.
-    detected = re.search(r"\d+ failed", result.stdout) or "Timeout (" in result.stderr
-    if result.returncode != 1 or not detected:
-        return f"{mutation.name}: its tests could not be run:\n{result.stdout}{result.stderr}"
+    # tests/conftest.py ended a test that ignored its timeout. The exit status varies, because faulthandler can crash
+    # while it prints the stack of a running thread.
+    if "Timeout (" in result.stderr:
+        return None
+    if result.returncode != ExitCode.TESTS_FAILED or not re.search(r"\d+ failed", result.stdout):
+        return (
+            f"{mutation.name}: its tests could not be run (exit status {result.returncode}):\n"
+            f"{result.stdout}{result.stderr}"
+        )
     return None
 
 
@@ -82,6 +87,7 @@ def _run_tests(mutation: Mutation, folder: Path, marks: str) -> subprocess.Compl
     mutated_s = modified_s - next(_ages_s)
     os.utime(path, (mutated_s, mutated_s))
     command = [sys.executable, "-m", "pytest", "-q", "-x", "--timeout=30", "--tb=line"]
+    command += ["--hypothesis-profile=mutations"]
     command += ["-p", "no:cacheprovider", "-p", "no:xdist", "-m", marks, *mutation.tests.split()]
     ignored = ("PYTEST", "PYTHONDONTWRITEBYTECODE", "SKIPS_FAIL")
     environment = {k: v for k, v in os.environ.items() if not k.startswith(ignored)}

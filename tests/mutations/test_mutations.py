@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import signal
 import subprocess
 import zlib
 from dataclasses import replace
@@ -86,6 +87,24 @@ def test_a_run_that_hangs_detects_only_after_a_failure(output, detected, monkeyp
         raise subprocess.TimeoutExpired("pytest", 1, output)
 
     monkeypatch.setattr("tests.mutations.mutation._run_tests", hang)
+    assert (run_mutated(MUTATIONS[0], tmp_path) is None) == detected
+
+
+@pytest.mark.parametrize(
+    ("status", "stdout", "stderr", "detected"),
+    [
+        (1, "1 failed", "", True),
+        (1, "1 error", "", False),
+        (1, "..", "Timeout (0:00:45)!", True),
+        (-signal.SIGSEGV, "..", "Timeout (0:00:45)!", True),
+        (-signal.SIGSEGV, "..", "", False),
+    ],
+)
+def test_a_run_that_ends_detects_only_by_a_failure_or_a_timeout(
+    status, stdout, stderr, detected, monkeypatch, tmp_path
+):
+    result = subprocess.CompletedProcess("pytest", status, stdout, stderr)
+    monkeypatch.setattr("tests.mutations.mutation._run_tests", lambda *_: result)
     assert (run_mutated(MUTATIONS[0], tmp_path) is None) == detected
 
 
