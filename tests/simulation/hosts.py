@@ -317,7 +317,10 @@ class Hosts:
             sick = host.disk.slowness > 1 or host.sick_until > self.loop.now - STOP_S_MAX
             if not life.frozen and not sick:
                 self.violations.append(f"n{host.peer.id} did not stop within {STOP_S_MAX} s")
+            wanted = host.wanted
             self.kill(host, power=False)
+            if wanted:
+                self.boot(host)
 
     def _gone(self, host: Host, life: Life) -> None:
         life.end()
