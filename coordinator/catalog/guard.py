@@ -2,10 +2,10 @@
 
 If most instances of a service stop sending keep-alives, the likely reason is the network, or a cluster that is cut off.
 So before a leader lets sessions expire, it counts for each service that they registered how many instances the service
-lost within the window because keep-alives stopped, relative to the most that it had in that time. If the share is above
-the limit, the instances are kept for another window, under a session of the cluster's own, and their states become
-`critical` and `guarded`. When that session ends, they are deleted. A program that registers again takes its instance
-back.
+lost within the window because keep-alives stopped, relative to the most that it had in that time. It adds those that
+are overdue, and so acts before the first removal. If the share is above the limit, the instances that served
+(`fitness`) are kept for another window, under a session of the cluster's own, and their states become `critical` and
+`guarded`. When that session ends, they are deleted. A program that registers again takes its instance back.
 
 A session that is closed on purpose does not count, and neither does an instance that was replaced. Keys that are no
 instances are never kept.
@@ -13,9 +13,10 @@ instances are never kept.
 
 from __future__ import annotations
 
+import math
 import secrets
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
@@ -25,6 +26,7 @@ import msgspec
 import structlog
 
 from coordinator.catalog.encoding import encode_state
+from coordinator.catalog.fitness import Fitness, fitness_of, status_of
 from coordinator.catalog.instances import (
     DEFINITIONS,
     ROOT,
@@ -34,12 +36,13 @@ from coordinator.catalog.instances import (
     parse_state,
     split_key,
 )
-from coordinator.node.sessions.expiry import Inheritance
+from coordinator.node.sessions.expiry import Inheritance, Overdue
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Heir, Keep, Range, Selector
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM_PREFIX, Cause, KeyValue, is_system
 from coordinator.state.results import RangeResult
+from coordinator.state.view import with_prefix
 from coordinator.work.jobs import PART_SESSIONS, Job, parts
 from coordinator_client._shared.service_rules import OPERATORS_STATUSES
 
@@ -55,6 +58,12 @@ RECOUNT_S = 1.0
 SERVICE_WORK = 10
 """Judging a service takes as long as looking at this many sessions, and at one for each instance that it loses."""
 
+OUTLOOK_S_PER_INSTANCE = 0.001
+OUTLOOK_S_MAX = 0.5
+"""How long the result of looking ahead is used, so that not each expiry in a series reads the whole service."""
+
+_HEIR_OF = f"{SYSTEM_PREFIX}guard"
+"""In the metadata of a session of the guard: the name of the service."""
 _CAUSES = {
     Cause.CONNECTION_LOST: "its connection was lost",
     Cause.SESSION_EXPIRED: "its session expired",
@@ -83,6 +92,28 @@ class Rule(msgspec.Struct, frozen=True):
     instances_min: int
     """Services with fewer instances are not guarded."""
 
+    def is_exceeded(self, lost: int, of: int) -> bool:
+        """Returns whether a loss is more than the share."""
+        return lost * 100 > self.share_percent * of
+
+
+@dataclass
+class _Outlook:
+    """The instances of a service that were not recorded as lost, but are, or are likely to be next."""
+
+    until_s: float = -math.inf
+    """Until when it is used."""
+    lost: int = 0
+    """The losses within the window when it was made. Some of `missing` may have been added to them since."""
+    missing: int = 0
+    """Instances that are overdue, or that an earlier leader has kept."""
+    draining: int = 0
+    """Those of the overdue ones that are draining."""
+    successors: int = 0
+    """Instances that are in contact, and were created after the first of the others had become overdue."""
+    any_served: bool = False
+    """Whether an overdue instance served."""
+
 
 @dataclass
 class _Service:
@@ -99,6 +130,9 @@ class _Service:
     """Instances that still exist, but whose sessions are about to end."""
     counted_at: float = float("-inf")
     window_ms: int = 0
+    outlook: _Outlook = field(default_factory=_Outlook)
+    served_at: float = -math.inf
+    """When the guard last decided to keep an instance that is known to have served."""
 
     def recount(self, is_kept: Callable[[str], bool], now_s: float) -> Job:
         """Finds the kept instances again. Those that are added to `kept` while it pauses stay there."""
@@ -134,11 +168,27 @@ class _Service:
 
 
 @dataclass(frozen=True)
+class _Loss:
+    """The instances that a service loses at one time."""
+
+    name: str
+    service: _Service
+    rule: Rule
+    instances: list[tuple[int, str]]
+    """Their sessions and ids."""
+    at_s: float
+    lost: int
+    """How many the service has lost within the window, with these."""
+    peak: int
+    """The most that it had within the window."""
+
+
+@dataclass(frozen=True)
 class _Decision:
     """The decision about sessions that expire at the same time."""
 
-    guarded: set[str] = field(default_factory=set)
-    """The names of the services whose instances are kept."""
+    kept: set[tuple[str, str]] = field(default_factory=set)
+    """Service and id of the instances that are kept."""
     open: dict[str, dict[tuple[int, str], None]] = field(default_factory=dict)
     """Session and id of the instances, by the services that are not judged yet. An instance may change its session."""
 
@@ -167,8 +217,8 @@ class Guard:
         """By the id of the session."""
         self._cleaned_at = float("-inf")
 
-    def judge(self, state: StateMachine, ids: Iterable[int], now_s: float) -> Iterator[int]:
-        """Decides which of the services that these sessions registered are guarded now."""
+    def judge(self, state: StateMachine, ids: Iterable[int], now_s: float, overdue: Overdue) -> Job:
+        """Decides which instances of these sessions are kept."""
         self._drop_old(now_s)
         decision = _Decision()
         for session_id in ids:
@@ -186,12 +236,14 @@ class Guard:
                 if now_s - known.counted_at > RECOUNT_S:
                     yield from known.recount(partial(_is_kept, state, service), now_s)
                 yield from known.drop_old_losses(now_s)
-            instances = [id for _, id in decision.open[service]]
-            if instances and self._is_guarded(state, service, rule, instances, now_s):
-                decision.guarded.add(service)
+            instances = list(decision.open[service])
+            loss = self._record(state, service, rule, instances, now_s) if instances else None
             del decision.open[service]
-            if instances:
-                yield SERVICE_WORK + len(instances)
+            if loss is None:
+                continue
+            yield SERVICE_WORK + len(instances)
+            if rule.window_ms and loss.peak >= rule.instances_min:
+                yield from self._judge_loss(state, loss, overdue, decision.kept)
 
     def settled(self, state: StateMachine, id: int) -> None:
         """Takes note that the session has ended, or does not end now."""
@@ -220,30 +272,82 @@ class Guard:
         for name in old:
             del self._services[name]
 
-    def _is_guarded(
-        self, state: StateMachine, name: str, rule: Rule, ids: list[str], now_s: float
-    ) -> bool:
-        """Records that a service loses these instances; returns whether it is guarded."""
+    def _record(
+        self,
+        state: StateMachine,
+        name: str,
+        rule: Rule,
+        instances: list[tuple[int, str]],
+        now_s: float,
+    ) -> _Loss:
+        """Records that a service loses these instances."""
+        ids = [id for _, id in instances]
         new = _Service(counted_at=now_s, window_ms=rule.window_ms)
         service = self._services.setdefault(name, new)
         present = max(_count(state, name) - len(service.kept) - service.ending, len(ids))
         lost, peak = service.lose(ids, present, now_s)
-        guarded = (
-            rule.window_ms > 0
-            and peak >= rule.instances_min
-            and lost * 100 > rule.share_percent * peak
-        )
         service.ending += len(ids)
+        return _Loss(name, service, rule, instances, now_s, lost, peak)
+
+    def _judge_loss(
+        self, state: StateMachine, loss: _Loss, overdue: Overdue, kept: set[tuple[str, str]]
+    ) -> Job:
+        """Decides whether a service is guarded, and adds the instances that it keeps to `kept`."""
+        service, rule, lost, peak = loss.service, loss.rule, loss.lost, loss.peak
+        if loss.at_s >= service.outlook.until_s:
+            service.outlook = yield from self._look_ahead(state, loss, overdue)
+        outlook = service.outlook
+        # Each successor makes up for one loss, as in a rolling deployment.
+        expected, of = (
+            outlook.lost + outlook.missing - outlook.successors,
+            peak - outlook.successors,
+        )
+        exceeded = rule.is_exceeded(lost, peak)
+        guarded = exceeded or (expected > 0 and rule.is_exceeded(expected, of))
         if guarded and not service.guarded:
             log.warning(
                 "a service loses most of its instances; they are kept for a while",
-                service=name,
+                service=loss.name,
                 lost=lost,
+                overdue=outlook.missing,
                 of=peak,
                 window_ms=rule.window_ms,
             )
         service.guarded = guarded
-        return guarded
+        if guarded:
+            # Draining instances are expected to go, so they are no reason to keep each other.
+            drains = exceeded or rule.is_exceeded(expected - outlook.draining, of)
+            yield from _choose(state, loss, drains, overdue, kept)
+
+    def _look_ahead(
+        self, state: StateMachine, loss: _Loss, overdue: Overdue
+    ) -> Generator[int, None, _Outlook]:
+        """A job that looks at all instances of a service."""
+        name, kept, outlook = loss.name, loss.service.kept, _Outlook(lost=loss.lost)
+        count, first_ms, created_ms = 0, math.inf, list[int]()
+        for id, definition in _definitions(state, name):
+            count, work = count + 1, 1
+            written_ms = definition.stamp.time_ms if definition.stamp else 0
+            if (silence := overdue(definition.session)) is not None:
+                first_ms = min(first_ms, silence.overdue_ms)
+                if definition.session not in self._expiring:
+                    outlook.missing += 1
+                    outlook.draining += status_of(state, name, id) == "draining"
+                    if not outlook.any_served:
+                        fitness, work = fitness_of(state, name, id, silence)
+                        outlook.any_served = fitness is Fitness.SERVED
+                work += 1
+            elif id in kept or _is_heir(state, definition.session):
+                first_ms = min(first_ms, written_ms)
+                outlook.missing += id not in kept
+            elif definition.version == 1:
+                created_ms.append(written_ms)
+            yield work
+        for part in parts(created_ms):
+            outlook.successors += sum(each > first_ms for each in part)
+            yield 1 + len(part) // 50
+        outlook.until_s = loss.at_s + min(count * OUTLOOK_S_PER_INSTANCE, OUTLOOK_S_MAX)
+        return outlook
 
     def keep(self, state: StateMachine, ids: Sequence[int], cause: Cause) -> Inheritance:
         """Returns the instances of guarded services, to be kept under new sessions."""
@@ -258,7 +362,7 @@ class Guard:
                 break
             heir = heirs.get(name)
             if heir is None:
-                metadata = ((f"{SYSTEM_PREFIX}guard", name),)
+                metadata = ((_HEIR_OF, name),)
                 window_ms = self._services[name].window_ms
                 heir = heirs[name] = Heir(self._draw(), window_ms, metadata)
             state_key = f"{name}/{STATES}/{id}"
@@ -276,8 +380,31 @@ class Guard:
             if session is None:
                 continue
             for name, id in session.registered:
-                if name in session.decision.guarded:
+                if (name, id) in session.decision.kept:
                     yield session_id, name, id
+
+
+def _choose(
+    state: StateMachine, loss: _Loss, drains: bool, overdue: Overdue, kept: set[tuple[str, str]]
+) -> Job:
+    """Adds the instances that a guarded service keeps to `kept`. `drains`: whether it keeps draining ones."""
+    name, service, doubtful = loss.name, loss.service, []
+    for session_id, id in loss.instances:
+        work = 0
+        if (status := status_of(state, name, id)) in OPERATORS_STATUSES:
+            if drains or status != "draining":
+                kept.add((name, id))
+        elif (silence := overdue(session_id)) is not None:
+            fitness, work = fitness_of(state, name, id, silence)
+            if fitness is Fitness.SERVED:
+                kept.add((name, id))
+                service.served_at = loss.at_s
+            elif fitness is Fitness.DOUBTFUL:
+                doubtful.append((name, id))
+        yield 2 + work
+    # If the checks of all instances failed just before, that was probably the same fault.
+    if not service.outlook.any_served and service.served_at < loss.at_s - service.window_ms / 1000:
+        kept.update(doubtful)
 
 
 def guarded_state(before: KeyValue | None, cause: Cause) -> bytes:
@@ -339,6 +466,25 @@ def _count(state: StateMachine, service: str) -> int:
     prefix = ROOT + f"{service}/{DEFINITIONS}".encode()
     found = state.range(Range(Selector(prefix + b"/", prefix + b"0"), count_only=True))
     return found.count if isinstance(found, RangeResult) else 0
+
+
+def _definitions(state: StateMachine, service: str) -> Iterator[tuple[str, KeyValue]]:
+    """Yields id and definition of a service's instances. It reads them in parts, so the state may change meanwhile."""
+    selector, after = with_prefix(ROOT + f"{service}/{DEFINITIONS}/".encode()), b""
+    while True:
+        page = state.range(Range(selector, limit=PART_SESSIONS, start_after=after), counted=False)
+        kvs = page.kvs if isinstance(page, RangeResult) else ()
+        for kv in kvs:
+            yield kv.key[len(selector.key) :].decode(errors="replace"), kv
+        if len(kvs) < PART_SESSIONS:
+            return
+        after = kvs[-1].key
+
+
+def _is_heir(state: StateMachine, session_id: int) -> bool:
+    """Whether a session is one of the guard's. Those that a restore has made belong to the cluster, too."""
+    session = state.session(session_id)
+    return session is not None and is_system(session) and _HEIR_OF in dict(session.metadata)
 
 
 def _is_kept(state: StateMachine, service: str, id: str) -> bool:

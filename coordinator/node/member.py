@@ -270,6 +270,7 @@ class MemberNode:
             me,
             self.load,
             self._session_jobs,
+            self.clock.now_ms,
             self.measures,
         )
         self.measures.postponements = self._expirer.postponements

@@ -240,7 +240,7 @@ MUTATIONS = [
     of_services(
         "a-repeated-expiry-keeps-its-decision",
         "catalog/guard",
-        "if name in session.decision.guarded:",
+        "if (name, id) in session.decision.kept:",
         "if self._services[name].guarded:",
         "guard",
     ),

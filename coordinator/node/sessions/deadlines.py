@@ -12,16 +12,20 @@ from __future__ import annotations
 import asyncio
 import heapq
 import math
-from collections.abc import Collection, Generator, Iterable, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from itertools import islice
 
 from coordinator.node.health.load import Load
 from coordinator.node.sessions.excuses import NO_ROUTE, ROAMING_TTLS, Excuses, Route
+from coordinator.node.sessions.expiry import Silence
 from coordinator.node.sessions.silences import SilenceNotes
 from coordinator.node.sessions.streams import Streams
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Session, is_system
 from coordinator.work.jobs import PART_SESSIONS, Job, Jobs
+
+OVERDUE_SHARE = 1 / 2
+"""A session is overdue after this share of its TTL without a keep-alive. Clients send one after a third."""
 
 
 class Deadlines:
@@ -30,7 +34,16 @@ class Deadlines:
     All changes go through its methods, except that `Renewer` moves the `ends` of steady sessions itself, for speed.
     """
 
-    def __init__(self, state: StateMachine, streams: Streams, load: Load, jobs: Jobs) -> None:
+    def __init__(
+        self,
+        state: StateMachine,
+        streams: Streams,
+        load: Load,
+        jobs: Jobs,
+        now_ms: Callable[[], int],
+    ) -> None:
+        """`now_ms` returns the cluster's time."""
+        self._now_ms = now_ms
         self._state = state
         self._streams = streams
         self._load = load
@@ -246,6 +259,25 @@ class Deadlines:
     def heard_at(self, session: Session) -> float:
         """Returns when a session was last renewed, as far as this leader knows."""
         return self.ends[session.id] - session.ttl_ms / 1000
+
+    def overdue(self, session_id: int) -> Silence | None:
+        """Returns the silence of a session whose grace is running, or that has missed a keep-alive; else None."""
+        session = self.renewable(session_id)
+        if session is None or self.notes is None or session_id not in self.ends:
+            return None
+        now, ttl_s = self._loop.time(), session.ttl_ms / 1000
+        broke_at = self._streams.broke_at(session_id)
+        overdue_at = self.deadline_of(session) - (1 - OVERDUE_SHARE) * ttl_s
+        if broke_at is not None and broke_at < overdue_at:
+            contact_at = overdue_at = broke_at
+        elif overdue_at > now:
+            return None
+        else:
+            # An earlier leader may have renewed it long before this one started its TTL.
+            contact_at = self.heard_at(session) - ttl_s * self.notes.unheard(session_id)
+        base_ms = self._now_ms() - 1000 * now
+        contact_ms, overdue_ms = (round(base_ms + 1000 * at) for at in (contact_at, overdue_at))
+        return Silence(contact_ms, overdue_ms, session.ttl_ms)
 
     def deadline_of(self, session: Session) -> float:
         """Returns when the TTL of a session ends, unless members were overloaded."""

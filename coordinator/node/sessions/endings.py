@@ -110,7 +110,9 @@ class Endings:
         if silent or lost:
             due = filter(self.due.__contains__, chain(silent, lost))
             with _policy_may_fail():
-                yield from self._policy.judge(self._state, due, self._loop.time())
+                yield from self._policy.judge(
+                    self._state, due, self._loop.time(), self._deadlines.overdue
+                )
         for ids, cause in ((silent, Cause.SESSION_EXPIRED), (lost, Cause.CONNECTION_LOST)):
             for group in self._groups(ids):
                 self._groups_due.append((group, cause))

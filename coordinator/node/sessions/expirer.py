@@ -55,6 +55,7 @@ class SessionExpirer:
         member_id: int,
         load: Load,
         jobs: Jobs,
+        now_ms: Callable[[], int],
         measures: Measures | None = None,
     ) -> None:
         self._consensus = consensus
@@ -68,7 +69,7 @@ class SessionExpirer:
         self._measures = measures = measures or Measures()
         self._loop = asyncio.get_running_loop()
         self._streams = streams = Streams(jobs)
-        self._deadlines = deadlines = Deadlines(state, streams, load, jobs)
+        self._deadlines = deadlines = Deadlines(state, streams, load, jobs, now_ms)
         self._endings = endings = Endings(
             state, timing, expire, policy, self._explain, deadlines, jobs, measures
         )

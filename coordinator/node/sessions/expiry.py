@@ -6,14 +6,28 @@ session, their heir, which belongs to the cluster, so that no client can keep it
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from coordinator.state.commands import Heir, Keep
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause
 from coordinator.work.jobs import Job
+
+
+class Silence(NamedTuple):
+    """What the leader knows of a session that is overdue. The times are comparable with the stamps of keys."""
+
+    contact_ms: int
+    """When its client was last known to reach the cluster."""
+    overdue_ms: int
+    """Since when it is overdue."""
+    ttl_ms: int
+
+
+Overdue = Callable[[int], Silence | None]
+"""Returns the silence of a session that is likely to expire soon, or is expiring; None for all others."""
 
 
 @dataclass(frozen=True)
@@ -27,7 +41,7 @@ class Inheritance:
 class ExpiryPolicy(Protocol):
     """Called on the leader only; its decision becomes part of the command that ends the sessions. Must be quick."""
 
-    def judge(self, state: StateMachine, ids: Iterable[int], now_s: float) -> Job:
+    def judge(self, state: StateMachine, ids: Iterable[int], now_s: float, overdue: Overdue) -> Job:
         """Runs first, for all sessions that expire now, at this event loop time; then `keep` is called for them.
 
         While the job pauses, sessions may be settled. It is abandoned if this member stops leading.
@@ -46,7 +60,7 @@ class ExpiryPolicy(Protocol):
 class KeepNothing:
     """The default policy: all keys of expired sessions are deleted."""
 
-    def judge(self, state: StateMachine, ids: Iterable[int], now_s: float) -> Job:
+    def judge(self, state: StateMachine, ids: Iterable[int], now_s: float, overdue: Overdue) -> Job:
         return iter(())
 
     def keep(self, state: StateMachine, ids: Sequence[int], cause: Cause) -> Inheritance:

@@ -10,7 +10,7 @@ import pytest
 from coordinator.catalog import guard as guards
 from coordinator.catalog.guard import Guard, Rule, guarded_state, read_rule
 from coordinator.catalog.instances import parse_state
-from coordinator.node.sessions.expiry import Inheritance
+from coordinator.node.sessions.expiry import Inheritance, Silence
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
     Command,
@@ -75,8 +75,13 @@ class Cluster:
 
     def decide(self, *sessions: int, cause: Cause = Cause.SESSION_EXPIRED) -> Inheritance:
         """Lets the guard decide, but does not apply the command yet."""
-        list(self.guard.judge(self.state, sessions, self.now))
+        list(self.judge(*sessions))
         return self.guard.keep(self.state, sessions, cause)
+
+    def judge(self, *sessions: int) -> jobs.Job:
+        """Returns the job in which the guard decides. No other session is overdue."""
+        silences = dict.fromkeys(sessions, Silence(0, 0, 1000))
+        return self.guard.judge(self.state, sessions, self.now, silences.get)
 
     def carry_out(
         self, inheritance: Inheritance, *sessions: int, cause: Cause = Cause.SESSION_EXPIRED
@@ -264,7 +269,7 @@ def test_a_repeated_expiry_counts_once() -> None:
     cluster = Cluster()
     sessions = cluster.register(*names(0, 8))
     for _ in range(5):  # no decision is applied
-        list(cluster.guard.judge(cluster.state, sessions[:3], cluster.now))
+        list(cluster.judge(*sessions[:3]))
         assert cluster.guard.keep(cluster.state, sessions[:3], Cause.SESSION_EXPIRED) == (
             Inheritance()
         )
@@ -389,7 +394,7 @@ def test_an_instance_moves_between_sessions_while_they_are_judged(settled_early:
     cluster = Cluster()
     guard, state = cluster.guard, cluster.state
     first, second = *cluster.register("a"), *cluster.register("b", service="other")
-    job = guard.judge(state, [first, second], cluster.now)
+    job = cluster.judge(first, second)
     next(job)
     cluster.apply(Write(Put(b"/services/pay/instances/a", DEFINITION, session=second)))
     next(job)
@@ -415,7 +420,7 @@ def test_earlier_losses_are_counted_in_steps(monkeypatch, later_s: float) -> Non
     monkeypatch.setattr(guards, "_is_kept", lambda *a: looks.append(a) or is_kept(*a))
     service = cluster.guard._services["pay"]
     losses = len(service.losses)
-    for step, work in enumerate(cluster.guard.judge(cluster.state, sessions[37:], cluster.now)):
+    for step, work in enumerate(cluster.judge(*sessions[37:])):
         assert max(len(looks), losses - len(service.losses)) <= min(work, 4)
         if step == 5:
             # It is kept while the others are counted, and counts once.

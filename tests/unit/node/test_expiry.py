@@ -32,7 +32,7 @@ class KeepOne:
         self.asked: list[tuple[list[int], Cause]] = []
         self.settled_ids: list[int] = []
 
-    def judge(self, state: StateMachine, ids: Iterable[int], now_s: float) -> Job:
+    def judge(self, state: StateMachine, ids: Iterable[int], now_s: float, overdue: object) -> Job:
         self.judged.append(list(ids))
         yield 1
 
@@ -154,7 +154,7 @@ async def test_many_expiries_do_not_block_the_event_loop(bus: Bus) -> None:
 
 def test_a_policy_that_keeps_nothing() -> None:
     policy, state = KeepNothing(), StateMachine()
-    assert not list(policy.judge(state, [1], 0.0))
+    assert not list(policy.judge(state, [1], 0.0, lambda _: None))
     assert policy.keep(state, [1], Cause.SESSION_EXPIRED) == Inheritance()
     policy.settled(state, 1)
 

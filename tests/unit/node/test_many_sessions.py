@@ -224,14 +224,14 @@ async def test_the_guard_judges_all_sessions_that_end_together(bus: Bus) -> None
 @pytest.mark.ci
 async def test_a_leader_that_is_deposed_while_it_judges_leaves_nothing_behind(bus: Bus) -> None:
     guard = bus.nodes[0]._expirer._endings._policy = Guard(Limits(), Timing())
-    is_guarded = guard._is_guarded
+    record = guard._record
 
     def depose(*arguments):
         if not guard._services:
             asyncio.get_running_loop().call_soon(bus.elect, None)
-        return is_guarded(*arguments)
+        return record(*arguments)
 
-    guard._is_guarded = depose
+    guard._record = depose
     await until(lambda: guard._services and not guard._expiring, 2 * TTL_S)
     assert len(guard._services) < 20 and bus.nodes[0].state.session_count == len(IDS)
     assert not any(service.ending for service in guard._services.values())
@@ -320,7 +320,7 @@ async def test_a_check_that_fails_loses_no_session(
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("name", ["_is_guarded", "keep"])
+@pytest.mark.parametrize("name", ["_record", "_look_ahead", "keep"])
 async def test_a_policy_that_fails_keeps_no_session_from_ending(
     bus: Bus, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:

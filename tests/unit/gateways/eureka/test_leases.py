@@ -10,6 +10,7 @@ import pytest
 from coordinator.catalog.guard import Guard
 from coordinator.gateways.eureka import gateway
 from coordinator.gateways.eureka.reports import read_report
+from coordinator.node.sessions.expiry import Silence
 from coordinator.state.commands import (
     AddUser,
     ChangeAccounts,
@@ -135,14 +136,14 @@ async def test_the_guard_keeps_instances_up_while_no_other_one_is(eureka: Eureka
         await eureka.register("WEB", id, status="DOWN" if id == "d" else "UP")
     node, cause = eureka.node, Cause.SESSION_EXPIRED
     guard, ids = Guard(node.limits, node.timing), tuple(each.id for each in node.state.sessions())
-    list(guard.judge(node.state, ids, 0.0))
+    list(guard.judge(node.state, ids, 0.0, lambda _: Silence(0, 0, 1)))
     kept = guard.keep(node.state, ids, cause)
     await eureka.propose(SessionExpire(node.term, ids, cause, kept.heirs, kept.kept))
-    assert await eureka.listed("status") == {"a": "UP", "b": "UP", "c": "UP", "d": "DOWN"}
+    assert await eureka.listed("status") == {"a": "UP", "b": "UP", "c": "UP"}
     assert await eureka.status_of("PUT", "apps/WEB/a") == 404
     await eureka.register("WEB", "a")
     assert await eureka.status_of("PUT", "apps/WEB/a") == 200
-    assert await eureka.listed("status") == {"a": "UP", "b": "DOWN", "c": "DOWN", "d": "DOWN"}
+    assert await eureka.listed("status") == {"a": "UP", "b": "DOWN", "c": "DOWN"}
 
 
 async def test_probes_are_declared_as_checks(bus) -> None:

@@ -1,0 +1,116 @@
+"""Tells whether an instance served callers until it lost contact with the cluster. The guard keeps only those that did.
+
+The fault that cuts an instance off may also make its health checks fail. So a failed check counts against the instance
+only if it failed before the last contact.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Mapping
+from itertools import islice
+from typing import Any
+
+from coordinator.catalog.instances import (
+    CHECKS,
+    DEFINITIONS,
+    HEALTHY,
+    ROOT,
+    STATES,
+    parse_object,
+    parse_state,
+)
+from coordinator.node.sessions.expiry import Silence
+from coordinator.state.commands import Selector
+from coordinator.state.machine import StateMachine
+from coordinator.state.model import KeyValue
+from coordinator.state.results import Failure
+from coordinator_client._shared.service_reader import TTL, check_states, parse_result
+from coordinator_client._shared.service_rules import definition_fault
+
+BYTES_PER_WORK = 1_000
+"""Parsing so much of a definition takes as long as looking at a session."""
+CHECK_WORK = 3
+"""Looking at a check takes as long as looking at so many sessions."""
+
+
+class Fitness(enum.IntEnum):
+    """What is known of an instance, from the worst to the best."""
+
+    UNFIT = 0
+    """It did not serve."""
+    DOUBTFUL = 1
+    """A check failed less than a TTL before the last contact. A network may fail in one direction first."""
+    SERVED = 2
+
+
+def status_of(state: StateMachine, service: str, id: str) -> str:
+    """Returns the status in the state key of an instance."""
+    kv = state.get(ROOT + f"{service}/{STATES}/{id}".encode())
+    return "passing" if kv is None else parse_state(kv.value).status
+
+
+def fitness_of(state: StateMachine, service: str, id: str, silence: Silence) -> tuple[Fitness, int]:
+    """Judges an instance whose session is silent. Also returns how much work that was, as a job counts it."""
+    definition = state.get(ROOT + f"{service}/{DEFINITIONS}/{id}".encode())
+    if definition is None or status_of(state, service, id) not in HEALTHY:
+        return Fitness.UNFIT, 1
+    fields = parse_object(definition.value) or {}
+    checks = fields["checks"] if fields.get("checks") and not definition_fault(fields) else {}
+    worst = Fitness.SERVED
+    for name, check in checks.items():
+        key = ROOT + f"{service}/{CHECKS}/{id}/{name}".encode()
+        judge = _by_reports if check.get("kind") == TTL else _by_probes
+        worst = min(worst, judge(state, key, definition, check, silence))
+    return worst, 2 + len(definition.value) // BYTES_PER_WORK + CHECK_WORK * len(checks)
+
+
+def _by_probes(
+    state: StateMachine,
+    key: bytes,
+    definition: KeyValue,
+    check: Mapping[str, Any],
+    silence: Silence,
+) -> Fitness:
+    """Judges by a check that the nodes run."""
+
+    def status(result: KeyValue | None) -> str:
+        results = {} if result is None else {"": parse_result(result)}
+        return check_states({"": check}, definition, results)[""].status
+
+    result = state.get(key)
+    if status(result) in HEALTHY:
+        return Fitness.SERVED
+    if result is None or status(result) != "critical":
+        return Fitness.UNFIT
+    if result.version == 1 and status(None) not in HEALTHY:
+        return Fitness.UNFIT  # The check has never passed.
+    return _by_time_of(result, silence)
+
+
+def _by_reports(
+    state: StateMachine, key: bytes, definition: KeyValue, _: object, silence: Silence
+) -> Fitness:
+    """Judges by a TTL check. The program writes its result, which is deleted when the reports stop."""
+    if (result := state.get(key)) is not None:
+        return Fitness.SERVED if parse_result(result).state.status in HEALTHY else Fitness.UNFIT
+    changes = state.changes(Selector(key))
+    last = [] if isinstance(changes, Failure) else [kv for kv, _ in islice(changes, 2)]
+    if len(last) < 2:
+        forgotten = state.compacted_revision > definition.create_revision
+        return Fitness.DOUBTFUL if forgotten else Fitness.UNFIT
+    deletion, report = last
+    if deletion.mod_revision < definition.create_revision:
+        return Fitness.UNFIT  # The reports were those of an earlier instance.
+    healthy = parse_result(report).state.status in HEALTHY
+    return _by_time_of(deletion, silence) if healthy else Fitness.UNFIT
+
+
+def _by_time_of(failure: KeyValue, silence: Silence) -> Fitness:
+    """Judges by the change with which a check began to fail."""
+    if failure.stamp is None:
+        return Fitness.DOUBTFUL
+    earlier_ms = silence.contact_ms - failure.stamp.time_ms
+    if earlier_ms <= 0:
+        return Fitness.SERVED
+    return Fitness.DOUBTFUL if earlier_ms < silence.ttl_ms else Fitness.UNFIT
