@@ -272,8 +272,12 @@ def test_an_unreadable_folder_is_a_clear_error(run: Run, folder: Path) -> None:
 
 
 @contextlib.contextmanager
-def foreground(folder: Path, nodes: int) -> Iterator[subprocess.Popen[str]]:
-    command = [sys.executable, SCRIPT, "start", "--data-dir", str(folder)]
+def foreground(
+    folder: Path, nodes: int, before: str = "ulimit -n 4096"
+) -> Iterator[subprocess.Popen[str]]:
+    """Starts a cluster in a shell that has run the command `before`."""
+    shell = ["sh", "-c", f'{before} && exec "$@"', "sh"]
+    command = [*shell, sys.executable, SCRIPT, "start", "--data-dir", str(folder)]
     running = subprocess.Popen(
         [*command, "--nodes", str(nodes), "--base-port", str(find_base_port(nodes))],
         stdout=subprocess.PIPE,
@@ -308,25 +312,47 @@ def read_until(running: subprocess.Popen[str], text: str) -> str:
         pytest.param(signal.SIGHUP, marks=pytest.mark.full),
     ],
 )
-def test_the_foreground_command_shows_logs_and_stops_all_nodes_on_ctrl_c(
+def test_the_foreground_command_is_quiet_and_stops_all_nodes_on_ctrl_c(
     run: Run, folder: Path, number: signal.Signals
 ) -> None:
     with foreground(folder, 3) as running:
         seen = read_until(running, "Ctrl-C stops them.")
         assert "3 nodes are ready" in seen
-        assert "n1 │ " in seen
+        assert " │ " not in seen
+        assert f"cluster logs 1 --data-dir {folder}\n" in seen
+        assert "fewer open files" in run("logs", "1").stdout
         assert "\x1b[" not in seen, "colours are for terminals"
         pids = pids_in(folder)
         run("kill", "2")
         read_until(running, "n2 has ended")
         run("restart", "2")
-        read_until(running, "n2 │ ")
+        with (folder / "n2/log").open("a") as log:
+            log.write("Traceback (most recent call last):\n")
+        assert "[info" not in read_until(running, "n2 │ Traceback")
         running.send_signal(number)
         output, _ = running.communicate(timeout=30)
         assert "All nodes have stopped." in output
         assert running.returncode == 0
     assert pids_in(folder) == [None, None, None]
     assert not any(is_alive(pid) for pid in pids if pid is not None)
+
+
+@pytest.mark.parametrize(
+    ("before", "shown", "hidden"),
+    [
+        ("ulimit -n 512", "fewer open files", "serving"),
+        ("ulimit -n 512 && export COORDINATOR_LOG_FORMAT=json", "fewer open files", "serving"),
+        ("export COORDINATOR_LOG_LEVEL=info", "leadership", "[debug"),
+    ],
+)
+def test_the_foreground_command_shows_problems_and_the_level_that_was_asked_for(
+    folder: Path, before: str, shown: str, hidden: str
+) -> None:
+    with foreground(folder, 1, before) as running:
+        seen = read_until(running, "Ctrl-C stops them.")
+        running.send_signal(signal.SIGINT)
+        seen += read_until(running, "All nodes have stopped.")
+    assert shown in seen and hidden not in seen
 
 
 def test_a_closed_pipe_does_not_stop_the_cluster(folder: Path, run: Run) -> None:

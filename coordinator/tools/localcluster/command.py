@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import time
 from collections.abc import Callable
@@ -19,6 +20,7 @@ from coordinator.tools.localcluster.layout import (
     default_folder,
 )
 from coordinator.tools.localcluster.terminal import (
+    LEVEL_VARIABLE,
     LogView,
     colour,
     command,
@@ -108,11 +110,14 @@ def start_command(
     tls: bool | None,
     detach: bool,
 ) -> None:
-    """Starts all nodes. Shows their logs until Ctrl-C, which stops the nodes."""
+    """Starts all nodes. Shows their warnings and errors until Ctrl-C, which stops the nodes.
+
+    `logs` prints the whole log of a node. If $COORDINATOR_LOG_LEVEL is set, this command shows every line, too.
+    """
     interruptions = Interruptions()
     try:
         cluster.start(nodes, base_port, tls)
-        view = LogView(cluster.nodes)
+        view = LogView(cluster.nodes, quiet=not os.environ.get(LEVEL_VARIABLE))
 
         def show_logs() -> None:
             interruptions.check()
@@ -122,12 +127,16 @@ def start_command(
         try:
             leader = cluster.wait_leader(between=show_logs)
             print_lines(instructions(cluster.nodes, leader, tls=cluster.folder.launch.tls))
+            called = ctx.parent.command_path if ctx.parent else ""
+            if called == "coordinator cluster":
+                called = f"{command('coordinator', 'coordinator')} cluster"
+            folder = data_dir_option(cluster.folder.path)
             if detach:
-                called = ctx.parent.command_path if ctx.parent else ""
-                if called == "coordinator cluster":
-                    called = f"{command('coordinator', 'coordinator')} cluster"
-                print_lines(f"Stop them with: {called} stop{data_dir_option(cluster.folder.path)}")
+                print_lines(f"Stop them with: {called} stop{folder}")
                 return
+            print_lines(
+                f"Warnings and errors appear here. The whole log of n1: {called} logs 1{folder}"
+            )
             print_lines("Ctrl-C stops them.\n")
             _wait_until_stopped(cluster, show_logs)
         except Interrupted:

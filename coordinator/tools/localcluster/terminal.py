@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 import sys
@@ -17,6 +18,15 @@ from coordinator_client._shared.standard_streams import drop_output
 COLOURS = (36, 33, 35, 32, 34, 31)
 """Colour codes for the prefixes of nodes, used in turn (ECMA-48, select graphic rendition)."""
 READ_SIZE_BYTES = 64 * 1024
+LEVEL_VARIABLE = "COORDINATOR_LOG_LEVEL"
+ROUTINE = re.compile(
+    r'\S+ \[(info|debug) *\] |\{.*"level": "(info|debug)", "timestamp": "[^"]*"\}$'
+)
+"""Matches a log line below the level `warning`, as text or as JSON."""
+FEWER_FILES = re.compile(r'(?=.*the system allows fewer open files).*\ballowed(?:=|": )(\d+)')
+"""Matches a node's warning that it has reduced its connection limits. The group is the limit of open files."""
+OPEN_FILES_ENOUGH = 4096
+"""With this limit, a node still accepts 1,500 clients, which is enough for a cluster on one machine."""
 
 
 def has_colours() -> bool:
@@ -37,11 +47,19 @@ def print_lines(*lines: str) -> None:
         drop_output()
 
 
+def needs_attention(line: str) -> bool:
+    """Returns whether a log line reports a problem. So does any line of an unknown form, such as a traceback."""
+    if fewer := FEWER_FILES.match(line):
+        return int(fewer[1]) < OPEN_FILES_ENOUGH
+    return not ROUTINE.match(line)
+
+
 class LogView:
     """Reads new lines from the logs of nodes, and puts the name of the node before each line."""
 
-    def __init__(self, nodes: Sequence[Node]) -> None:
-        """Starts at the current end of each log."""
+    def __init__(self, nodes: Sequence[Node], *, quiet: bool = False) -> None:
+        """Starts at the current end of each log. With `quiet`, it skips the lines that need no attention."""
+        self._quiet = quiet
         width = max((len(node.name) for node in nodes), default=0)
         self._logs = [
             _Log(node.log, colour(f"{node.name:<{width}} │ ", COLOURS[i % len(COLOURS)]))
@@ -50,7 +68,12 @@ class LogView:
 
     def read(self) -> list[str]:
         """Returns the complete lines added since the last call."""
-        return [log.prefix + line for log in self._logs for line in log.read_lines()]
+        return [
+            log.prefix + line
+            for log in self._logs
+            for line in log.read_lines()
+            if not self._quiet or needs_attention(line)
+        ]
 
 
 class _Log:
