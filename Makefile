@@ -148,7 +148,7 @@ $(BIN)/pip $(GEN_VENV)/bin/pip:
 
 # Python compiles a module when it is first imported, and a cluster imports few of them.
 $(RUNNABLE): pyproject.toml | $(BIN)/pip
-	@$(INSTALL) $(VENV) --no-compile -e .
+	@$(INSTALL) $(VENV) --no-compile -e '.[examples]'
 	@(cd $(VENV) && pwd) >$@
 
 $(INSTALLED): pyproject.toml client/pyproject.toml $(PINS) | $(BIN)/pip

@@ -1,6 +1,5 @@
 """Calls HTTP servers with httpx while one of them is killed and another one shuts down. No call fails.
 
-    pip install httpx
     python examples/http_servers.py
 
 It prints

@@ -1,6 +1,5 @@
 """A small shop with discovery, a setting, a flag and a lock. It runs unchanged on a local cluster and on a secure one.
 
-    pip install httpx
     python examples/shop.py
 
 It prints

@@ -11,7 +11,7 @@ import signal
 import subprocess
 import sys
 import textwrap
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
@@ -20,6 +20,7 @@ from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import load
 from coordinator.tools.localcluster.layout import PORTS_PER_NODE, plan_next_node
 from coordinator_client import connect, errors
+from tests.clients.packages import conda
 from tests.cluster.harness import Cluster
 from tests.support.commands import Commands
 from tests.support.doc_blocks import (
@@ -31,6 +32,7 @@ from tests.support.doc_blocks import (
     read_blocks,
     script_of,
 )
+from tests.support.first_environment import create_first_environment
 from tests.support.loopback import need_addresses
 from tests.support.ports import find_base_port
 from tests.support.preloaded import Python
@@ -42,14 +44,17 @@ PAGES = [
     ROOT / "examples/README.md",
     *sorted((ROOT / "docs").rglob("*.md")),
 ]
+FIRST_PAGES = ("README.md", "tutorial.md", "follow-a-primary.md")
+"""The names of the pages that must work with only the packages that `make run` installs."""
 EXAMPLES = sorted((ROOT / "examples").glob("*.py"))
 SLOW_EXAMPLES = ("database_primary.py", "http_servers.py")
 """These examples wait until an instance that hangs or drains is removed."""
 ONLY_IN_WHEELS = ("coordinator/bundled/",)
 TIMEOUT_S = 60
 BASE_PORT = 2379
-OWN_PORT = 8000
-"""Where a server of an example listens."""
+OWN_PORTS = (8000, 8001)
+"""Where the servers of an example listen."""
+OWN_PROGRAMS = Path(sys.executable).parent
 BASH = ["bash", "-euo", "pipefail", "-c"]
 BLOCKS = [block for page in PAGES for block in read_blocks(page)]
 
@@ -87,6 +92,12 @@ def commands(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Commands]:
         yield commands
 
 
+@pytest.fixture(scope="module")
+def first(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The folder with `python` and the commands, as a new user has them after `make run`."""
+    return create_first_environment(tmp_path_factory.mktemp("first"))
+
+
 def empty(cluster: Cluster) -> None:
     """Deletes the keys, sessions, users and roles of the previous block."""
     with connect(cluster.endpoints, timeout_s=TIMEOUT_S) as client:
@@ -103,7 +114,9 @@ def empty(cluster: Cluster) -> None:
             client.delete_role(role)
 
 
-def environment(cluster: Cluster, folder: Path, commands: Commands) -> dict[str, str]:
+def environment(cluster: Cluster, folder: Path, programs: Sequence[Path]) -> dict[str, str]:
+    """`programs` are the folders that take the place of this virtual environment on the path."""
+    system = [each for each in os.get_exec_path() if Path(each) != OWN_PROGRAMS]
     outside = {
         name: value
         for name, value in os.environ.items()
@@ -114,9 +127,7 @@ def environment(cluster: Cluster, folder: Path, commands: Commands) -> dict[str,
         "COORDINATOR_ENDPOINTS": ",".join(cluster.endpoints),
         "COORDINATOR_CLUSTER_DIR": str(cluster.path),
         "COORDINATOR_TOKENS": str(folder / "tokens.json"),
-        "PATH": os.pathsep.join(
-            [str(commands.folder), str(Path(sys.executable).parent), os.environ["PATH"]]
-        ),
+        "PATH": os.pathsep.join([*map(str, programs), *system]),
         "PYTHONUNBUFFERED": "1",
         "XDG_STATE_HOME": str(folder),
         # For `make run` and `make demo`, because the default ports may be in use.
@@ -132,7 +143,8 @@ def with_real_ports(text: str, cluster: Cluster) -> str:
         for number, node in enumerate(nodes)
         for offset in range(PORTS_PER_NODE)
     }
-    ports[str(OWN_PORT)] = ports[str(BASE_PORT + PORTS_PER_NODE * len(nodes) - 1)]
+    for number, own in enumerate(OWN_PORTS, 1):
+        ports[str(own)] = ports[str(BASE_PORT + PORTS_PER_NODE * len(nodes) - number)]
     address = r"(127\.0\.0\.1:|port=|--port |-p )(\d{4})\b"
     return re.sub(address, lambda found: f"{found[1]}{ports.get(found[2], found[2])}", text)
 
@@ -168,8 +180,14 @@ def assert_matches(output: str, expected: str) -> None:
 
 
 def run_example(
-    example: list[Block], cluster: Cluster, python: Python, commands: Commands, folder: Path
+    example: list[Block],
+    cluster: Cluster,
+    python: Python | None,
+    programs: Sequence[Path],
+    folder: Path,
 ) -> None:
+    """Without `python`, a Python block runs with the interpreter in `programs`."""
+
     def localized(text: str) -> str:
         text = with_real_ports(text, cluster)
         return on_loopback(text) if "machines" in first.words else text
@@ -177,13 +195,13 @@ def run_example(
     first = example[0]
     if "machines" in first.words:
         need_addresses(on_loopback("10.0.0.1"))
-    variables = environment(cluster, folder, commands)
+    variables = environment(cluster, folder, programs)
     folder = ROOT if "checkout" in first.words else folder
     command = [*BASH, localized(script_of(example))]
     if "until" in first.words:
         output = run_until(command, variables, folder, first.words["until"])
     else:
-        if first.language == "python" and len(example) == 1:
+        if python and first.language == "python" and len(example) == 1:
             done = python.run(localized(first.text), cwd=folder, env=variables)
         else:
             done = run_to_end(command, variables, folder, TIMEOUT_S + 5 * len(example))
@@ -261,15 +279,21 @@ def run_until(command: list[str], variables: dict[str, str], folder: Path, until
 )
 @pytest.mark.ci
 def test_block_runs(
-    example: list[Block], live: Cluster, python: Python, commands: Commands, tmp_path: Path
+    example: list[Block], live: Cluster, request: pytest.FixtureRequest, tmp_path: Path
 ) -> None:
-    words = example[0].words
-    if "needs" in words and shutil.which(words["needs"]) is None:
+    words, fixture = example[0].words, request.getfixturevalue
+    if example[0].page.name in FIRST_PAGES:
+        python, programs = None, [fixture("first")]
+    else:
+        python, programs = fixture("python"), [fixture("commands").folder, OWN_PROGRAMS]
+    if words.get("needs") == "grpcurl":
+        programs.append(conda("grpcurl=1.9.3", name="grpcurl"))
+    elif "needs" in words and shutil.which(words["needs"]) is None:
         pytest.skip(f"{words['needs']} is not installed")
     if "own-cluster" not in words:
         empty(live)
         try:
-            run_example(example, live, python, commands, tmp_path)
+            run_example(example, live, python, programs, tmp_path)
         except AssertionError as error:
             with connect(live.endpoints) as client:
                 # They may come from another block.
@@ -281,7 +305,7 @@ def test_block_runs(
         cluster.start(3)
         if "user add" in script_of(example):
             cluster.wait_accounts()
-        run_example(example, cluster, python, commands, tmp_path)
+        run_example(example, cluster, python, programs, tmp_path)
     finally:
         cluster.close()
 
@@ -360,17 +384,38 @@ def test_named_modules_exist() -> None:
     ids=[path.name for path in EXAMPLES],
 )
 @pytest.mark.ci
-def test_example_runs(
-    path: Path, live: Cluster, python: Python, commands: Commands, tmp_path: Path
-) -> None:
+def test_example_runs(path: Path, live: Cluster, first: Path, tmp_path: Path) -> None:
     """An example ends by itself, and its output matches its docstring."""
     empty(live)
-    done = python.run(path, cwd=tmp_path, env=environment(live, tmp_path, commands))
+    done = run_to_end(
+        ["python", str(path)], environment(live, tmp_path, [first]), tmp_path, TIMEOUT_S
+    )
     assert done.returncode == 0, done.stdout + done.stderr
     promised = re.search(r"It prints\n\n((?: {4}.*\n)+)", path.read_text(encoding="utf-8"))
     assert promised, "the docstring must say what it prints"
     expected = re.sub(r"^ {4}", "", promised[1], flags=re.MULTILINE)
     assert_matches(done.stdout, expected)
+
+
+@pytest.mark.ci
+def test_the_first_environment_has_no_tools_of_developers(first: Path) -> None:
+    done = subprocess.run([first / "python", "-c", "import pytest"], capture_output=True, text=True)
+    assert "No module named 'pytest'" in done.stderr
+
+
+@pytest.mark.ci
+def test_the_example_of_plain_grpc_uses_its_own_stubs(
+    live: Cluster, first: Path, tmp_path: Path
+) -> None:
+    program = """
+import runpy, sys
+runpy.run_path(sys.argv[1])["generate_stubs"](".")
+import coordinator_client.pb.kv_pb2_grpc
+print(hasattr(coordinator_client, "connect"), coordinator_client.pb.kv_pb2_grpc.__file__)
+"""
+    command = ["python", "-c", program, str(ROOT / "examples/plain_grpc.py")]
+    done = run_to_end(command, environment(live, tmp_path, [first]), tmp_path, TIMEOUT_S)
+    assert done.stdout.startswith(f"False {tmp_path}"), done.stdout + done.stderr
 
 
 def test_patterns_of_expected_output() -> None:

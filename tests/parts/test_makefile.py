@@ -31,7 +31,7 @@ def make(folder, target):
 
 
 def test_only_developers_get_the_tools_and_the_pins(clone):
-    assert make(clone, "run") == " .venv --no-compile -e .\n cluster start\n"
+    assert make(clone, "run") == " .venv --no-compile -e .[examples]\n cluster start\n"
     assert make(clone, "install") == "tests/pins/newest.txt .venv -e ./client[cli] -e .[dev]\n"
     assert make(clone, "run") == " cluster start\n"
 
