@@ -122,7 +122,7 @@ class Configuration(KeySpace):
         saver = saver_for(
             keep_in, title, [keys.prefix_of(each) for each in request.all_applications]
         )
-        return api.LiveConfig(
+        config = api.LiveConfig(
             request,
             lambda prefix: self.watch(prefix, prefix=True, snapshot=True, progress=True),
             into,
@@ -133,6 +133,9 @@ class Configuration(KeySpace):
             self._reporter(keys.faults_of(application)),
             strict,
             self._reporter(keys.programs_of(application), routine=True) if report_version else None,
+        )
+        return self._connection.reminders.add(
+            config, f"config({application!r})", "it has no settings"
         )
 
     def _reporter(self, prefix: str, *, routine: bool = False) -> reporting.Reporter:

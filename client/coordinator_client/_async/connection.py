@@ -27,6 +27,7 @@ from coordinator_client._async.watch_stream import (
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._model.keepalive_schedule import Lifetime
+from coordinator_client._model.reminders import Reminders
 from coordinator_client._process import forks
 from coordinator_client._process.clock import Liveness
 from coordinator_client._shared import validation
@@ -138,6 +139,7 @@ class Connection:
         self._leader_probe = SingleFlight()
         self.cluster = ClusterIdentity(self)
         self.new_registrations = Pacing()
+        self.reminders = Reminders()
         self.cleanup = Cleanup()
         self._mutex = io.Mutex()
         self._closed = io.Flag()

@@ -204,6 +204,7 @@ class LiveView(Opening, Generic[Item]):
 
     def check_open(self) -> None:
         """Raises Closed after it or its client was closed."""
+        self._warn_unless_opened()
         if self._closed.is_set():
             raise errors.Closed(f"{self._title} is closed")
         if self._ended:

@@ -210,6 +210,7 @@ class Registration(Opening):
     @property
     def session(self) -> Session | None:
         """The session of the registration: another one after a loss, and None before the first."""
+        self._warn_unless_opened()
         session = self._session
         if session is not None:
             self._shared.add(session)
@@ -221,11 +222,13 @@ class Registration(Opening):
 
         False while another registration has the id, and after an operator or a health check removed the instance.
         """
+        self._warn_unless_opened()
         session = self._session
         return self._registered.is_set() and session is not None and not session.lost.is_set()
 
     async def wait_registered(self, timeout_s: float | None = None) -> bool:
         """Waits until the cluster lists the registration, at most `timeout_s` seconds; returns whether it does."""
+        self._warn_unless_opened()
         self._check_process()
         return await self._registered.wait(timeout_s)
 
@@ -268,7 +271,7 @@ class Registration(Opening):
         """Deregisters the instance. If no node can be reached, it is removed after the session's TTL.
 
         `drain_s`: how many seconds the instance is `draining` before that, so that callers start nothing new with it;
-        by default the `drain` of `Client.register`. Raises InvalidArgument if it is not a number of seconds.
+        by default the `drain_s` of `Client.register`. Raises InvalidArgument if it is not a number of seconds.
         """
         drain_s = self._drain_s if drain_s is None else validation.wait(drain_s, "drain_s")
         await self._close(drain_s, InstanceState("draining") if drain_s > 0 else None)

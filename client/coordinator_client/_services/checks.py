@@ -9,8 +9,9 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
+from coordinator_client._model.durations import FORMER, with_unit_names
 from coordinator_client._services.instances import CheckResult
 from coordinator_client._shared import check_definitions as rules
 from coordinator_client._shared import validation
@@ -24,6 +25,7 @@ TIMEOUT_S_MAX = rules.TIMEOUT_MS_MAX / 1000
 DEREGISTER_S_MAX = 30 * INTERVAL_S_MAX
 
 
+@with_unit_names
 @dataclass(frozen=True, kw_only=True)
 class Check:
     """What all checks have in common. Creating one raises InvalidArgument for an invalid field.
@@ -32,9 +34,12 @@ class Check:
     """
 
     KIND: ClassVar[str] = ""
+    DURATIONS: ClassVar[tuple[str, ...]] = ("deregister_critical_after",)
 
     deregister_critical_after: float | None = None
     """The instance is removed after the check has been critical for this time; None: never."""
+    if TYPE_CHECKING:
+        deregister_critical_after_s: float | None = None
 
     def __post_init__(self) -> None:
         if self.deregister_critical_after is not None:
@@ -50,14 +55,13 @@ class Check:
                 default = item.default_factory()
             if value == default and item.name not in _ALWAYS:
                 continue
-            if item.name in _TIMES:
+            if item.name in self.DURATIONS:
                 fields[f"{item.name}_ms"] = round(value * 1000)
             else:
                 fields[item.name] = dict(value) if isinstance(value, Mapping) else value
         return fields
 
 
-_TIMES = frozenset({"deregister_critical_after", "interval", "timeout", "ttl"})
 _ALWAYS = frozenset({"interval", "timeout", "url"})
 """Fields that are always written, to make definitions easier to read."""
 
@@ -65,6 +69,8 @@ _ALWAYS = frozenset({"interval", "timeout", "url"})
 @dataclass(frozen=True, kw_only=True)
 class _ActiveCheck(Check):
     """A check that the cluster runs."""
+
+    DURATIONS = (*Check.DURATIONS, "interval", "timeout")
 
     interval: float = 10.0
     """The time from one run to the next."""
@@ -76,6 +82,9 @@ class _ActiveCheck(Check):
     """After this number of successful runs in a row, it is passing."""
     initial: str = "starting"
     """The result before the first run. With `starting`, the instance is not healthy before a run has succeeded."""
+    if TYPE_CHECKING:
+        interval_s: float = 10.0
+        timeout_s: float = 2.0
 
     def __post_init__(self) -> None:
         super().__post_init__()
@@ -98,6 +107,7 @@ class _ActiveCheck(Check):
             raise InvalidArgument(str(error)) from None
 
 
+@with_unit_names
 @dataclass(frozen=True)
 class HttpCheck(_ActiveCheck):
     """Passes if an HTTP request returns the expected status and body. Redirects are not followed."""
@@ -117,6 +127,7 @@ class HttpCheck(_ActiveCheck):
     """Whether the certificate of an `https` address must be valid. Nodes trust the authorities in `SSL_CERT_FILE`."""
 
 
+@with_unit_names
 @dataclass(frozen=True, kw_only=True)
 class TcpCheck(_ActiveCheck):
     """Passes if a connection can be made."""
@@ -129,6 +140,7 @@ class TcpCheck(_ActiveCheck):
     """None: the instance's port."""
 
 
+@with_unit_names
 @dataclass(frozen=True, kw_only=True)
 class GrpcCheck(_ActiveCheck):
     """Passes if the gRPC health service (`grpc.health.v1.Health`) returns SERVING."""
@@ -145,14 +157,20 @@ class GrpcCheck(_ActiveCheck):
     """Whether to use TLS. For a private authority, set `GRPC_DEFAULT_SSL_ROOTS_FILE_PATH` on the nodes."""
 
 
+@with_unit_names
 @dataclass(frozen=True)
 class TtlCheck(Check):
-    """Passes as long as the program reports that at least every `ttl` seconds; see `Registration.report`."""
+    """Passes as long as the program reports that at least every `ttl_s` seconds; see `Registration.report`."""
 
     KIND = "ttl"
+    DURATIONS = (*Check.DURATIONS, "ttl")
 
-    ttl: float
-    """How long a report is valid."""
+    if TYPE_CHECKING:
+        ttl: float = FORMER
+        ttl_s: float = field(default=FORMER, kw_only=True)
+    else:
+        ttl: float
+        """How long a report is valid."""
 
     def __post_init__(self) -> None:
         super().__post_init__()

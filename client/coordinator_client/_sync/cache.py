@@ -67,7 +67,7 @@ class Cache(LiveView[CacheChange]):
         prefix = self.prefix.decode(errors="backslashreplace")
         return (
             f"<{type(self).__name__} of {prefix}*: {self._state}, "
-            f"{len(self)} keys as of revision {self.revision}>"
+            f"{len(self._keys)} keys as of revision {self.revision}>"
         )
 
     @property
@@ -89,6 +89,7 @@ class Cache(LiveView[CacheChange]):
 
     def get(self, key: str | bytes) -> KeyValue | None:
         """Returns a key, or None if it does not exist; raises InvalidArgument for a key without the prefix."""
+        self._warn_unless_opened()
         with self._mutex:
             return self._keys.get(key)
 
@@ -105,6 +106,7 @@ class Cache(LiveView[CacheChange]):
         All are as of one revision. `limit`: return at most so many; 0: no limit. Raises InvalidArgument for a range
         that is not completely in the cache.
         """
+        self._warn_unless_opened()
         limit = validation.whole(limit, "limit")
         prefix = validation.flag(prefix, "prefix")
         end = None if range_end is None else validation.to_bytes(range_end, "range_end")
@@ -123,6 +125,7 @@ class Cache(LiveView[CacheChange]):
         return iter(self.range())
 
     def __len__(self) -> int:
+        self._warn_unless_opened()
         return len(self._keys)
 
     def __contains__(self, key: str | bytes) -> bool:

@@ -17,6 +17,7 @@ from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import selector
+from coordinator_client._model.durations import FORMER, with_former_names
 from coordinator_client._model.operations import LEASE_ID_MIN, owner_id
 from coordinator_client._model.watch_cursor import WatchSpec
 from coordinator_client._process import forks, signals
@@ -118,6 +119,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         Cleanup().run(self._close, self._close_anyway)
 
     def _close(self) -> None:
+        self._connection.reminders.give_all()
         self._connection.cleanup.close()
         self._writes.close()
         self._connection.close()
@@ -139,27 +141,31 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
 
     # --- sessions -------------------------------------------------------------------------------
 
+    @with_former_names
     def session(
         self,
-        ttl: float = 10.0,
+        ttl: float = FORMER,
         *,
+        ttl_s: float = 10.0,
         id: int | None = None,
-        disconnect_grace: float | None = None,
+        disconnect_grace_s: float | None = None,
         metadata: Mapping[str, str] | None = None,
         on_lost: Callable[[Session], object] | None = None,
+        disconnect_grace: float | None = FORMER,
     ) -> Session:
         """Returns a session: a context manager that opens it, keeps it alive and closes it.
 
-        `ttl`: how many seconds it lives without a keep-alive. `id`: a number of your choice. `disconnect_grace`: how
-        many seconds it lives after its connection broke. `on_lost`: called once, in the background, if it ends without
-        `close`.
+        `ttl_s`: how many seconds it lives without a keep-alive. `id`: a number of your choice. `disconnect_grace_s`:
+        how many seconds it lives after its connection broke. `on_lost`: called once, in the background, if it ends
+        without `close`.
 
         Don't use one `id` in two clients: if the session ends and the other client opens that id before the next
         keep-alive, this one does not notice.
         """
-        request = open_request(ttl, disconnect_grace, metadata, owner_id(id, "id"))
+        request = open_request(ttl_s, disconnect_grace_s, metadata, owner_id(id, "id"))
         callbacks.check(on_lost=on_lost)
-        return Session(self._connection, request, on_lost, self._writes)
+        session = Session(self._connection, request, on_lost, self._writes)
+        return self._connection.reminders.add(session, "session()", "the cluster does not have it")
 
     def sessions(self, *, local: bool = False) -> tuple[model.SessionRecord, ...]:
         """Returns all open sessions of the cluster, in ascending order of their ids."""
@@ -189,6 +195,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
 
     # --- services -------------------------------------------------------------------------------
 
+    @with_former_names
     def register(
         self,
         service: str,
@@ -197,8 +204,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         *,
         id: str | None = None,
         metadata: Mapping[str, str] | None = None,
-        ttl: float = 10.0,
-        disconnect_grace: float | None = 1.0,
+        ttl_s: float = 10.0,
+        disconnect_grace_s: float | None = 1.0,
         ports: Mapping[str, int | str] | None = None,
         protocols: Mapping[str, str] | None = None,
         tags: Sequence[str] = (),
@@ -206,17 +213,20 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         zone: str | None = None,
         version: str | None = None,
         status: str = "passing",
-        drain: float = 0.0,
+        drain_s: float = 0.0,
         checks: Mapping[str, api.Check] | None = None,
         wait_s: float | None = None,
+        ttl: float = FORMER,
+        disconnect_grace: float | None = FORMER,
+        drain: float = FORMER,
     ) -> api.Registration:
         """Returns a registration: a context manager that registers an instance of a service and keeps it registered.
 
-        Without `id`, a random one is used. The instance is removed at the end of the block, `disconnect_grace` seconds
-        after its connection broke because the program died (None: only after the TTL), or `ttl` seconds after its last
-        keep-alive. `drain`: how many seconds it is `draining` before it is deregistered. `protocols`: the protocols of
-        those `ports` that are not TCP, by the same names. `checks`: health checks by name (docs/guides/health.md).
-        docs/reference/keys.md describes the other arguments.
+        Without `id`, a random one is used. The instance is removed at the end of the block, `disconnect_grace_s`
+        seconds after its connection broke because the program died (None: only after the TTL), or `ttl_s` seconds after
+        its last keep-alive. `drain_s`: how many seconds it is `draining` before it is deregistered. `protocols`: the
+        protocols of those `ports` that are not TCP, by the same names. `checks`: health checks by name
+        (docs/guides/health.md). docs/reference/keys.md describes the other arguments.
 
         `wait_s`: for a program that may start while no node can be reached, or the cluster has no room for it: how many
         seconds to wait. After that, the block is entered, and the instance is registered in the background as soon as
@@ -242,21 +252,27 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
 
         def make_session(on_lost: Callable[[Session], None]) -> Session:
             return self.session(
-                ttl,
-                disconnect_grace=None if disconnect_grace is None else min(disconnect_grace, ttl),
+                ttl_s=ttl_s,
+                disconnect_grace_s=None
+                if disconnect_grace_s is None
+                else min(disconnect_grace_s, ttl_s),
                 on_lost=on_lost,
                 metadata={"service": service, "instance": instance.id},
             )
 
         # Raises InvalidArgument for a wrong TTL now, before anything is sent.
-        calls.milliseconds(ttl, "ttl")
-        if disconnect_grace is not None:
-            calls.milliseconds(disconnect_grace, "disconnect_grace")
-        drain_s = validation.wait(drain, "drain")
+        calls.milliseconds(ttl_s, "ttl_s")
+        if disconnect_grace_s is not None:
+            calls.milliseconds(disconnect_grace_s, "disconnect_grace_s")
+        validation.wait(drain_s, "drain_s")
         if wait_s is not None:
             validation.wait(wait_s, "wait_s")
-        return api.Registration(
-            self._connection, instance, make_session, drain_s, wait_s, self._writes
+        return self._connection.reminders.add(
+            api.Registration(
+                self._connection, instance, make_session, drain_s, wait_s, self._writes
+            ),
+            f"register({service!r})",
+            "the instance is not registered",
         )
 
     def discover(
@@ -294,9 +310,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
             validation.flag(healthy, "healthy"),
         )
         saver = saver_for(keep_in, table.service)
-        return api.ServiceView(
-            watch, table, saver, validation.wait(keep_wait_s, "keep_wait_s"), on_error
-        )
+        wait_s = validation.wait(keep_wait_s, "keep_wait_s")
+        view = api.ServiceView(watch, table, saver, wait_s, on_error)
+        return self._connection.reminders.add(view, f"discover({service!r})", "it has no instances")
 
     def discover_all(
         self,
@@ -325,7 +341,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
             lambda service: service_table.ServiceTable(service, *options)
         )
         watch = self._watch_services(layout.ROOT + prefix, allow_stale)
-        return api.ServicesView(watch, prefix, tables, on_error)
+        view = api.ServicesView(watch, prefix, tables, on_error)
+        return self._connection.reminders.add(view, "discover_all()", "it has no services")
 
     def _watch_services(self, prefix: str, allow_stale: bool) -> api.Watch:
         validation.flag(allow_stale, "allow_stale")
@@ -425,7 +442,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         wait_s = validation.wait(keep_wait_s, "keep_wait_s")
         # To report their use, numbered writes would need a session for each program.
         keys = KeySpace(self._connection, Writes(self._connection))
-        return api.Flags(keys, watch, on_change, on_stale, saver, wait_s, on_error)
+        flags = api.Flags(keys, watch, on_change, on_stale, saver, wait_s, on_error)
+        return self._connection.reminders.add(flags, "flags()", "every flag gives its default")
 
     def put_flag(self, name: str, definition: Mapping[str, Any]) -> model.PutResult:
         """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument if it is wrong.
@@ -517,14 +535,19 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """Returns a barrier, at which programs wait until it is opened."""
         return api.Barrier(self, name)
 
-    def double_barrier(self, name: str, count: int, *, ttl: float = 10.0) -> api.DoubleBarrier:
+    @with_former_names
+    def double_barrier(
+        self, name: str, count: int, *, ttl_s: float = 10.0, ttl: float = FORMER
+    ) -> api.DoubleBarrier:
         """Returns one participant of a barrier that `count` programs enter together and leave together.
 
-        `ttl`: how many seconds a participant still counts after its program has died.
+        `ttl_s`: how many seconds a participant still counts after its program has died.
         """
-        calls.milliseconds(ttl, "ttl")
+        calls.milliseconds(ttl_s, "ttl_s")
         metadata = {"purpose": f"/double-barriers/{validation.name(name, 'barrier')}"}
-        return api.DoubleBarrier(self, name, count, lambda: self.session(ttl, metadata=metadata))
+        return api.DoubleBarrier(
+            self, name, count, lambda: self.session(ttl_s=ttl_s, metadata=metadata)
+        )
 
     def counter(self, name: str) -> api.Counter:
         """Returns a counter, a number that many programs can add to."""
@@ -552,7 +575,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """
         callbacks.check(on_change=on_change, on_error=on_error)
         watch = self.watch(prefix, prefix=True, snapshot=True, progress=True)
-        return api.Cache(watch, validation.to_bytes(prefix, "prefix"), on_change, on_error)
+        cache = api.Cache(watch, validation.to_bytes(prefix, "prefix"), on_change, on_error)
+        return self._connection.reminders.add(cache, f"cache({prefix!r})", "it has no keys")
 
 
 def connect(

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import coordinator_client as api
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import Key
+from coordinator_client._model.durations import FORMER, with_former_names
 from coordinator_client._model.operations import Owner, Put
 from coordinator_client._shared import lazy, validation
 from coordinator_client._sync import callbacks
@@ -26,68 +27,89 @@ else:
 class Coordination(KeySpace):
     """Locks, semaphores and elections; a part of `Client`. docs/reference/keys.md specifies their keys.
 
-    All of them take the same arguments. `ttl`: how many seconds a holder keeps the lock while no node receives a
-    keep-alive from it. `disconnect_grace`: how many seconds it keeps the lock after its connection broke. `owner`: a
+    All of them take the same arguments. `ttl_s`: how many seconds a holder keeps the lock while no node receives a
+    keep-alive from it. `disconnect_grace_s`: how many seconds it keeps the lock after its connection broke. `owner`: a
     description of the holder for people, the value of its key; by default its host and process. `on_lost`: called once,
     in the background, with the object that was held and is lost. A name has 1 to 128 letters, digits, ".", "_", ":" and
     "-", and starts with a letter, a digit or "_"; any other name raises InvalidArgument.
     """
 
+    @with_former_names
     def lock(
         self,
         name: str,
         *,
-        ttl: float = 10.0,
+        ttl_s: float = 10.0,
         reentrant: bool = False,
         owner: str | None = None,
-        disconnect_grace: float | None = None,
+        disconnect_grace_s: float | None = None,
         on_lost: Callable[[api.Lock], object] | None = None,
         timeout_s: float | None = None,
+        ttl: float = FORMER,
+        disconnect_grace: float | None = FORMER,
     ) -> api.Lock:
         """Returns a fair lock, which has one holder at a time: a context manager with `acquire` and `release`.
 
-        `ttl`: how many seconds the holder keeps it without a keep-alive; `disconnect_grace`: after its connection
+        `ttl_s`: how many seconds the holder keeps it without a keep-alive; `disconnect_grace_s`: after its connection
         broke. `reentrant`: the task or thread that holds it may acquire it again. `owner`: describes the holder for
         people, by default by its host and process. `on_lost`: called once, in the background, with a lock that is lost.
         `timeout_s`: how long entering the block waits before it raises DeadlineExceeded, and the default of `acquire`.
         """
         queue = self._queue(
-            lock_rules.LOCK, name, lock_rules.Exclusive(), ttl, owner, disconnect_grace, timeout_s
+            lock_rules.LOCK,
+            name,
+            lock_rules.Exclusive(),
+            ttl_s,
+            owner,
+            disconnect_grace_s,
+            timeout_s,
         )
         return api.Lock(queue, reentrant, on_lost)
 
+    @with_former_names
     def rwlock(
         self,
         name: str,
         *,
-        ttl: float = 10.0,
+        ttl_s: float = 10.0,
         owner: str | None = None,
-        disconnect_grace: float | None = None,
+        disconnect_grace_s: float | None = None,
         on_lost: Callable[[api.Lock], object] | None = None,
         timeout_s: float | None = None,
+        ttl: float = FORMER,
+        disconnect_grace: float | None = FORMER,
     ) -> api.RWLock:
         """Returns a fair lock that many readers can hold together, with `reader()`, or one writer, with `writer()`."""
         callbacks.check(on_lost=on_lost)
         reading = self._queue(
-            lock_rules.LOCK, name, lock_rules.Shared(), ttl, owner, disconnect_grace, timeout_s
+            lock_rules.LOCK, name, lock_rules.Shared(), ttl_s, owner, disconnect_grace_s, timeout_s
         )
         writing = self._queue(
-            lock_rules.LOCK, name, lock_rules.Exclusive(), ttl, owner, disconnect_grace, timeout_s
+            lock_rules.LOCK,
+            name,
+            lock_rules.Exclusive(),
+            ttl_s,
+            owner,
+            disconnect_grace_s,
+            timeout_s,
         )
         return api.RWLock(
             lambda: api.Lock(reading, False, on_lost), lambda: api.Lock(writing, False, on_lost)
         )
 
+    @with_former_names
     def semaphore(
         self,
         name: str,
         permits: int,
         *,
-        ttl: float = 10.0,
+        ttl_s: float = 10.0,
         owner: str | None = None,
-        disconnect_grace: float | None = None,
+        disconnect_grace_s: float | None = None,
         on_lost: Callable[[api.Semaphore], object] | None = None,
         timeout_s: float | None = None,
+        ttl: float = FORMER,
+        disconnect_grace: float | None = FORMER,
     ) -> api.Semaphore:
         """Returns one permit of a semaphore that has `permits` of them: a context manager with `acquire` and `release`.
 
@@ -95,21 +117,24 @@ class Coordination(KeySpace):
         """
         rule = lock_rules.check_permits(permits)
         queue = self._queue(
-            lock_rules.SEMAPHORE, name, rule, ttl, owner, disconnect_grace, timeout_s
+            lock_rules.SEMAPHORE, name, rule, ttl_s, owner, disconnect_grace_s, timeout_s
         )
         return api.Semaphore(queue, on_lost)
 
+    @with_former_names
     def election(
         self,
         name: str,
         *,
-        ttl: float = 10.0,
-        disconnect_grace: float | None = None,
+        ttl_s: float = 10.0,
+        disconnect_grace_s: float | None = None,
         on_lost: Callable[[api.Election], object] | None = None,
+        ttl: float = FORMER,
+        disconnect_grace: float | None = FORMER,
     ) -> api.Election:
         """Returns an election: `run` makes this program a candidate, `leader` and `observe` show who leads."""
         rule = lock_rules.Exclusive("candidate")
-        queue = self._queue(lock_rules.ELECTION, name, rule, ttl, None, disconnect_grace)
+        queue = self._queue(lock_rules.ELECTION, name, rule, ttl_s, None, disconnect_grace_s)
         return api.Election(queue, on_lost)
 
     def guarded_put(
@@ -137,15 +162,15 @@ class Coordination(KeySpace):
         kind: str,
         name: str,
         rule: lock_rules.Rule,
-        ttl: float,
+        ttl_s: float,
         owner: str | None,
-        disconnect_grace: float | None,
+        disconnect_grace_s: float | None,
         timeout_s: float | None = None,
     ) -> locks.ContenderQueue:
         if timeout_s is not None:
             validation.wait(timeout_s)
         prefix = lock_rules.prefix_of(kind, name)
-        request = open_request(ttl, disconnect_grace, {"purpose": prefix.decode().rstrip("/")})
+        request = open_request(ttl_s, disconnect_grace_s, {"purpose": prefix.decode().rstrip("/")})
 
         def make_session(on_lost: Callable[[Session], None]) -> Session:
             return Session(self._connection, request, on_lost, self._writes)

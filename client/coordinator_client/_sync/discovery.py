@@ -106,7 +106,7 @@ class ServiceView(LiveView[Change]):
     def __repr__(self) -> str:
         return (
             f"<{type(self).__name__} of {self.service}: {self._state}, "
-            f"{len(self.instances())} instances as of revision {self.revision}>"
+            f"{len(self._table.instances)} instances as of revision {self.revision}>"
         )
 
     @property
@@ -137,6 +137,7 @@ class ServiceView(LiveView[Change]):
 
     def instances(self) -> tuple[Instance, ...]:
         """Returns all instances in order of registration, which is the same for every client."""
+        self._warn_unless_opened()
         return self._table.instances
 
     def open(self) -> Self:
@@ -223,7 +224,7 @@ class ServicesView(LiveView[Change]):
         super().restart_in_child()
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__}: {self._state}, {len(self.services())} services>"
+        return f"<{type(self).__name__}: {self._state}, {len(self._tables.services)} services>"
 
     @property
     def revision(self) -> int:
@@ -237,6 +238,7 @@ class ServicesView(LiveView[Change]):
 
     def services(self) -> Mapping[str, tuple[Instance, ...]]:
         """Returns the instances of each service that has any, by its portable name, all as of one revision."""
+        self._warn_unless_opened()
         return self._tables.services
 
     def instances(self, service: str) -> tuple[Instance, ...]:
@@ -261,6 +263,8 @@ class ServicesView(LiveView[Change]):
     def changes(self) -> Changes:
         """Returns a new iterator over changes, which starts with an `added` for every existing instance."""
         with self._mutex:
-            reader = Changes(self, ChangeBuffer(chain.from_iterable(self.services().values())))
+            reader = Changes(
+                self, ChangeBuffer(chain.from_iterable(self._tables.services.values()))
+            )
             self._readers.add(reader)
             return reader

@@ -107,6 +107,7 @@ class Flags(LiveView[str]):
         the user, so that a rollout always gives it the same value; a number or UUID is the same user as its text.
         `attributes`: what the rules of the flag ask for.
         """
+        self._warn_unless_opened()
         value: Any = self._table.evaluate(key, user, attributes).value
         if value.__class__ is not default.__class__ or value.__class__ not in SCALARS:
             value, _ = fit(value, default)
@@ -120,21 +121,26 @@ class Flags(LiveView[str]):
         attributes: Mapping[str, Any] = NO_ATTRIBUTES,
     ) -> Evaluation:
         """Like `get`, but also returns the name of the value, and why the user gets it."""
+        self._warn_unless_opened()
         return self._table.evaluate(key, user, attributes).for_default(key, default)
 
     def __contains__(self, key: str) -> bool:
+        self._warn_unless_opened()
         return key in self._table.flags
 
     def __len__(self) -> int:
+        self._warn_unless_opened()
         return len(self._table.flags)
 
     def names(self) -> tuple[str, ...]:
         """Returns the names of all flags, in ascending order."""
+        self._warn_unless_opened()
         return tuple(sorted(self._table.flags))
 
     @property
     def faults(self) -> Mapping[str, str]:
         """What is wrong with definitions that can't be used, by the names of the flags, which stay as they were."""
+        self._warn_unless_opened()
         return dict(self._table.faults)
 
     @property

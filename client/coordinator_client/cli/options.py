@@ -63,8 +63,13 @@ EXIT_CODES: tuple[tuple[type[errors.CoordinatorError], int], ...] = (
 # Parts of messages from the server, the client library and gRPC that name options differently, or in other units.
 TTL_LIMITS = re.compile(r"\bttl_ms\b.*must be from (\d+) to (\d+)$")
 GRACE_LIMITS = "must be from 0 to ttl_ms"
-NOT_SECONDS = re.compile(r"^(ttl|disconnect_grace|timeout_s)(?= is .*, not .* seconds$)")
-OPTION_NAMES = {"ttl": "--ttl", "disconnect_grace": "--grace", "timeout_s": "--timeout"}
+NOT_SECONDS = re.compile(r"^(ttl|disconnect_grace|drain|timeout)(?:_s)?(?= is .*, not .* seconds$)")
+OPTION_NAMES = {
+    "ttl": "--ttl",
+    "disconnect_grace": "--grace",
+    "drain": "--drain",
+    "timeout": "--timeout",
+}
 TLS_NAMES = re.compile(r"\b(ca_file|cert_file|key_file|server_name)\b")
 TIMED_OUT = ("Deadline Exceeded", "DEADLINE_EXCEEDED")
 
@@ -121,7 +126,7 @@ def error_message(error: errors.CoordinatorError, waited_for: str) -> str:
         return f"--ttl must be from {least:.10g} to {most:.10g} seconds"
     if GRACE_LIMITS in message:
         return "--grace must be from 0 to --ttl seconds"
-    message = NOT_SECONDS.sub(lambda found: OPTION_NAMES[found[0]], message)
+    message = NOT_SECONDS.sub(lambda found: OPTION_NAMES[found[1]], message)
     message = message.replace("in_parts=True deletes", "--in-parts deletes")
     message = TLS_NAMES.sub(lambda found: TLS_OPTIONS[found[0]][0], message)
     for phrase in TIMED_OUT:

@@ -1,0 +1,54 @@
+"""Lets arguments that are durations have two names: `ttl_s`, and the former one without the unit, `ttl`."""
+
+from __future__ import annotations
+
+import functools
+import operator
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar, cast
+
+from coordinator_client._shared import validation
+from coordinator_client.errors import InvalidArgument
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+Class = TypeVar("Class", bound=type[Any])
+
+FORMER: Any = ...
+"""The default of a parameter under its former name, which is only in the signature so that type checkers accept it."""
+
+
+def with_former_names(function: Function) -> Function:
+    """Decorates a function that has parameters such as `ttl` and `ttl_s`. It gets either argument as `ttl_s`."""
+    code = function.__code__
+    names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+    return _renaming(function, {name: f"{name}_s" for name in names if f"{name}_s" in names})
+
+
+def with_unit_names(cls: Class) -> Class:
+    """Decorates a dataclass whose fields in `DURATIONS` lack the unit, so that they can be given and read with it.
+
+    The fields keep their names, because programs use those with `dataclasses.replace` and `dataclasses.asdict`.
+    """
+    for name in cls.DURATIONS:
+        setattr(cls, f"{name}_s", property(operator.attrgetter(name), doc=f"`{name}` in seconds."))
+    cls.__init__ = _renaming(cls.__init__, {f"{name}_s": name for name in cls.DURATIONS})
+    return cls
+
+
+def _renaming(function: Function, renamed: Mapping[str, str]) -> Function:
+    """Returns a function that passes arguments on under other names, and refuses one that has both of its names."""
+    positional = function.__code__.co_varnames[: function.__code__.co_argcount]
+
+    @functools.wraps(function)
+    def call(*arguments: Any, **named: Any) -> Any:
+        given = dict(zip(positional, arguments, strict=False)) | named
+        for alias in renamed.keys() & given.keys():
+            name, value = renamed[alias], given[alias]
+            if name in given:
+                raise InvalidArgument(f"{alias} and {name} are the same argument: give only one")
+            named.pop(alias, None)
+            # The check is made here too, so that its message has the name that the program wrote.
+            named[name] = None if value is None else validation.wait(value, alias)
+        return function(*arguments, **named)
+
+    return cast(Function, call)

@@ -1,0 +1,63 @@
+"""Warns a program that has made an object, such as a view or a registration, and has forgotten to open it."""
+
+from __future__ import annotations
+
+import logging
+import weakref
+from typing import Protocol, TypeVar
+
+_log = logging.getLogger("coordinator_client")
+
+
+class Reminder:
+    """The warning about one object. It is logged at most once, and not after `cancel`.
+
+    It is logged instead of passed to `warnings`, whose filters would turn it into an exception in some programs.
+    """
+
+    def __init__(self, thing: object, message: str, pending: dict[Reminder, str]) -> None:
+        self._pending = pending
+        pending[self] = message
+        # This also runs at the end of the program.
+        self._finalizer = weakref.finalize(thing, self.give)
+
+    def cancel(self) -> str | None:
+        """Prevents the warning; returns its message unless it was given or cancelled before."""
+        self._finalizer.detach()
+        return self._pending.pop(self, None)
+
+    def give(self) -> None:
+        """Logs the warning."""
+        if message := self.cancel():
+            _log.warning("%s", message)
+
+
+class _Openable(Protocol):
+    _reminder: Reminder | None
+
+
+Thing = TypeVar("Thing", bound=_Openable)
+
+
+class Reminders:
+    """The warnings about the objects that one client has made, and that are not open yet.
+
+    Each is given when the program uses or drops the object, closes the client, or ends.
+    """
+
+    def __init__(self) -> None:
+        self._pending: dict[Reminder, str] = {}
+
+    def add(self, thing: Thing, call: str, effect: str) -> Thing:
+        """Returns an object, which now has a reminder. `call`: what made it. `effect`: of not opening it."""
+        message = (
+            f"the result of {call} was not opened, so {effect}: "
+            "use it as a context manager (`with` or `async with`), or call its open()"
+        )
+        thing._reminder = Reminder(thing, message, self._pending)
+        return thing
+
+    def give_all(self) -> None:
+        """Logs all warnings that are pending."""
+        for reminder in self._pending.copy():
+            reminder.give()

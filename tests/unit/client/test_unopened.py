@@ -1,0 +1,148 @@
+"""Every object that must be opened says so if the program forgets that."""
+
+import gc
+import inspect
+import subprocess
+import sys
+
+import pytest
+
+import coordinator_client
+from coordinator_client import aio, errors
+from tests.support.ports import NOWHERE
+
+MUST_BE_OPENED = {
+    "Cache": (
+        lambda client: client.cache("/a/"),
+        [lambda it: it.get("/a/b"), lambda it: it.range(), lambda it: "/a/b" in it, len, iter],
+    ),
+    "Flags": (
+        lambda client: client.flags(),
+        [
+            lambda it: it.get("a", False),
+            lambda it: it.evaluate("a", False),
+            lambda it: it.names(),
+            lambda it: it.faults,
+            lambda it: "a" in it,
+            lambda it: it.changes().next(0),
+            len,
+        ],
+    ),
+    "LiveConfig": (lambda client: client.config("a"), []),
+    "Registration": (
+        lambda client: client.register("a", "127.0.0.1", 80),
+        [lambda it: it.registered, lambda it: it.session, lambda it: it.wait_registered(0)],
+    ),
+    "ServiceView": (
+        lambda client: client.discover("a"),
+        [
+            lambda it: it.instances(),
+            lambda it: it.wait_for(1, 0),
+            lambda it: it.changes().next(0),
+            lambda it: it.balancer().pick(),
+        ],
+    ),
+    "ServicesView": (
+        lambda client: client.discover_all(),
+        [lambda it: it.services(), lambda it: it.instances("a"), lambda it: it.changes().next(0)],
+    ),
+    "Session": (lambda client: client.session(), [lambda it: it.id]),
+}
+"""For each class: what makes an object, and the uses whose result would mislead without the warning."""
+OPENED_BY_READING = {"Subscription", "Watch"}
+
+each_class = pytest.mark.parametrize("name", MUST_BE_OPENED)
+
+
+async def done(result):
+    return await result if inspect.iscoroutine(result) else result
+
+
+@pytest.fixture(params=[coordinator_client, aio], ids=["blocking", "asyncio"])
+async def unconnected(request):
+    client = request.param.connect(NOWHERE, timeout_s=0.01)
+    yield client
+    await done(client.close())
+
+
+@pytest.fixture
+def warned(caplog):
+    """Returns how many warnings were logged since the last call."""
+
+    def count():
+        found = [each for each in caplog.records if "was not opened" in each.getMessage()]
+        assert all(each.levelname == "WARNING" for each in found)
+        caplog.clear()
+        return len(found)
+
+    return count
+
+
+@pytest.mark.parametrize("variant", [coordinator_client, aio])
+def test_every_class_that_can_be_opened_has_a_row(variant):
+    found = {name for name in variant.__all__ if hasattr(getattr(variant, name), "open")}
+    assert found == MUST_BE_OPENED.keys() | OPENED_BY_READING
+
+
+@each_class
+async def test_each_use_warns_once(unconnected, warned, name):
+    make, uses = MUST_BE_OPENED[name]
+    for use in uses:
+        thing = make(unconnected)
+        assert type(thing).__name__ == name and repr(thing) and warned() == 0
+        for expected in (1, 0):
+            try:
+                await done(use(thing))
+            except (errors.DeadlineExceeded, errors.NoInstance):
+                assert name not in ("Registration", "Session")
+            assert warned() == expected
+
+
+@each_class
+async def test_dropping_it_warns(unconnected, warned, name):
+    gc.disable()  # So the young generation has all of it, and the slow full collection is not needed.
+    try:
+        MUST_BE_OPENED[name][0](unconnected)
+        gc.collect(0)
+    finally:
+        gc.enable()
+    assert warned() == 1
+
+
+async def test_closing_the_client_warns(unconnected, warned):
+    kept = [make(unconnected) for make, _ in MUST_BE_OPENED.values()]
+    await done(unconnected.close())
+    assert warned() == len(kept)
+
+
+@each_class
+async def test_opening_it_ends_the_warnings(warned, name):
+    async with aio.connect(NOWHERE, timeout_s=0.01) as client:
+        with pytest.raises((errors.Unavailable, errors.DeadlineExceeded)):
+            await MUST_BE_OPENED[name][0](client).open()
+    assert warned() == 0
+
+
+@each_class
+def test_opening_it_ends_the_warnings_of_the_blocking_client(warned, name):
+    with (
+        coordinator_client.connect(NOWHERE, timeout_s=0.01) as client,
+        pytest.raises((errors.Unavailable, errors.DeadlineExceeded)),
+    ):
+        MUST_BE_OPENED[name][0](client).open()
+    assert warned() == 0
+
+
+@pytest.mark.ci
+def test_the_warning_is_printed_by_default_and_is_no_exception():
+    program = f"""
+import coordinator_client
+client = coordinator_client.connect("{NOWHERE}")
+client.register("dropped", "127.0.0.1", 80)
+kept = client.register("kept", "127.0.0.1", 80)
+"""
+    ended = subprocess.run(
+        [sys.executable, "-W", "error", "-c", program], capture_output=True, text=True, check=True
+    )
+    dropped, kept = ended.stderr.splitlines()
+    assert "register('dropped') was not opened" in dropped and "register('kept')" in kept
