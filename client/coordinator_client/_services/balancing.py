@@ -6,6 +6,7 @@ Does no input or output: instances usually come from a view, and the program mak
 from __future__ import annotations
 
 import hashlib
+import logging
 import random
 import threading
 import time
@@ -34,6 +35,8 @@ __all__ = [
     "Weighted",
     "ZoneFirst",
 ]
+
+_log = logging.getLogger("coordinator_client")
 
 RING_POINTS = 64
 """The number of points on the ring of a consistent hash for an instance of weight 1."""
@@ -127,18 +130,31 @@ class PowerOfTwo:
 
 
 class ConsistentHash:
-    """The same key always goes to the same instance. A new or removed instance moves few keys (Karger 1997)."""
+    """The same key always goes to the same instance. A new or removed instance moves few keys (Karger 1997).
+
+    An instance's id determines its keys. If it was registered without an id, its address and port do, so it gets the
+    same keys after a restart. Calls without a key, or with an empty one, go to random instances, and the first of them
+    logs a warning.
+    """
 
     def __init__(self) -> None:
         self._among: Sequence[Instance] = ()
         self._points: list[int] = []
         self._owners: list[Instance] = []
+        self._warned = False
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
         """See `Policy`."""
         if among is not self._among:
             self._build(among)
-        at = bisect_left(self._points, _hash(key))
+        if not key and not self._warned:
+            self._warned = True
+            _log.warning(
+                "a call to %s has no key, so ConsistentHash chooses a random instance; give `pick` a key, or send "
+                "the header or metadata that `hash_key` names",
+                among[0].service,
+            )
+        at = bisect_left(self._points, _hash(key or random.randbytes(8)))
         return self._owners[at % len(self._owners)]
 
     def _build(self, among: Sequence[Instance]) -> None:
@@ -148,11 +164,12 @@ class ConsistentHash:
         placed = [instance for instance in among if _weight(instance)] or among
         ring = sorted(
             (
-                (_hash(f"{instance.id}#{number}".encode()), instance)
+                (_hash(f"{_name_on_ring(instance)}#{number}".encode()), instance)
                 for instance in placed
                 for number in range(max(1, round(RING_POINTS * scale * _weight(instance))))
             ),
-            key=lambda point: (point[0], point[1].id),
+            # Two runs at one address have the same points, and the newer one gets the calls.
+            key=lambda point: (point[0], -point[1].create_revision, point[1].id),
         )
         self._points = [point for point, _ in ring]
         self._owners = [owner for _, owner in ring]
@@ -255,7 +272,7 @@ class Balancer(forks.Checked):
         self._ejection = ejection
         self._clock = clock
         self._lock = threading.Lock()
-        self._records: dict[tuple[str, int], _Record] = {}
+        self._records: dict[tuple[object, ...], _Record] = {}
         self._seen: Sequence[Instance] | None = None
         self._healthy: tuple[Instance, ...] = ()
         """The healthy instances, or the spare ones if there are none."""
@@ -375,9 +392,15 @@ class Balancer(forks.Checked):
         return 0 if record is None else record.outstanding
 
 
-def _identity(instance: Instance) -> tuple[str, int]:
-    """After a restart, an instance counts as another one, even if it has the same id."""
-    return instance.id, instance.create_revision
+def _identity(instance: Instance) -> tuple[object, ...]:
+    """Returns what tells the runs of an instance apart. One that replaces a listed run keeps its `create_revision`."""
+    ports = instance.port, *instance.ports.values()
+    return instance.id, instance.create_revision, instance.address, ports, instance.version
+
+
+def _name_on_ring(instance: Instance) -> str:
+    """Returns a name that the instance keeps when it restarts."""
+    return instance.endpoint if instance.generated_id else instance.id
 
 
 def _weight(instance: Instance) -> int:

@@ -132,6 +132,63 @@ def test_few_keys_move_when_instances_change() -> None:
     assert after == {key: again.pick(key).instance.id for key in keys}
 
 
+def run_at(port: int, revision: int, **fields: object) -> Instance:
+    """Returns an instance that was registered without an id."""
+    return replace(make(revision, generated_id=True, **fields), port=port)
+
+
+def places(*instances: Instance) -> list[Instance]:
+    balancer = World(*instances).balancer(ConsistentHash())
+    return [balancer.pick(f"user-{number}").instance for number in range(200)]
+
+
+def test_a_restart_without_an_id_moves_no_key() -> None:
+    old, new = ([run_at(port, start + port) for port in (1, 2, 3)] for start in (10, 20))
+    before, after = ([each.port for each in places(*runs)] for runs in (old, new))
+    assert before == after and {*before} == {1, 2, 3}
+    # While both are listed, the newer run has all keys of its address.
+    assert places(*old, *new) == places(*new, *old) == places(*new)
+
+
+def test_a_chosen_id_keeps_its_keys_at_any_address() -> None:
+    # The ids only look as if they were generated.
+    old = [replace(make(number), id=f"pay-{number:012x}") for number in (1, 2, 3)]
+    moved = [replace(each, address="10.0.0.2") for each in old]
+    assert [each.id for each in places(*old)] == [each.id for each in places(*moved)]
+    assert {each.id for each in places(*old)} == {each.id for each in old}
+
+
+def test_calls_without_a_key_are_spread_with_one_warning(caplog) -> None:
+    balancer = World(make(1), make(2), make(3, weight=0)).balancer(ZoneFirst("z", ConsistentHash()))
+    assert len(spread(balancer, 10, b"key")) == 1 and not caplog.messages
+    assert spread(balancer, 200).keys() == {"i-1", "i-2"}
+    assert ["a call to pay has no key" in each for each in caplog.messages] == [True]
+
+
+@pytest.mark.parametrize(
+    ("change", "is_new_run"),
+    [
+        ({"address": "10.0.0.2"}, True),
+        ({"port": 81}, True),
+        ({"ports": {"grpc": 91}}, True),
+        ({"version": "2"}, True),
+        ({"create_revision": 9}, True),
+        ({"tags": ("blue",), "mod_revision": 9, "session": 9}, False),
+    ],
+    ids=str,
+)
+def test_an_ejection_ends_with_its_run(change: dict, is_new_run: bool) -> None:
+    old, other = make(1, ports={"grpc": 90}), make(2)
+    world = World(old, other)
+    balancer = world.balancer(ejection=Ejection(failures=1))
+    late = balancer.pick(avoid=lambda each: each is other)
+    fail(balancer, old.id, 1)
+    assert balancer.instances() == (other,)
+    world.instances = (replace(old, **change), other)
+    late.done(False)
+    assert balancer.instances() == (world.instances if is_new_run else (other,))
+
+
 def test_weights_on_the_ring() -> None:
     heavy = World(make(1, weight=300), make(2, weight=100)).balancer(ConsistentHash())
     found = collections.Counter(heavy.pick(f"{n}").instance.id for n in range(2_000))
