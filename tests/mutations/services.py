@@ -480,9 +480,30 @@ MUTATIONS = [
     of_services(
         "xds-leaves-a-placeholder",
         "gateways/xds/streams",
-        "new = Assignment(old.vacated)",
-        "pass",
+        "await new.vacating(old, Pace(self._node.user))",
+        "new",
         "streams",
+    ),
+    Mutation(
+        "xds-connects-anew-to-a-new-run",
+        "coordinator/gateways/xds/assignments.py",
+        "*place, each.create_revision",
+        "*place",
+        "tests/clients/xds/test_callers.py::test_a_new_run_is_called_while_the_dead_one_at_its_address_is_listed",
+    ),
+    Mutation(
+        "a-restarted-cache-keeps-its-keys",
+        "client/coordinator_client/_services/balancing.py",
+        "if instance.generated_id else",
+        "if False else",
+        "tests/unit/client/services/test_balancing.py",
+    ),
+    Mutation(
+        "an-ejection-stays-at-its-address",
+        "client/coordinator_client/_services/balancing.py",
+        "instance.address, ports,",
+        "ports,",
+        "tests/unit/client/services/test_balancing.py",
     ),
     Mutation(
         "a-hold-adopts-no-session-of-another-user",

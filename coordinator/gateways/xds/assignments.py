@@ -38,8 +38,8 @@ class Assignment:
 
     content: bytes
     """The resource without its name."""
-    vacated: bytes = b""
-    """The same localities, each with only a placeholder that refuses connections: port 0 of a loopback address."""
+    priorities: dict[tuple[str, int], int] = field(default_factory=dict)
+    """The priority of each locality, by its zone and the weight of its endpoints."""
     ejects: bool = False
     """See `resources.cluster`."""
     _last: tuple[str, EncodedMessage] | None = field(default=None, compare=False)
@@ -47,7 +47,26 @@ class Assignment:
     @property
     def reachable(self) -> bool:
         """Whether it has an instance."""
-        return bool(self.vacated)
+        return bool(self.priorities)
+
+    async def vacating(self, old: Assignment, pace: Pace) -> Assignment:
+        """Returns this assignment with the localities that only `old` has (DESIGN.md, "Instances that return").
+
+        Each of these has only a placeholder that refuses connections: port 0 of a loopback address.
+        """
+        gone = old.priorities.keys() - self.priorities.keys()
+        if not gone:
+            return self
+        # Clients recognise a priority by its localities. One that keeps none of them goes last.
+        moved = {old.priorities[k]: self.priorities[k] for k in old.priorities.keys() - gone}
+        used, parts = set(self.priorities.values()), [self.content]
+        for number, (zone, weight) in enumerate(gone):
+            priority = moved.setdefault(old.priorities[zone, weight], len(used))
+            used.add(priority)
+            nobody = resources.endpoint((_LOOPBACK + number).to_bytes(4), 0)
+            parts.append(resources.locality(zone, f"weight {weight}", priority, 1, [nobody]))
+            await pace.step()
+        return Assignment(b"".join(parts), self.priorities, self.ejects)
 
     def response(self, name: str, revision: int) -> EncodedMessage:
         """Returns the message for a target: the same one for all callers in a row who spell its name alike."""
@@ -112,7 +131,8 @@ async def _endpoints_of(
         else:
             weight = WEIGHT_DEFAULT if each.weight is None else each.weight
             ejectable = each.metadata.get(EJECTION_KEY) == "on"
-            found[place] = _Endpoint(each.zone or "", weight, resources.endpoint(*place), ejectable)
+            encoded = resources.endpoint(*place, each.create_revision)
+            found[place] = _Endpoint(each.zone or "", weight, encoded, ejectable)
         if pace.due:
             await pace.pause()
     return list(found.values())
@@ -133,16 +153,15 @@ async def _arrange(endpoints: list[_Endpoint], zone: str, pace: Pace) -> Assignm
         tiers[tier][each.weight].append(each.encoded)
         if pace.due:
             await pace.pause()
-    localities, vacated = list[bytes](), list[bytes]()
+    localities, priorities = list[bytes](), dict[tuple[str, int], int]()
     # Priorities must have no gaps.
     for priority, tier in enumerate(sorted(tiers)):
         place = zone if tier == _NEAR else ""
         for weight, group in sorted(tiers[tier].items()):
             total = max(weight, 1) * len(group)
             localities.append(resources.locality(place, f"weight {weight}", priority, total, group))
-            nobody = resources.endpoint((_LOOPBACK + len(vacated)).to_bytes(4), 0)
-            vacated.append(resources.locality(place, f"weight {weight}", priority, 1, [nobody]))
+            priorities[place, weight] = priority
             await pace.step()
     # Clients eject the only endpoint of a priority too, so some priority must have several.
     ejects = len(endpoints) > len(tiers) and all(each.ejectable for each in endpoints)
-    return Assignment(b"".join(localities), b"".join(vacated), ejects)
+    return Assignment(b"".join(localities), priorities, ejects)

@@ -79,10 +79,13 @@ def cluster(assignment: str, *, ejects: bool) -> bytes:
     return from_this_stream + calls_max + field(19, b"".join(outlier_detection))
 
 
-def endpoint(packed: bytes, port: int) -> bytes:
-    """Returns an endpoint of a locality; `packed`: its IP address."""
-    address = str(ipaddress.ip_address(packed))
-    return field(2, field(1, field(1, field(1, _text(2, address) + varint_field(3, port)))))
+def endpoint(packed: bytes, port: int, revision: int = 0) -> bytes:
+    """Returns an endpoint of a locality; `packed`: its IP address.
+
+    `revision`: that of its registration. It is sent as the host name, so that grpcio connects anew when it changes.
+    """
+    address = _text(2, str(ipaddress.ip_address(packed))) + varint_field(3, port)
+    return field(2, field(1, field(1, field(1, address)) + _text(3, f"r{revision}")))
 
 
 def locality(zone: str, name: str, priority: int, weight: int, endpoints: Iterable[bytes]) -> bytes:

@@ -305,10 +305,13 @@ class DiscoveryStream:
 
     async def _update(self, name: str, new: Assignment) -> None:
         old = self._assignments.get(name)
-        if old and not new.content and self._client.is_a(C_CORE):
-            # It keeps the connections of a removed locality, and retries them ever more slowly. Dropping all calls
-            # as well would fail those with `wait_for_ready`.
-            new = Assignment(old.vacated)
+        if old and self._client.is_a(C_CORE):
+            # It keeps the connections of a removed locality, and retries them ever more slowly.
+            await self._replace(name, await new.vacating(old, Pace(self._node.user)))
+        await self._replace(name, new)
+
+    async def _replace(self, name: str, new: Assignment) -> None:
+        old = self._assignments.get(name)
         # Even if it is equal, so that the old one is freed.
         self._assignments[name] = new
         if old and (old.content, old.ejects) == (new.content, new.ejects):

@@ -1,13 +1,17 @@
 """A caller with grpcio. Its argument is the target. Each line of input is the timeout of one call, in milliseconds.
 
 For each call, it prints a line: the name of the instance, or "!", the number of the status, and its message.
+CHANNEL_OPTIONS may have the options of its channel, as JSON.
 """
 
+import json
+import os
 import sys
 
 import grpc
 
-call = grpc.insecure_channel(sys.argv[1]).unary_unary("/test.Instance/Name")
+options = json.loads(os.environ.get("CHANNEL_OPTIONS", "[]"))
+call = grpc.insecure_channel(sys.argv[1], options).unary_unary("/test.Instance/Name")
 for line in sys.stdin:
     try:
         # The reply is a StringValue with a short text.

@@ -7,13 +7,13 @@ import grpc
 from google.protobuf.wrappers_pb2 import StringValue
 
 
-def serve(name: str) -> tuple[grpc.Server, int]:
+def serve(name: str, port: int = 0) -> tuple[grpc.Server, int]:
     """Returns a running server and its port."""
     reply = StringValue(value=name).SerializeToString()
     methods = {"Name": grpc.unary_unary_rpc_method_handler(lambda request, context: reply)}
     handler = grpc.method_handlers_generic_handler("test.Instance", methods)
     server = grpc.server(ThreadPoolExecutor(2), [handler])
-    port = server.add_insecure_port("127.0.0.1:0")
+    port = server.add_insecure_port(f"127.0.0.1:{port}")
     server.start()
     return server, port
 

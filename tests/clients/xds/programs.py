@@ -125,9 +125,9 @@ class Programs(ExitStack):
     def unlist(self, name: str) -> None:
         self.client.delete(f"/services/{self.service}/instances/{name}")
 
-    def serve(self, name: str):
+    def serve(self, name: str, port: int = 0):
         """Returns a server in this process, and its port."""
-        server, port = instance.serve(name)
+        server, port = instance.serve(name, port)
         self.callback(server.stop, 0)
         return server, port
 

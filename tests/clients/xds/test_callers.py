@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import signal
 import time
 import urllib.request
@@ -17,7 +18,7 @@ from tests.clients.xds.programs import UNAVAILABLE, WAIT_S, Programs, bootstrap
 from tests.cluster.harness import Cluster
 from tests.support.certificates import Authority
 from tests.support.loopback import need_addresses
-from tests.support.ports import NOWHERE
+from tests.support.ports import NOWHERE, find_free_ports
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(600)
@@ -110,6 +111,83 @@ def test_the_own_zone_and_a_tag(programs, node):
     caller.reaches("far", "elsewhere")
     programs.add("next", zone="a", tags=["canary"])
     caller.reaches("next")
+
+
+PATIENT = json.dumps(
+    [[f"grpc.{each}_reconnect_backoff_ms", 600_000] for each in ("initial", "max")]
+)
+"""With these options, one refused connection delays grpcio as a long absence of the instance would."""
+
+
+@pytest.mark.parametrize("language", LANGUAGES[:1])
+@pytest.mark.parametrize(
+    "leaving", ["draining", pytest.param("deregistered", marks=pytest.mark.full)]
+)
+@pytest.mark.parametrize(
+    "places",
+    [
+        ({"zone": "a"}, {"zone": "b"}),
+        ({"weight": 1}, {"weight": 2}),
+        ({"weight": 1}, {"weight": 0}),
+        ({"zone": "a", "weight": 2}, {"zone": "a"}, {"zone": "b", "weight": 3}, {"weight": 0}),
+    ],
+    ids=["zones", "weights", "standby", "mixed"],
+)
+def test_instances_that_restart_in_turn_fail_no_call(programs, node, places, leaving):
+    places = dict(zip("abcd", places, strict=False))
+    ports = dict(zip(places, find_free_ports(len(places)), strict=True))
+    servers = {}
+
+    def set_state(name, status):
+        key = f"/services/{programs.service}/state/{name}"
+        programs.client.put(key, json.dumps({"state": status}))
+
+    def start(name):
+        servers[name], _ = programs.serve(name, ports[name])
+        programs.list(name, ports[name], **places[name])
+        set_state(name, "passing")
+
+    programs.service += f"-{ports['a']}"
+    for name in places:
+        start(name)
+    file = bootstrap("--endpoints", node.client, "--zone", "a")
+    caller = programs.caller(file, CHANNEL_OPTIONS=PATIENT)
+    assert caller.call() in places
+    with caller.busy() as outcomes:
+        # Only one is left at a time, so each must be reached after its restart.
+        for last in [*places] * 2:
+            if last not in servers:
+                start(last)
+            others = servers.keys() - {last}
+            for name in others:
+                programs.unlist(name) if leaving == "deregistered" else set_state(name, "draining")
+            count = len(outcomes) + 50
+            wait_until(
+                lambda last=last, count=count: (
+                    len(outcomes) > count and {*outcomes[-50:]} == {last}
+                ),
+                WAIT_S,
+                lambda: outcomes[-1],
+            )
+            for name in others:
+                servers.pop(name).stop(0).wait()
+            count = len(outcomes) + 50
+            wait_until(lambda count=count: len(outcomes) > count, WAIT_S)
+    assert {*outcomes} == places.keys()
+
+
+@pytest.mark.parametrize("language", LANGUAGES[:1])
+def test_a_new_run_is_called_while_the_dead_one_at_its_address_is_listed(programs, file):
+    (port,) = find_free_ports(1)
+    server, _ = programs.serve("old", port)
+    programs.list("old", port)
+    caller = programs.caller(file, CHANNEL_OPTIONS=PATIENT)
+    caller.reaches("old")
+    server.stop(0).wait()
+    wait_until(lambda: "refused" in caller.call(), WAIT_S)
+    programs.serve("new", port)
+    programs.list("new", port)
+    caller.reaches("new")
 
 
 def test_a_frozen_instance_is_ejected(programs, file):

@@ -163,7 +163,7 @@ async def test_ejection_needs_several_instances_that_all_ask_for_it(stage):
     assert not fields((await stream.next(CLUSTER))["a"], 19)
 
 
-async def test_grpcio_keeps_the_localities_of_a_stopped_service(stage):
+async def test_grpcio_is_made_to_vacate_a_locality_before_it_is_removed(stage):
     await stage.add("a", 1, zone="x", weight=3)
     stream = stage.stream(agent="gRPC C-core linux", zone="x")
     await stream.ask("a")
@@ -171,6 +171,22 @@ async def test_grpcio_keeps_the_localities_of_a_stopped_service(stage):
     await stage.put("a/state/1", {"state": "draining"})
     after = (await stream.next())["a"]
     assert fields(after, 2, 1) == fields(before, 2, 1) and localities(after) == [(0, 1, [0])]
+    assert await stream.ports("a") == []
+
+
+async def test_a_vacated_locality_stays_with_the_rest_of_its_priority(stage):
+    for port, (zone, weight) in enumerate((("x", 1), ("y", 1), ("y", 2)), 1):
+        await stage.add("a", port, zone=zone, weight=weight)
+    stream = stage.stream(agent="gRPC C-core linux", zone="x")
+    await stream.ask("a")
+    await stream.next()
+    for port, left, placeholder in (
+        (3, [(0, 1, [1]), (1, 1, [2])], (1, 1, [0])),
+        (1, [(0, 1, [2])], (1, 1, [0])),
+    ):
+        await stage.put(f"a/state/{port}", {"state": "draining"})
+        assert localities((await stream.next())["a"]) == [*left, placeholder]
+        assert localities((await stream.next())["a"]) == left
 
 
 async def test_an_update_is_encoded_once_for_a_zone(stage, monkeypatch):
@@ -189,8 +205,7 @@ async def test_an_update_is_encoded_once_for_a_zone(stage, monkeypatch):
         monkeypatch.setattr(resources, name, counted)
     await stage.add("a", 2, zone="y")
     assert [await each.ports("a") for each in callers] == [[1, 2]] * 3 + [[2, 1]] * 3
-    # Each of the four localities is also encoded with its placeholder.
-    assert sorted(made) == ["endpoint"] * (2 + 4) + ["locality"] * (4 + 4)
+    assert sorted(made) == ["endpoint"] * 2 + ["locality"] * 4
 
 
 async def test_omitted_instances_are_reported(stage, monkeypatch):
