@@ -17,7 +17,7 @@ from coordinator.catalog.instances import (
 from coordinator.errors import invalid
 from coordinator_client._shared import runs
 from coordinator_client._shared import service_rules as rules
-from coordinator_client._shared.service_reader import is_successor as is_successor
+from coordinator_client._shared.runs import is_successor as is_successor
 
 
 class FieldError(Exception):
@@ -63,10 +63,15 @@ def encode_definition(service: str, id: str, fields: Mapping[str, object]) -> by
 
 
 def encode_state(status: str, note: str, *, guarded: bool = False) -> bytes:
-    """Returns the value of a state key. Raises FieldError."""
+    """Returns the value of a state key. Raises FieldError.
+
+    A `guarded` instance has lost its session, so a healthy status only takes effect when its run returns.
+    """
     fields: dict[str, object] = {"state": status}
     fields |= {"note": note} if note else {}
     fields |= {"guarded": True} if guarded else {}
+    if guarded and status in rules.HEALTHY:
+        fields |= {"state": "critical", runs.RESUMES: status}
     if status not in rules.STATUSES:
         raise FieldError("state", f"{status!r} is no state")
     if len(note) > rules.NOTE_SIZE_MAX:
@@ -74,17 +79,15 @@ def encode_state(status: str, note: str, *, guarded: bool = False) -> bytes:
     return _encode(fields)
 
 
-def state_kept(found: bytes | None, own: bytes, run: runs.Memory | None = None) -> bytes:
-    """Returns the value of the state key for a run that registers again.
-
-    `found`: the present value, if it is this run's; `own`: the one that it registers with.
-    """
-    if found is not None and not parse_state(found).guarded:
+def state_kept(
+    found: bytes | None, own: bytes, run: runs.Memory | None = None, *, uncertain: bool = False
+) -> bytes:
+    """Returns the value of the state key for a run that registers again with the value `own`; see `runs.state_kept`."""
+    if (state := runs.state_kept(found, run, uncertain=uncertain)) is None:
+        return own
+    if found is not None and state == parse_state(found):
         return found
-    state = run.state if run else None
-    if state is None and found is not None:
-        state = runs.state_kept(found)
-    return own if state is None else encode_state(state.status, state.note)
+    return encode_state(state.status, state.note)
 
 
 def check_service(service: str) -> str:

@@ -24,6 +24,7 @@ from coordinator.catalog.instance_sessions import (
     session_with,
 )
 from coordinator.catalog.instances import parse_state
+from coordinator.catalog.results import Results
 from coordinator.errors import OutcomeUnknown, RequestError, Status, invalid
 from coordinator.node.interface import Node
 from coordinator.node.serving.client_sessions import open_session
@@ -181,12 +182,16 @@ class HeldInstance:
         node = self._node
         if (run := past.run_of(node, self.keys, self._has_written)) is None:
             return None
-        if self._run_is_named or self._begun:
+        if self._is_certain:
             self._rank = self._rank or runs.rank_of(run.definition.kv)
             return run
         # This may as well be the program after a restart.
-        presumed = run.is_presumed_for(node.user, node.state.time.time_ms)
-        return run if presumed and not run.may_have_stopped else None
+        return run if run.is_presumed_for(node.user, node.state.time.time_ms) else None
+
+    @property
+    def _is_certain(self) -> bool:
+        """Whether what history has under the run's sessions is this run's, and can't be a predecessor's."""
+        return self._run_is_named or self._begun
 
     def _has_written(self, version: runs.Version) -> bool:
         # By its author, as the run may have other credentials by now.
@@ -205,12 +210,10 @@ class HeldInstance:
         if found is None:
             return None if self._listing is None or self._successor_left() else Listing.REMOVED
         # Only a newer run takes the id from another program. Otherwise, two programs would take turns.
-        other = runs.rank_of(found)
-        if self._rank in (0, other):
-            is_newer = not self._begun and other <= session.open_revision
-        else:
-            is_newer = other < self._rank
-        return None if is_newer or self._is_orphan(found) else Listing.REPLACED
+        other, guarded = runs.rank_of(found), self._is_orphan(found)
+        if self._rank in (0, other) and not self._begun and other <= session.open_revision:
+            return None
+        return None if runs.has_precedence(self._rank, found, guarded=guarded) else Listing.REPLACED
 
     def _was_deregistered(self, run: runs.Memory) -> bool:
         """Returns whether an operator or the program has removed this run's instance."""
@@ -253,15 +256,19 @@ class HeldInstance:
         """Writes both keys, unless they have changed."""
         node, session = self._node, self.session
         present = state.value if found and state and self._owns(found) else None
+        value = state_kept(present, self._state, run, uncertain=not self._is_certain)
+        definition = Put(self.keys[0], runs.with_rank(self._definition, self._rank), session)
+        previous = run.definition.kv if run and self._is_certain and not run.was_replaced else None
+        if found and self._is_of_this_run(found.session):
+            previous = found
+        results = Results(node, definition, previous)
         txn = Txn(
-            tuple(map(writes.as_found, self.keys, (found, state))),
-            (
-                Put(self.keys[0], runs.with_rank(self._definition, self._rank), session),
-                Put(self.keys[1], state_kept(present, self._state, run), session),
-            ),
+            (*map(writes.as_found, self.keys, (found, state)), *results.compares),
+            (definition, Put(self.keys[1], value, session), *results.operations),
         )
         try:
-            await writes.run(node, txn, None, node.timing.deadline())
+            if (await writes.run(node, txn, None, node.timing.deadline())).result.succeeded:
+                await results.close_sessions(node.timing.deadline())
         except RequestError as error:
             if error.status is Status.NOT_FOUND:
                 return  # The session has ended.

@@ -7,7 +7,6 @@ so that it is applied only once.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from functools import partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -21,18 +20,22 @@ from coordinator.catalog.encoding import (
     encode_definition,
     encode_state,
     field_errors,
+    is_successor,
+    state_kept,
     state_key,
 )
-from coordinator.catalog.health import TTL
 from coordinator.catalog.instance_sessions import kept_alive, metadata_of
-from coordinator.catalog.instances import OWN_SIZE_BYTES_MAX, PROTOCOL
+from coordinator.catalog.instances import OWN_SIZE_BYTES_MAX, PROTOCOL, parse_state
+from coordinator.catalog.past import presumed_run
+from coordinator.catalog.results import Results, may
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.node.interface import Node
 from coordinator.node.serving.requests import check_key, check_request_size, size_of_put
-from coordinator.state.commands import Put, RequestId, Selector
-from coordinator.state.model import signed_id
+from coordinator.state.commands import Put, Range, RequestId, Selector, Txn
+from coordinator.state.model import Access, signed_id
 from coordinator.state.results import DeleteResult
 from coordinator.state.view import with_prefix
+from coordinator_client._shared.service_reader import StoredValue
 from coordinator_client._shared.sizes import over_limit
 
 
@@ -125,7 +128,8 @@ async def register(
 ) -> Written:
     """Writes the definition and the state of an instance.
 
-    `session`: the one that will own it; 0: it stays until it is removed. `keep_state`: see `encoding.state_kept`.
+    `session`: the one that will own it; 0: it stays until it is removed. `keep_state`: the request is of the same run
+    as the last registration with this id, unless address, port or version differ.
     """
     _check_session(session)
     return await _write(
@@ -146,7 +150,7 @@ async def register_with_ttl(
 ) -> Written:
     """Like `register`, under a new session, which the caller has to keep alive.
 
-    `may_be_new`: see `writes.registration_keeping_state`. `held`: see `metadata_of`.
+    `may_be_new`: the program sends the same request when it starts. `held`: see `metadata_of`.
     """
     both = puts(node, instance)
     metadata = metadata_of(instance.service, instance.id, held=held)
@@ -177,20 +181,38 @@ async def _write(
     may_be_new: bool = False,
 ) -> Written:
     definition, state = (Put(put.key, put.value, session) for put in both)
-    if keep_state:
-        prefix, checks = checks_prefix(instance.service, instance.id), instance.checks
-        results = {name: prefix + name.encode() for name in checks if checks[name]["kind"] != TTL}
-        write = partial(writes.registration_keeping_state, node, definition, state, may_be_new)
-        try:
-            written = await writes.run_optimistic(node, write(results), request, deadline)
-        except RequestError as error:
-            if not results or error.status is not Status.PERMISSION_DENIED:
-                raise
-            # A user needs no right to the results in order to register.
-            written = await writes.run_optimistic(node, write({}), request, deadline)
-        assert written is not None
+    results: Results | None = None
+
+    def make(found: writes.Found) -> Txn:
+        nonlocal results
+        (old, before), value, run = found, state.value, None
+        if keep_state and not (old and is_successor(old.value, definition.value)):
+            if before is None or parse_state(before.value).guarded:
+                run = presumed_run(node, keys, definition.value)
+            value = state_kept(before.value if before else None, value, run, uncertain=may_be_new)
+        previous: StoredValue | None
+        if run is not None and not may_be_new:
+            previous = run.definition.kv
+        elif old is not None and keep_state:
+            # A program that sends an equal definition under a new session may have restarted.
+            previous = None if may_be_new and (run or old.value == definition.value) else old
+        else:
+            previous = old if old is not None and old.session == session else None
+        results = Results(node, definition, previous)
+        return Txn(
+            (*map(writes.as_found, keys, found), *results.compares) if keep_state else (),
+            (definition, Put(state.key, value, session), *results.operations),
+            tuple(Range(Selector(key)) for key in keys) if keep_state else (),
+        )
+
+    keys = definition.key, state.key
+    if keep_state or (instance.checks and may(node, Access.READ, keys)):
+        write = writes.OptimisticWrite(keys, make, needed=False, exact=not keep_state)
+        written = await writes.run_optimistic(node, write, request, deadline)
+        assert written is not None and results is not None
+        await results.close_sessions(deadline)
     else:
-        written = await writes.run(node, writes.registration(definition, state), request, deadline)
+        written = await writes.run(node, Txn((), (definition, state)), request, deadline)
     return Written(written.revision, session)
 
 

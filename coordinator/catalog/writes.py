@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 
-from coordinator.catalog.encoding import encode_state, is_successor, state_kept
+from coordinator.catalog.encoding import encode_state
 from coordinator.catalog.instances import parse_state
-from coordinator.catalog.past import presumed_run
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
@@ -26,7 +25,6 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import Cause, KeyValue, signed_id
 from coordinator.state.results import Failure, RangeResult, TxnResult
-from coordinator_client._shared.service_reader import checks_kept, is_current, parse_result
 
 ATTEMPTS_MAX = 10
 """Attempts of an optimistic write."""
@@ -101,48 +99,6 @@ def changed_meanwhile() -> RequestError:
         "others changed the instance meanwhile; try again, a numbered write under a new number",
         {"applied": "no"},
     )
-
-
-def registration(definition: Put, state: Put) -> Txn:
-    """Returns the transaction that writes both keys of an instance."""
-    return Txn((), (definition, state))
-
-
-def registration_keeping_state(
-    node: Node, definition: Put, state: Put, may_be_new: bool, results: Mapping[str, bytes]
-) -> OptimisticWrite:
-    """Returns the write of both keys of an instance that keeps its last state, unless that is a predecessor's.
-
-    `may_be_new`: the program sends the same request when it starts.
-    `results`: the keys of the results of checks, by name. An update moves them to the session of the definition.
-    """
-
-    def make(found: Found) -> Txn:
-        (before, old, *stored), value, moved = found, state.value, []
-        if old is not None and old.session != definition.session:
-            kept = checks_kept(old.value, definition.value)
-            moved = [
-                Put(kv.key, kv.value, definition.session)
-                for name, kv in zip(results, stored, strict=True)
-                if kv and name in kept and is_current(kept[name], old, parse_result(kv))
-            ]
-        if not (old and is_successor(old.value, definition.value)):
-            lost = before is None or parse_state(before.value).guarded
-            last = (
-                presumed_run(node, (definition.key, state.key), definition.value) if lost else None
-            )
-            if last and may_be_new and last.may_have_stopped:
-                last = None
-            value = state_kept(before.value if before else None, value, last)
-        return Txn(
-            # Otherwise, a check that writes its result would fail a numbered write for nothing.
-            tuple(map(as_found, keys, found if moved else found[:2])),
-            (definition, Put(state.key, value, state.session), *moved),
-            tuple(Range(Selector(key)) for key in keys),
-        )
-
-    keys = state.key, definition.key, *results.values()
-    return OptimisticWrite(keys, make, needed=False)
 
 
 def change_of_state(

@@ -1,30 +1,55 @@
-"""What a run of a program gets back when it registers again (docs/reference/services.md, "When a run returns").
+"""What an instance keeps when its program registers again (docs/reference/services.md, "The state of an instance").
 
-This is the rule for the server and the client library. The memory is the history of the instance's two keys: all
-members have the same one, it is bounded, and the keys' rights protect it. Records of their own would need a write for
-each session that ends, at a time when the cluster is in trouble.
+These pure functions are the rule for every way to register, in the server and in the client library. Their callers only
+recognise runs, and read and write keys. coordinator/catalog/DESIGN.md has the reasons.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Collection, Mapping, Sequence
+from itertools import pairwise
+from typing import Any, NamedTuple
 
 from coordinator_client._shared.service_reader import (
+    TTL,
     InstanceState,
     StoredValue,
+    is_current,
     parse_object,
+    parse_result,
     parse_state,
 )
-from coordinator_client._shared.service_rules import OPERATORS_STATUSES
+from coordinator_client._shared.service_rules import HEALTHY, OPERATORS_STATUSES
 
 VERSIONS_MAX = 100
 """The versions of each key in which a run is looked for."""
 PRESUMED_MS_MAX = 300_000
 """How long after the end of its session a program that does not name its run may count as the same run."""
+STOPPING_STATUSES = ("draining", "critical")
+"""Programs often stop with these statuses. A restarted program that inherited one would never get calls."""
+RESUMES = "resumes"
+"""The field of a guarded state with the healthy status that an operator has set for the time when the run returns."""
 
 _RANK = re.compile(rb',"first_revision":\d+\}\Z')
+
+
+# --- recognising runs -----------------------------------------------------------------------------
+
+
+def is_successor(old: bytes, new: bytes) -> bool:
+    """Returns whether a definition has another address, port or version than the one that it replaces.
+
+    Where a program does not name its run, such a definition is that of a new run. Results of checks never apply to it.
+    """
+    return old != new and _program(old) != _program(new)
+
+
+def _program(definition: bytes) -> tuple[object, ...]:
+    fields = parse_object(definition) or {}
+    metadata = fields.get("metadata")
+    version = metadata.get("version") if isinstance(metadata, dict) else None
+    return fields.get("address"), fields.get("port"), fields.get("version") or version
 
 
 class Version(NamedTuple):
@@ -53,9 +78,9 @@ class Memory(NamedTuple):
         return self.later[0].cause if self.later else ""
 
     @property
-    def may_have_stopped(self) -> bool:
-        """Whether it left in a state in which programs stop. A restarted one that got it would never get calls."""
-        return bool(self.later and self.state and self.state.status in ("draining", "critical"))
+    def was_replaced(self) -> bool:
+        """Whether another registration has had the id since the run last wrote its definition."""
+        return any(not each.cause for each in self.later)
 
     def is_presumed_for(self, user: str, now_ms: int, *, deletes: bool = False) -> bool:
         """Returns whether a program that looks like this run, but may have restarted, counts as this run.
@@ -75,18 +100,23 @@ def recall(
     definitions: Sequence[Version], states: Sequence[Version], is_own: Callable[[Version], bool]
 ) -> Memory | None:
     """Finds a run in the versions of an instance's keys, the newest first. `is_own` recognises its definitions."""
-    # The guard writes the definition again, but it remains that of its run.
+    # The guard writes the definition again. That version stands for its run only if history has no older one.
     guarded = {each.kv.mod_revision for each in states if parse_state(each.kv.value).guarded}
     later: list[Version] = []
     for version in definitions:
-        if not version.cause and version.kv.mod_revision in guarded:
+        by_guard = not version.cause and version.kv.mod_revision in guarded
+        if by_guard and version is not definitions[-1]:
             continue
         if not version.cause and is_own(version):
             # A state key without a session outlasts the definition.
             outlasted = len(later) == 1 and later[0].cause and states and not states[0].cause
+            own = states
             if later and not outlasted:
-                states = [s for s in states if s.kv.mod_revision < later[-1].kv.mod_revision]
-            return Memory(version, _last_state(states, version.kv.mod_revision), later[::-1])
+                own = [s for s in states if s.kv.mod_revision < later[-1].kv.mod_revision]
+            state = _last_state(own, version.kv.mod_revision)
+            if state and _was_lifted(state.status, states[: len(states) - len(own)], later):
+                state = InstanceState()
+            return Memory(version, state, later[::-1])
         later.append(version)
     return None
 
@@ -94,7 +124,7 @@ def recall(
 def _last_state(states: Sequence[Version], defined_revision: int) -> InstanceState | None:
     kept, by_guard = None, False
     for version in states:
-        state = InstanceState() if version.cause else parse_state(version.kv.value)
+        state = InstanceState() if version.cause else _state_set(version.kv.value)
         if kept is not None:
             # The guard adds its note to an operator's state that has none.
             return state if state == InstanceState(kept.status) else kept
@@ -110,16 +140,111 @@ def _last_state(states: Sequence[Version], defined_revision: int) -> InstanceSta
     return kept
 
 
-def state_kept(found: bytes, *, restored: bool = False) -> InstanceState | None:
-    """Returns what a run keeps of the value of its state key if history does not tell; None: nothing.
+def _state_set(value: bytes) -> InstanceState:
+    """Returns the state in the value of a state key, or the healthy one that the guard holds back; see `RESUMES`."""
+    state = parse_state(value)
+    status = (parse_object(value) or {}).get(RESUMES) if state.guarded else None
+    return InstanceState(status, state.note) if status in HEALTHY else state
 
-    An operator may have set it. But a guarded state is the cluster's, and one that was `restored` from a backup may be
-    outdated. Then only the statuses of operators are kept.
+
+def _was_lifted(status: str, states: Sequence[Version], definitions: Sequence[Version]) -> bool:
+    """Returns whether a drain or maintenance was ended while later runs had the id; these are their versions."""
+    if status not in OPERATORS_STATUSES:
+        return False
+    registrations = {each.kv.mod_revision for each in definitions}
+    for new, old in pairwise(states):
+        if new.cause or new.kv.mod_revision in registrations:
+            continue
+        after = _state_set(new.kv.value)
+        # A new drain does not count, because the later run may have drained itself in order to stop.
+        if after.status == status == "maintenance":
+            return False
+        # Eureka's API writes `unknown` when an override ends.
+        if after.status in (*HEALTHY, "unknown") and parse_state(old.kv.value).status == status:
+            return True
+    return False
+
+
+# --- the state ------------------------------------------------------------------------------------
+
+
+def state_kept(
+    found: bytes | None, run: Memory | None, *, restored: bool = False, uncertain: bool = False
+) -> InstanceState | None:
+    """Returns the state of a run that registers again; None: it begins with the state that it registers with.
+
+    `found`: the value of the state key, if that is this run's. A guarded value is the cluster's, and one that was
+    `restored` from a backup may be outdated, so of these only a drain or maintenance counts, where history has nothing.
+    `uncertain`: the program may also have restarted, because it sends the same request when it starts.
     """
-    state = parse_state(found)
-    if (state.guarded or restored) and state.status not in OPERATORS_STATUSES:
-        return None
-    return InstanceState(state.status, state.note)
+    present = None if found is None else _state_set(found)
+    if found is not None and not (restored or parse_state(found).guarded):
+        return present
+    state = run.state if run else None
+    if state is None and present is not None and present.status in OPERATORS_STATUSES:
+        state = InstanceState(present.status, present.note)
+    return None if state and uncertain and state.status in STOPPING_STATUSES else state
+
+
+def is_operators(state: InstanceState, programs: Collection[InstanceState]) -> bool:
+    """Returns whether a state is a drain or maintenance that is none of those that the program itself has set.
+
+    Such a state outlasts an update, and a write of the program that arrives late.
+    """
+    return state.status in OPERATORS_STATUSES and state not in programs
+
+
+# --- the results of checks ------------------------------------------------------------------------
+
+
+class ResultChanges(NamedTuple):
+    """What a registration does with the stored results of its checks, by their names."""
+
+    moved: list[str]
+    """These are written again under the registration's session, because readers would otherwise ignore them."""
+    deleted: list[str]
+    """These are about another run, address or check, and readers would not ignore them."""
+
+
+def result_changes(
+    previous: StoredValue | None, definition: bytes, session: int, found: Mapping[str, StoredValue]
+) -> ResultChanges:
+    """Returns what to do with the results `found` when `definition` is written under `session`.
+
+    `previous`: the last definition with this id, if it is of the same run; None: all checks begin anew.
+    """
+    changes = ResultChanges([], [])
+    if previous and previous.session == session and not is_successor(previous.value, definition):
+        return changes
+    checks, kept = (
+        checks_of(definition),
+        checks_kept(previous.value, definition) if previous else (),
+    )
+    for name, result in found.items():
+        if checks[name].get("kind") == TTL:
+            # A report under the registration's own session is the program's.
+            if name not in kept and not (session and result.session == session):
+                changes.deleted.append(name)
+        elif previous and name in kept and is_current(checks[name], previous, parse_result(result)):
+            changes.moved.append(name)
+        elif result.session == session:
+            changes.deleted.append(name)
+    return changes
+
+
+def checks_of(definition: bytes) -> Mapping[str, Any]:
+    """Returns the checks that a definition declares, by name."""
+    checks = (parse_object(definition) or {}).get("checks")
+    return checks if isinstance(checks, dict) else {}
+
+
+def checks_kept(old: bytes, new: bytes) -> set[str]:
+    """Returns the names of the checks whose results still apply when a run replaces its definition."""
+    before = {} if is_successor(old, new) else checks_of(old)
+    return {name for name, check in checks_of(new).items() if before.get(name) == check}
+
+
+# --- the order of runs ----------------------------------------------------------------------------
 
 
 def rank_of(definition: StoredValue) -> int:
@@ -127,6 +252,14 @@ def rank_of(definition: StoredValue) -> int:
     rank = (parse_object(definition.value) or {}).get("first_revision")
     written = definition.mod_revision
     return rank if type(rank) is int and 0 < rank < written else written
+
+
+def has_precedence(rank: int, other: StoredValue, *, guarded: bool) -> bool:
+    """Returns whether a returning run takes its id from the run with the definition `other`.
+
+    The run that started last is listed, and a `guarded` one counts as removed.
+    """
+    return guarded or rank_of(other) < rank
 
 
 def with_rank(definition: bytes, rank: int) -> bytes:

@@ -191,39 +191,6 @@ def is_current(definition: Mapping[str, Any], instance: Stored, result: CheckRes
     )
 
 
-def is_successor(old: bytes, new: bytes) -> bool:
-    """Returns whether a definition is that of another program than the one that it replaces.
-
-    The state belongs to one run of a program. A run may change its tags or its weight, but not these fields.
-    """
-    return old != new and _program(old) != _program(new)
-
-
-def _program(definition: bytes) -> tuple[object, ...]:
-    fields = parse_object(definition) or {}
-    metadata = fields.get("metadata")
-    version = metadata.get("version") if isinstance(metadata, dict) else None
-    return fields.get("address"), fields.get("port"), fields.get("version") or version
-
-
-def is_update(old: bytes, new: bytes) -> bool:
-    """Returns whether a definition changes that of the same run. An equal one may be that of a restarted program."""
-    return old != new and not is_successor(old, new)
-
-
-def checks_kept(old: bytes, new: bytes) -> dict[str, Mapping[str, Any]]:
-    """Returns the checks whose results still count when a program updates its definition under a new session.
-
-    `new` is valid.
-    """
-    if not is_update(old, new):
-        return {}
-    before, after = ((parse_object(each) or {}).get("checks") for each in (old, new))
-    if not (isinstance(before, dict) and after):
-        return {}
-    return {name: check for name, check in after.items() if before.get(name) == check}
-
-
 def check_states(
     definitions: Mapping[str, Mapping[str, Any]],
     instance: Stored,

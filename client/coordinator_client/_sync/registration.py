@@ -7,13 +7,13 @@ import enum
 import logging
 import math
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Self
 
 from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._model.compares import Compare, Key, selector
-from coordinator_client._model.operations import Get, Put
+from coordinator_client._model.operations import Delete, Get, Put
 from coordinator_client._model.values import Cause, Event, KeyValue
 from coordinator_client._model.watch_cursor import WatchSpec
 from coordinator_client._process import forks, signals, uwsgi
@@ -29,14 +29,7 @@ from coordinator_client._services.instances import (
     validate_id,
     validate_service,
 )
-from coordinator_client._shared import runs, validation
-from coordinator_client._shared.service_reader import (
-    TTL,
-    checks_kept,
-    is_current,
-    is_update,
-    parse_result,
-)
+from coordinator_client._shared import runs, service_reader, validation
 from coordinator_client._shared.service_rules import OPERATORS_STATUSES, definition_fault
 from coordinator_client._sync.blocks import Opening
 from coordinator_client._sync.check_reporter import CheckReporter
@@ -66,8 +59,8 @@ REMOVALS = {
 """Why an instance is removed and stays removed, until its program makes a new registration."""
 
 
-_by_session: weakref.WeakValueDictionary[int, Registration] = weakref.WeakValueDictionary()
-"""The registrations of this process. A new one finds here whether it updates one of them."""
+_last_written = weakref.WeakValueDictionary[tuple[Connection, str], "Registration"]()
+"""The registration that each client has written last to the key of a definition. A further one updates it."""
 
 
 class _Status(enum.Enum):
@@ -139,6 +132,10 @@ class Registration(Opening):
         self._watch: Watch | None = None
         self._state_unwritten = False
         """Whether the program has set a state that may not be written yet."""
+        self._state_failed = False
+        """Whether a call to write that state has failed, so that the background work must write it."""
+        self._programs_states = {_as_read(instance.state)}
+        """The states of the program that the cluster may have: the last one written, and those set since."""
         self._reporters = {
             name: CheckReporter(
                 connection,
@@ -147,11 +144,11 @@ class Registration(Opening):
                 {"service": instance.service, "instance": instance.id, "check": name},
             )
             for name, definition in instance.check_definitions.items()
-            if definition.get("kind") == TTL
+            if definition.get("kind") == service_reader.TTL
         }
         self._predecessor: Registration | None = None
         """The registration that this one updates, until the update is known to be written."""
-        self._may_move_results = True
+        self._may_change_results = True
         """False: the user has no right to the results of checks, which it does not need in order to register."""
         self._mutex = io.Mutex()
         self._stop = io.Flag()
@@ -329,7 +326,8 @@ class Registration(Opening):
     def set_state(self, status: str, note: str = "") -> None:
         """Writes the instance's state: one of those in docs/reference/keys.md, such as `draining`, and a note.
 
-        Raises SessionLost while the instance is not registered; the state is then written together with the instance.
+        Raises SessionLost while the instance is not registered, and Unavailable or DeadlineExceeded if no node answers.
+        The state is then written as soon as possible, unless an operator has set a drain or maintenance.
         """
         state = InstanceState(status, note)
         state.to_json()
@@ -337,6 +335,7 @@ class Registration(Opening):
         with self._mutex:
             self._instance = changed(self._instance, state=state)
             self._state_unwritten = True
+            self._programs_states.add(_as_read(state))
         session = self._session
         if session is not None:
             session.check_alive()
@@ -353,10 +352,26 @@ class Registration(Opening):
             if isinstance(error, errors.NotFound) or error.reason == "SESSION_MISMATCH":
                 message = f"{self._name} is not listed any more: {error.message}"
                 raise errors.SessionLost(message, session.id) from error
+            if not _is_refusal(error):
+                self._write_state_later()
             raise
+        except BaseException:
+            self._write_state_later()
+            raise
+        self._note_state_written(state)
+
+    def _write_state_later(self) -> None:
+        self._state_failed = True
+        if (watch := self._watch) is not None:
+            watch.cancel()
+
+    def _note_state_written(self, state: InstanceState) -> bool:
+        """Returns False if `set_state` has been called with another state meanwhile."""
         with self._mutex:
-            if self._instance.state == state:
-                self._state_unwritten = False
+            if self._instance.state != state:
+                return False
+            self._state_unwritten, self._programs_states = False, {_as_read(state)}
+            return True
 
     def report(self, check: str, status: str = "passing", note: str = "") -> None:
         """Reports the result of a check that was registered as a TtlCheck: `passing`, `warning` or `critical`.
@@ -464,6 +479,9 @@ class Registration(Opening):
             session = self._resume_session(session)
         if session is None:
             session = self._open_session(timeout_s)
+        self._state_failed = False
+        if self._status is _Status.LISTED and self._state_unwritten:
+            self._status = _Status.MISSING
         if self._status is not _Status.MISSING:
             return
         for _ in range(REGISTER_ATTEMPTS_MAX):
@@ -493,9 +511,7 @@ class Registration(Opening):
         if session is None:
             return None
         self._use_session(session)
-        if self._status is _Status.LISTED and self._state_unwritten:
-            self._status = _Status.MISSING
-        elif self._status is _Status.LISTED:
+        if self._status is _Status.LISTED and not self._state_unwritten:
             self._note_listed(session, self._seen_revision)
         return session
 
@@ -512,68 +528,60 @@ class Registration(Opening):
     def _write(self, session: Session) -> bool:
         """Writes definition and state, unless another program changes them meanwhile; returns False to try again.
 
-        The first time, this registration replaces another one with the same id, and its state, except that an update
-        keeps an operator's. Later, it leaves a newer registration alone, and keeps the state that it had, whoever set
-        it. If the outcome is not known, the attempt is repeated: writing the same keys under the same session twice
-        does no harm.
+        The first time, this registration replaces another one with the same id. Later, it leaves a newer one alone. If
+        the outcome is not known, the attempt is repeated: writing the same keys under the same session twice does no
+        harm.
         """
-        instance, first = self._instance, self._instance.create_revision == 0
-        definition, state = self._definition_key, self._state_key
-        # Without numbers, as repeating it does no harm: so a program that only registers needs no session for its
-        # writes.
-        writes = Writes(self._connection)
-        found_definition = found_state = None
-        # Most ids are new, so the very first attempt expects no keys instead of reading them.
-        attempted, self._attempted = self._attempted, True
-        if attempted:
-            read = Txn(self._connection, writes).then(Get(definition), Get(state)).commit()
-            found_definition, found_state = (
-                found if isinstance(found, KeyValue) else None for found in read.responses
+        first = self._instance.create_revision == 0
+        if first and self._predecessor is None:
+            self._predecessor = self._updated()
+        found, revision = self._read()
+        definition, state = found[self._definition_key], found[self._state_key]
+        if self._rank > revision > 0:
+            self._rank = 0  # The cluster was replaced by an empty one.
+        if definition and not first and not self._may_replace(definition, state, session):
+            self._note_replaced(definition, revision)
+            return True
+        previous: service_reader.StoredValue | None
+        same_run: Registration | None
+        if definition is not None and definition.session == session.id:
+            same_run, previous = self, definition
+            self._rank = self._rank or runs.rank_of(definition)
+            last = runs.state_kept(state.value, None) if state else service_reader.InstanceState()
+        elif (same_run := self._predecessor if first else self) is not None:
+            restored = session.cluster_id != same_run._cluster_id
+            run = None if restored else same_run._recall()
+            if run is not None and not first and (cause := _removal(run, session)) is not None:
+                self._note_removed(cause)
+                return True
+            is_own = run is None and (definition is None or same_run._is_equal(definition.value))
+            last = runs.state_kept(
+                state.value if state and is_own else None, run, restored=restored
             )
-            if self._rank > read.revision:
-                self._rank = 0  # The cluster was replaced by an empty one.
-            if (
-                found_definition is not None
-                and not first
-                and not self._may_replace(found_definition, found_state, session)
-            ):
-                self._note_replaced(found_definition, read.revision)
-                return True
-        value = instance.state.to_json()
-        if not first:
-            restored = session.cluster_id != self._cluster_id
-            run = None if restored else self._recall()
-            if run is not None and run.removal == Cause.DEREGISTERED.name:
-                self._note_removed(Cause.DEREGISTERED)
-                return True
-            kept = run.state if run else None
-            is_own = found_definition is None or self._is_equal(found_definition.value)
-            if run is None and found_state is not None and is_own:
-                kept = runs.state_kept(found_state.value, restored=restored)
-            if kept is not None and not self._state_unwritten:
-                value = InstanceState(kept.status, kept.note).to_json()
-        txn, updated = Txn(self._connection, writes), self._updated_by_this(found_definition)
-        if updated is not None:
+            previous = definition if is_own else None
+            if run is not None and not run.was_replaced:
+                previous = run.definition.kv
+        else:
+            last = previous = None
+        if self._predecessor is not None:
             # The other registration must not warn that another program has its id.
-            self._predecessor, updated._other = updated, session.id
-        repeated = found_definition is not None and found_definition.session == session.id
-        decided = self._operators_state(found_state)
-        if first and decided is not None and (updated is not None or repeated):
-            value = decided.to_json()
-        moves_results = updated is not None and self._may_move_results
-        txn.when(_unchanged(definition, found_definition), _unchanged(state, found_state)).then(
-            Put(definition, runs.with_rank(self._definition, self._rank), session),
-            Put(state, value, session),
+            self._predecessor._other = session.id
+        wanted = self._instance.state
+        txn = self._new_txn().when(
+            _unchanged(self._definition_key, definition), _unchanged(self._state_key, state)
         )
+        txn.then(
+            Put(self._definition_key, runs.with_rank(self._definition, self._rank), session),
+            Put(self._state_key, self._state_to_write(wanted, last, same_run).to_json(), session),
+        )
+        self._change_results(txn, found, previous, session)
         try:
-            if moves_results and found_definition is not None:
-                self._move_results(txn, found_definition, session)
             result = txn.commit()
         except errors.PermissionDenied:
             signals.pass_on()
-            if not moves_results:
+            if not self._result_keys():
                 raise
-            self._may_move_results = False
+            self._may_change_results = False
             return False
         except errors.OutcomeUnknown:
             signals.pass_on()
@@ -583,22 +591,81 @@ class Registration(Opening):
         revision, self._cluster_id = result.revision, session.cluster_id
         self._rank = self._rank or revision
         self._take_reporters()
-        _by_session.pop(instance.session, None)
-        _by_session[session.id] = self
+        _last_written[self._connection, self._definition_key] = self
         with self._mutex:
             self._instance = changed(
                 self._instance,
-                create_revision=(
-                    revision if found_definition is None else found_definition.create_revision
-                ),
+                create_revision=revision if definition is None else definition.create_revision,
                 mod_revision=revision,
                 session=session.id,
             )
-            if self._instance.state != instance.state:
-                return False  # `set_state` was called meanwhile
-            self._state_unwritten = False
+        if not self._note_state_written(wanted):
+            return False
         self._note_listed(session, revision)
         return True
+
+    def _new_txn(self) -> Txn:
+        # It has no number, as repeating it does no harm. So a program that only registers needs no session for writes.
+        return Txn(self._connection, Writes(self._connection))
+
+    def _read(self) -> tuple[dict[str, KeyValue | None], int]:
+        """Returns the definition, the state and the results of checks by key, and the revision of the read; 0: none."""
+        keys = self._definition_key, self._state_key, *self._result_keys().values()
+        # Most ids are new, so the very first attempt expects no keys instead of reading them.
+        attempted, self._attempted = self._attempted, True
+        if not attempted and self._predecessor is None:
+            return dict.fromkeys(keys), 0
+        try:
+            read = self._new_txn().then(*map(Get, keys)).commit()
+        except errors.PermissionDenied:
+            signals.pass_on()
+            if not self._result_keys():
+                raise
+            self._may_change_results = False
+            return self._read()
+        found = (each if isinstance(each, KeyValue) else None for each in read.responses)
+        return dict(zip(keys, found, strict=True)), read.revision
+
+    def _state_to_write(
+        self,
+        wanted: InstanceState,
+        last: service_reader.InstanceState | None,
+        same_run: Registration | None,
+    ) -> InstanceState:
+        """Returns the program's state `wanted`, or the `last` one of `same_run`, which is this or the updated one."""
+        if last is None or same_run is None:
+            return wanted
+        if same_run is self:
+            kept = not self._state_unwritten or runs.is_operators(last, self._programs_states)
+        else:
+            is_operators = runs.is_operators(last, same_run._programs_states)
+            kept = is_operators and wanted.status not in OPERATORS_STATUSES
+        return InstanceState(last.status, last.note) if kept else wanted
+
+    def _result_keys(self) -> dict[str, str]:
+        """Returns the keys of the results that a write may have to move or delete, by check.
+
+        Readers ignore what nodes wrote under another session, so those results only matter to an update.
+        """
+        instance = self._instance
+        names = self._reporters if self._predecessor is None else instance.check_definitions
+        names = names if self._may_change_results else {}
+        return {name: check_key(instance.service, instance.id, name) for name in names}
+
+    def _change_results(
+        self,
+        txn: Txn,
+        found: Mapping[str, KeyValue | None],
+        previous: service_reader.StoredValue | None,
+        session: Session,
+    ) -> None:
+        """Adds to a transaction what `runs.result_changes` decides. This registration's own reports always stay."""
+        keys, own = self._result_keys(), {each.session for each in self._reporters.values()} - {0}
+        results = {n: kv for n, key in keys.items() if (kv := found[key]) and kv.session not in own}
+        moved, deleted = runs.result_changes(previous, self._definition, session.id, results)
+        txn.when(*(_unchanged(key, found[key]) for key in keys.values()))
+        txn.then(*(Put(keys[name], results[name].value, session) for name in moved))
+        txn.then(*(Delete(keys[name]) for name in deleted))
 
     def _recall(self) -> runs.Memory | None:
         """Returns what the cluster's history has of this registration."""
@@ -625,38 +692,19 @@ class Registration(Opening):
     def _is_equal(self, definition: bytes) -> bool:
         return runs.without_rank(definition) == self._definition
 
-    def _updated_by_this(self, definition: KeyValue | None) -> Registration | None:
-        """Returns the other open registration of the same client that has written a definition, if this updates it."""
-        other = None if definition is None else _by_session.get(definition.session)
-        if other is None or other is self or not is_update(other._definition, self._definition):
+    def _updated(self) -> Registration | None:
+        """Returns the open registration of the same client that this one updates."""
+        other = _last_written.get((self._connection, self._definition_key))
+        if other is None or other._stop.is_set() or other._status is _Status.REMOVED:
             return None
-        return other if other._connection is self._connection and other.registered else None
-
-    def _operators_state(self, found: KeyValue | None) -> InstanceState | None:
-        """Returns an operator's drain or maintenance of the updated registration, unless this one has its own."""
-        other = self._predecessor
-        if other is None or found is None or self._instance.state.status in OPERATORS_STATUSES:
-            return None
-        state = InstanceState.from_json(found.value)
-        is_operators = state.status in OPERATORS_STATUSES and state != other._instance.state
-        return state if is_operators else None
-
-    def _move_results(self, txn: Txn, old: KeyValue, session: Session) -> None:
-        """Lets a transaction move the results that nodes wrote to a new session, as only those count."""
-        for name, check in checks_kept(old.value, self._definition).items():
-            if name not in self._reporters:
-                key = check_key(self._instance.service, self._instance.id, name)
-                read = Txn(self._connection, Writes(self._connection)).then(Get(key))
-                (found,) = (read.commit()).responses
-                if isinstance(found, KeyValue) and is_current(check, old, parse_result(found)):
-                    txn.when(_unchanged(key, found)).then(Put(key, found.value, session))
+        return None if runs.is_successor(other._definition, self._definition) else other
 
     def _take_reporters(self) -> None:
         """Takes over the reports of the registration that this one has updated, so that closing it leaves them."""
         other, self._predecessor = self._predecessor, None
         if other is not None:
             own, theirs = self._reporters, other._reporters
-            for name in own.keys() & checks_kept(other._definition, self._definition):
+            for name in own.keys() & runs.checks_kept(other._definition, self._definition):
                 own[name], theirs[name] = theirs[name], own[name]
 
     def _may_replace(self, definition: KeyValue, state: KeyValue | None, session: Session) -> bool:
@@ -666,13 +714,14 @@ class Registration(Opening):
             return True
         if definition.session in (session.id, self._instance.session):
             return True
-        if state is not None and InstanceState.from_json(state.value).guarded:
-            return True
-        if (rank := runs.rank_of(definition)) < self._rank:
+        guarded = state is not None and service_reader.parse_state(state.value).guarded
+        if runs.has_precedence(self._rank, definition, guarded=guarded):
             return True
         # After a loss, an equal definition may come from an earlier session of this registration. Only then: otherwise
         # two equal registrations would replace each other without end.
-        may_be_own = rank == self._rank or session.cluster_id != self._cluster_id
+        may_be_own = (
+            runs.rank_of(definition) == self._rank or session.cluster_id != self._cluster_id
+        )
         return may_be_own and self._session_unused and self._is_equal(definition.value)
 
     def _note_listed(self, session: Session, revision: int) -> None:
@@ -689,6 +738,7 @@ class Registration(Opening):
     def _note_replaced(self, other: KeyValue, revision: int) -> None:
         self._seen_revision, self._session_unused = revision, False
         self._status = _Status.REPLACED
+        self._registered.clear()
         if self._other != other.session:
             self._other = other.session
             _log.warning(
@@ -697,7 +747,7 @@ class Registration(Opening):
             )  # fmt: skip
 
     def _follow(self) -> None:
-        """Watches the definition until the instance has to be written again, or the session is lost."""
+        """Watches the definition until the instance or its state has to be written again, or the session is lost."""
         session = self._session
         assert session is not None
         key = selector(self._definition_key)
@@ -708,7 +758,7 @@ class Registration(Opening):
         self._watch = watch
         try:
             # From here on a loss cancels the watch; an earlier one ends this loop.
-            while not (self._stop.is_set() or session.lost.is_set()):
+            while not (self._stop.is_set() or session.lost.is_set() or self._state_failed):
                 for event in (watch.next()).events:
                     self._handle(event, session)
                 if self._status is _Status.MISSING:
@@ -789,6 +839,17 @@ def _is_refusal(error: errors.CoordinatorError) -> bool:
     passing = (errors.NotFound, errors.LimitExceeded)
     refused = isinstance(error, errors.RequestRefused) and not isinstance(error, passing)
     return refused or isinstance(error, errors.TlsMismatch)
+
+
+def _removal(run: runs.Memory, session: Session) -> Cause | None:
+    """Returns why history says that a run must stay away; see REMOVALS."""
+    if run.removal == Cause.CHECK_FAILED.name and run.definition.kv.session == session.id:
+        return Cause.CHECK_FAILED
+    return Cause.DEREGISTERED if run.removal == Cause.DEREGISTERED.name else None
+
+
+def _as_read(state: InstanceState) -> service_reader.InstanceState:
+    return service_reader.InstanceState(state.status, state.note)
 
 
 def _unchanged(key: str, found: KeyValue | None) -> Compare:

@@ -19,7 +19,6 @@ from coordinator.catalog.encoding import (
     encode_state,
     field_errors,
     is_successor,
-    state_kept,
     state_key,
 )
 from coordinator.catalog.instances import (
@@ -33,6 +32,7 @@ from coordinator.catalog.instances import (
     portable_service,
 )
 from coordinator.catalog.past import presumed_run
+from coordinator.catalog.results import Results
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.eureka.details import (
     DURATION_S,
@@ -55,6 +55,7 @@ from coordinator.gateways.eureka.statuses import (
 )
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put, Range, Selector, Txn
+from coordinator_client._shared import runs
 from coordinator_client._shared import service_rules as rules
 from coordinator_client._shared.check_definitions import InvalidCheck, parse_check
 
@@ -103,9 +104,18 @@ class _Stored:
 
         def make(found: writes.Found) -> Txn:
             present = {(kv.key, kv.value, kv.session) for kv in found if kv is not None}
+            puts = tuple(p for p in puts_for(found) if (p.key, p.value, p.session) not in present)
+            # A new lease begins without the result of the probe, and so does a program at another address.
+            defined = [put for put in puts if put.key == self.keys[0]]
+            previous = (
+                found[0]
+                if found[0] and defined and found[0].session == defined[0].session
+                else None
+            )
+            results = Results(node, defined[0], previous).operations if defined else ()
             return Txn(
                 tuple(map(writes.as_found, self.keys, found)),
-                tuple(p for p in puts_for(found) if (p.key, p.value, p.session) not in present),
+                (*puts, *results),
                 tuple(Range(Selector(key)) for key in self.keys),
             )
 
@@ -134,6 +144,8 @@ async def register(
     async def write(session: int) -> None:
         def puts_for(found: writes.Found) -> tuple[Put, ...]:
             before = stored.instance(found)
+            lost = found[0] is None or (before is not None and before.state.guarded)
+            before = None if lost else before
             merged = _merged(node, before, report)
             # Unlike an override, a drain is for one run of a program.
             drained = found[0] if before and before.state.status == "draining" else None
@@ -141,11 +153,10 @@ async def register(
                 before, merged = None, _merged(node, None, report)
             definition, state = _puts(node, merged, checks)
             value = state.value
-            lost = found[0] is None or (before is not None and before.state.guarded)
             if lost and (last := _overridden(node, stored, definition.value, report)):
                 value = encode_state(last.status, last.note)
             elif before is not None and found[1] and standing_of(before.state) == merged.standing:
-                value = state_kept(found[1].value, value)
+                value = found[1].value
             return Put(definition.key, definition.value, session), Put(state.key, value, session)
 
         await stored.write(node, puts_for, deadline)
@@ -163,13 +174,13 @@ def _overridden(
     run = presumed_run(node, stored.keys, definition)
     if run is None or run.state is None or not (before := standing_of(run.state)).override:
         return None
-    if run.later and report.standing.status == STARTING != before.status:
+    if report.standing.status == STARTING != before.status:
         return None  # The program has restarted.
-    if run.may_have_stopped and before.override != DOWN:
-        # A restart changes this timestamp. Some clients also change it when they return.
-        own = (parse_object(run.definition.kv.value) or {}).get("own")
-        if not isinstance(own, dict) or own.get("dirty_ms") != report.details.dirty_ms:
-            return None
+    # A restart changes this timestamp. Some clients also change it when they return.
+    own = (parse_object(run.definition.kv.value) or {}).get("own")
+    unchanged = isinstance(own, dict) and own.get("dirty_ms") == report.details.dirty_ms
+    if runs.state_kept(None, run, uncertain=not unchanged and before.override != DOWN) is None:
+        return None
     after = after_registration(before, report.standing)
     return run.state if after == before else after.state
 
@@ -179,7 +190,7 @@ def _merged(node: Node, before: Instance | None, report: Report) -> Report:
     if before is None:
         return report._replace(standing=after_registration(None, report.standing))
     standing, details = standing_of(before.state), own_details(before)
-    if details is not None and not before.state.guarded:
+    if details is not None:
         if report.dated and details.dirty_ms > report.details.dirty_ms:
             # The request was overtaken by a newer one.
             details = permitted(node.state, before, details)

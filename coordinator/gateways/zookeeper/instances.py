@@ -14,16 +14,17 @@ import structlog
 
 from coordinator.catalog import past, registration, writes
 from coordinator.catalog.conventions import HTTPS, weight_in, word_in
-from coordinator.catalog.encoding import definition_key, state_kept, state_key
-from coordinator.catalog.instances import parse_object, portable_id, portable_service
+from coordinator.catalog.encoding import definition_key, is_successor, state_kept, state_key
+from coordinator.catalog.instances import ROOT, parse_object, portable_id, portable_service
 from coordinator.catalog.ownership import author_at
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.gateways.interface import User
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
+from coordinator.node.interface import Node
 from coordinator.node.reads.watches import Snapshot
 from coordinator.node.serving.feed import Reload, follow_prefix
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn
-from coordinator.state.model import KeyValue
+from coordinator.state.model import Cause, KeyValue, is_system
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
 from coordinator_client._shared import runs
@@ -35,8 +36,17 @@ TOGETHER = 64
 """Writes that are proposed at a time."""
 RETRY_S = 0.2
 
-_STATUSES = {"OUT_OF_SERVICE": "maintenance", "DOWN": "critical"}
-"""By Spring's `instance_status`; others are passing."""
+_STATUSES = {
+    "": "passing",
+    "UP": "passing",
+    "STARTING": "starting",
+    "OUT_OF_SERVICE": "maintenance",
+    "DOWN": "critical",
+}
+"""By Spring's `instance_status`, in upper case. Any other is `unknown`, because Spring's balancer does not call it."""
+
+_DEREGISTERED = b'{"state":"passing","deregistered":true}'
+"""The value of the state key while an operator has removed the instance of a znode. It outlasts compaction."""
 
 log = structlog.get_logger()
 
@@ -49,7 +59,8 @@ def registration_of(service: str, id: str, data: bytes) -> registration.Registra
     plain, secure = (_port(fields.get(name)) for name in ("port", "sslPort"))
     given = _object(_object(fields.get("payload")).get("metadata"))
     metadata = {name: value for name, value in given.items() if isinstance(value, str)}
-    status = _STATUSES.get(metadata.get("instance_status", ""), "passing")
+    reported = "" if given.get("instance_status") is None else str(given["instance_status"])
+    status = _STATUSES.get(reported.upper() if reported.strip() else "", "unknown")
     return registration.Registration(
         service=service,
         id=id,
@@ -85,9 +96,30 @@ class Instances:
         self._acting_as = acting_as
         self._prefix = f"{settings.zookeeper_prefix}{settings.zookeeper_services_path}/".encode()
         self._last_refusal = ""
+        self._znodes: dict[bytes, set[bytes]] = {}
+        """The keys of the existing znodes, by the key of their definition, which different names can share."""
+        self._has_znodes = asyncio.Event()
 
     async def run(self) -> None:
         """Keeps the catalog in step with the znodes, for ever."""
+        self._znodes, self._has_znodes = {}, asyncio.Event()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._follow_definitions())
+            await self._follow_znodes()
+
+    async def _follow_definitions(self) -> None:
+        """Looks at a znode again when its definition changes, as when another program with its id ends."""
+        await self._has_znodes.wait()
+        with follow_prefix(self._node, with_prefix(ROOT)) as follower:
+            while True:
+                update = await follower.next()
+                if isinstance(update, list):
+                    changed = [event.key for batch in update for event in batch.events]
+                else:
+                    changed = list(self._znodes)
+                await self._update_all([k for each in changed for k in self._znodes.get(each, ())])
+
+    async def _follow_znodes(self) -> None:
         with follow_prefix(self._node, with_prefix(self._prefix), snapshot=True) as follower:
             while True:
                 update = await follower.next()
@@ -151,42 +183,81 @@ class Instances:
 
     async def _write(self, key: bytes, service: str, id: str) -> bool:
         state, names = self._node.state, (portable_service(service), portable_id(id))
-        listed = definition_key(*names), state_key(*names)
-        znode, old = state.get(key), state.get(listed[0])
-        if old is not None and _object(parse_object(old.value)).get("own") != f"{service}/{id}":
-            return True  # Another interface, or another znode, has an instance with this id.
-        unchanged = writes.as_found(key, znode), writes.as_found(listed[0], old)
-        wanted = None if znode is None else registration_of(service, id, znode.value)
-        node = self._node
+        keys = definition_key(*names), state_key(*names)
+        found = tuple(map(state.get, (key, *keys)))
+        znode, node = found[0], self._node
+        self._track(keys[0], key, exists=znode is not None)
         if znode is not None:
             author = "" if znode.stamp is None else znode.stamp.author
             if author and state.accounts.enabled:
                 author = author_at(state, key, znode.mod_revision)
             node = self._acting_as(author).node
-        if znode is None or wanted is None:
-            if old is None:
-                return True
-            txn = Txn(unchanged, tuple(DeleteRange(Selector(k)) for k in listed))
-        else:
-            if old is not None and old.mod_revision > znode.mod_revision:
-                return True  # It is current, and an operator may have set its state.
-            definition, own = registration.puts(node, wanted)
-            value = state_kept(None, own.value, self._run_of(znode, listed, node.user))
-            txn = Txn(
-                (*unchanged, writes.as_found(own.key, state.get(own.key))),
-                (
-                    Put(definition.key, definition.value, znode.session),
-                    Put(own.key, value, znode.session),
-                ),
-            )
+        if not (changes := self._changes(node, service, id, keys, found)):
+            return True
+        txn = Txn(tuple(map(writes.as_found, (key, *keys), found)), changes)
         return (await writes.run(node, txn, None, self._deadline())).result.succeeded
 
-    def _run_of(self, znode: KeyValue, keys: tuple[bytes, bytes], user: str) -> runs.Memory | None:
-        """Returns the last run of an instance if its znode had the same data, where Curator puts its start time."""
-        run = past.run_of(self._node, keys, lambda _: True)
-        # After each reconnect, Curator deletes its znode and creates it again.
-        now_ms = self._node.state.time.time_ms
-        if run is None or not run.is_presumed_for(user, now_ms, deletes=True):
-            return None
+    def _track(self, definition: bytes, key: bytes, *, exists: bool) -> None:
+        znodes = self._znodes.setdefault(definition, set())
+        if exists:
+            znodes.add(key)
+            self._has_znodes.set()
+        else:
+            znodes.discard(key)
+        if not znodes:
+            del self._znodes[definition]
+
+    def _changes(
+        self, node: Node, service: str, id: str, keys: tuple[bytes, bytes], found: writes.Found
+    ) -> tuple[Put | DeleteRange, ...]:
+        """Returns the writes that make the catalog show a znode. `found`: the znode, the definition and the state."""
+
+        def is_own(definition: bytes) -> bool:
+            return _object(parse_object(definition)).get("own") == f"{service}/{id}"
+
+        znode, old, state = found
+        session = old and self._node.state.session(old.session)
+        # The cluster owns the session of a guarded instance, and that of a restored one, which its znode then shares.
+        guarded = bool(
+            session and is_system(session) and not (znode and znode.session == session.id)
+        )
+        deregistered = state if old is None and state and state.value == _DEREGISTERED else None
+        if old is not None and not guarded:
+            if not is_own(old.value):
+                return ()  # Another interface, or another znode, has an instance with this id.
+            if znode and old.session == znode.session and old.mod_revision > znode.mod_revision:
+                return ()  # It is current, and an operator may have set its state.
+        wanted = None if znode is None else registration_of(service, id, znode.value)
+        if znode is None or wanted is None:
+            # The guard removes what it keeps.
+            listed = deregistered is not None or (old is not None and not guarded)
+            return tuple(DeleteRange(Selector(key)) for key in keys) if listed else ()
+        if deregistered is not None and deregistered.mod_revision > znode.mod_revision:
+            return ()
+        run = past.run_of(self._node, keys, lambda each: is_own(each.kv.value))
+        removal = run.later[0] if run and run.removal == Cause.DEREGISTERED.name else None
+        if removal is not None and removal.kv.mod_revision > znode.mod_revision:
+            return () if old else (Put(keys[1], _DEREGISTERED, znode.session),)
+        definition, own = registration.puts(node, wanted)
+        same = run is not None and self._is_same_run(run, znode, wanted, node.user)
+        value = state_kept(None, own.value, run if same else None)
+        # A run that was listed before keeps its place, so that a newer program can take the id back.
+        listed_before = run and (same or run.definition.kv.mod_revision > znode.create_revision)
+        rank = runs.rank_of(run.definition.kv) if run and listed_before else 0
+        ranked = runs.with_rank(definition.value, rank)
+        return Put(keys[0], ranked, znode.session), Put(keys[1], value, znode.session)
+
+    def _is_same_run(
+        self, run: runs.Memory, znode: KeyValue, wanted: registration.Registration, user: str
+    ) -> bool:
+        """Returns whether a znode is of the run that history has, and its program has set no other state since."""
         then = past.version_before(self._node, znode.key, run.definition.kv.mod_revision)
-        return run if then is not None and then.value == znode.value else None
+        if then is None:
+            return False
+        if then.create_revision != znode.create_revision:
+            # After each reconnect, Curator creates its znode again, with the same data, which include its start time.
+            now_ms = self._node.state.time.time_ms
+            return then.value == znode.value and run.is_presumed_for(user, now_ms, deletes=True)
+        before = registration_of(wanted.service, wanted.id, then.value)
+        moved = is_successor(run.definition.kv.value, wanted.definition())
+        return not moved and before is not None and before.status == wanted.status

@@ -1,4 +1,4 @@
-"""A drain belongs to one run of a program, through whichever interface it registers."""
+"""A drain and the result of a check belong to one run of a program, through whichever interface it registers."""
 
 from __future__ import annotations
 
@@ -6,17 +6,19 @@ from functools import partial
 
 import pytest
 
-from coordinator.state.commands import SessionExpire
+from coordinator.state.commands import Compact, SessionExpire, SessionOpen
 from coordinator.state.model import Cause
 from coordinator_client._shared import runs
 from coordinator_client.pb import registry_pb2
 from tests.eureka.api import registration
+from tests.support.guarding import expire_under_guard
 from tests.support.waiting import soon
 from tests.unit.access.teams import HERE, Teams, sharing
 
 
-async def over_http(teams: Teams, port: int) -> None:
-    await teams.do("root", "PUT", "/api/v1/services/bank/a", {"address": HERE, "port": port})
+async def over_http(teams: Teams, port: int, **fields) -> None:
+    body = {"address": HERE, "port": port, **fields}
+    await teams.do("root", "PUT", "/api/v1/services/bank/a", body)
 
 
 async def over_grpc(teams: Teams, port: int) -> None:
@@ -48,8 +50,12 @@ async def test_only_the_same_program_stays_drained(register) -> None:
             assert (found.port, found.state.status) == (port, status)
 
 
-async def expire(teams: Teams, state="maintenance") -> None:
+async def set_state(teams: Teams, state: str) -> None:
     await teams.do("root", "POST", "/api/v1/services/bank/a/state", {"state": state})
+
+
+async def expire(teams: Teams, state="maintenance") -> None:
+    await set_state(teams, state)
     session = teams.node.state.get(b"/services/bank/instances/a").session
     await teams.node.propose(
         SessionExpire(teams.node.term, (session,), Cause.SESSION_EXPIRED), soon()
@@ -93,7 +99,8 @@ async def test_a_client_of_eureka_that_starts_after_an_expiry_is_a_new_run() -> 
         assert await statuses(teams) == ["passing"]
 
 
-async def test_a_drain_outlasts_an_expiry_only_if_the_program_has_not_restarted() -> None:
+@pytest.mark.parametrize("guard", ["no", "yes", "without history"])
+async def test_a_drain_outlasts_an_expiry_only_if_the_program_has_not_restarted(guard) -> None:
     first, second = (partial(over_eureka, lastDirtyTimestamp=each) for each in (1, 2))
     async with sharing() as teams:
         for before, after, status in (
@@ -103,6 +110,54 @@ async def test_a_drain_outlasts_an_expiry_only_if_the_program_has_not_restarted(
             (first, second, "passing"),
         ):
             await before(teams, 80)
-            await expire(teams, "draining")
+            if guard == "no":
+                await expire(teams, "draining")
+            else:
+                await set_state(teams, "draining")
+                await expire_under_guard(teams.node, "bank", "a")
+            if guard == "without history":
+                await teams.node.propose(Compact(teams.node.state.revision), soon())
             await after(teams, 80)
             assert await statuses(teams) == [status]
+
+
+@pytest.mark.parametrize("register", [over_http, over_eureka])
+async def test_lifting_a_maintenance_does_not_make_an_expired_instance_passing(register) -> None:
+    async with sharing() as teams:
+        await register(teams, 80)
+        await set_state(teams, "maintenance")
+        await expire_under_guard(teams.node, "bank", "a")
+        if register is over_eureka:
+            await teams.do("root", "DELETE", "/eureka/apps/BANK/a/status?value=UP")
+        else:
+            await set_state(teams, "passing")
+        assert await statuses(teams) == ["critical"]
+        await register(teams, 80)
+        assert await statuses(teams) == ["passing"]
+
+
+@pytest.mark.parametrize(
+    ("expires", "reports_first", "port", "fields", "status"),
+    [
+        (False, False, 80, {"tags": ["new"]}, "passing"),
+        (False, False, 80, {"state": "passing"}, "passing"),
+        (False, False, 81, {}, "critical"),
+        (False, False, 81, {"state": "passing"}, "critical"),
+        (True, False, 80, {}, "critical"),
+        (True, False, 80, {"state": "passing"}, "critical"),
+        (True, True, 80, {}, "passing"),
+    ],
+)
+async def test_a_report_applies_only_to_its_run(expires, reports_first, port, fields, status):
+    checks = {"loop": {"kind": "ttl", "ttl_ms": 60_000}}
+    async with sharing() as teams:
+        report = partial(teams.put, "root", "/services/bank/checks/a/loop", {"state": "passing"}, 7)
+        await teams.node.propose(SessionOpen(7, 60_000), soon())
+        await over_http(teams, 80, checks=checks)
+        await report()
+        if expires:
+            await expire(teams, "passing")
+        if reports_first:
+            await report()
+        await over_http(teams, port, checks=checks, **fields)
+        assert await statuses(teams) == [status]

@@ -51,8 +51,8 @@ def test_the_first_invalid_field_is_named(fields: dict[str, object], wrong: str)
 
 
 def test_states_survive_the_round_trip() -> None:
-    state = parse_state(encode_state("warning", "slow", guarded=True))
-    assert (state.status, state.note, state.guarded) == ("warning", "slow", True)
+    state = parse_state(encode_state("draining", "slow", guarded=True))
+    assert (state.status, state.note, state.guarded) == ("draining", "slow", True)
     assert json.loads(encode_state("passing", "")) == {"state": "passing"}
     for status, note, field in (("busy", "", "state"), ("passing", "x" * 4097, "note")):
         with pytest.raises(FieldError) as caught:

@@ -14,7 +14,7 @@ from coordinator.catalog.encoding import definition_key, state_key
 from coordinator.catalog.guard import Guard
 from coordinator.catalog.held_instance import Listing
 from coordinator.catalog.holds import Holds
-from coordinator.catalog.instances import ROOT, parse_state
+from coordinator.catalog.instances import HEALTHY, ROOT, parse_state
 from coordinator.errors import ENDED_BY_SERVER, RequestError
 from coordinator.node.messages import KeepAliveReply, decode_message
 from coordinator.node.serving.client_sessions import close_session, open_session
@@ -28,6 +28,7 @@ from coordinator.state.commands import (
     EnableAuth,
     GrantPermission,
     GrantRole,
+    Put,
     Selector,
     UseVersion,
     Write,
@@ -480,6 +481,40 @@ async def test_only_the_same_run_gets_the_drain_that_the_guard_kept(
     assert (stage.status, stage.causes) == (status, [])
 
 
+async def test_a_program_without_a_run_does_not_inherit_a_guarded_drain(stage) -> None:
+    first = await stage.call(1, "")
+    await stage.drain()
+    await stage.crash_under_guard(first)
+    await stage.call(2, "")
+    assert stage.status == "passing"
+
+
+@pytest.mark.parametrize(
+    ("run", "port", "breaks", "kept"),
+    [
+        ("one", 80, False, {"tcp", "ttl"}),
+        ("one", 80, True, {"ttl"}),
+        ("one", 81, False, set()),
+        ("two", 80, False, set()),
+        ("two", 80, True, set()),
+    ],
+)
+async def test_results_apply_only_to_their_run_and_address(stage, run, port, breaks, kept) -> None:
+    checks = {"tcp": {"kind": "tcp"}, "ttl": {"kind": "ttl", "ttl_ms": 60_000}}
+    first = await stage.call(1, "one", checks=checks)
+    reporter = (await open_session(stage.node, 60_000, {}, soon())).session.id
+    keys = {name: ROOT + f"pay/checks/a/{name}".encode() for name in checks}
+    for name, session in (("tcp", first.told[0].session), ("ttl", reporter)):
+        await stage.node.propose(Write(Put(keys[name], b'{"state":"passing"}', session)), soon())
+    if breaks:
+        first.close()
+        await stage.time_until_gone()
+    second = await stage.call(1, run, port=port, checks=checks, tags=["new"])
+    state, sessions = stage.node.state, (second.told[0].session, reporter)
+    assert {n for n in keys if (kv := state.get(keys[n])) and kv.session in sessions} == kept
+    assert (state.session(reporter) is not None) == ("ttl" in kept), "a 404 makes it report again"
+
+
 @pytest.mark.parametrize("as_user", [False, True])
 async def test_a_replaced_program_returns_when_the_guard_keeps_its_successor(
     stage, as_user
@@ -588,6 +623,7 @@ async def test_the_guard_does_not_hide_the_last_state(stage, before, meanwhile, 
     await stage.crash_under_guard(call)
     if meanwhile:
         await registration.set_state(stage.node, "pay", "a", meanwhile, "", soon())
+    assert stage.status not in HEALTHY, "its session has ended, whatever an operator sets"
     await idle(away_s)
     assert (stage.status is None) == bool(away_s)
     assert (await stage.call(status="starting")).told[0][2:] == (meanwhile or before, "")

@@ -35,7 +35,7 @@ async def results(client: aio.Client) -> dict[str, CheckResult]:
         ({"tags": ["new"]}, {"loop", "tcp"}),
         ({"metadata": {"a": "b"}, "checks": CHECKS | {"tcp": TcpCheck(port=81)}}, {"loop"}),
         ({"version": "2"}, set()),
-        ({}, set()),
+        ({}, {"loop", "tcp"}),
     ],
 )
 async def test_an_update_keeps_results(client: aio.Client, changes: dict, kept: set[str]) -> None:
@@ -48,6 +48,20 @@ async def test_an_update_keeps_results(client: aio.Client, changes: dict, kept: 
             found = await results(client)
             assert {name for name in found if found[name].status == "passing"} == kept
     assert await client.get(KEY) is None
+
+
+async def test_a_report_applies_only_to_its_own_run(stage: Stage, client: aio.Client) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", checks=CHECKS) as old:
+        await old.report("loop", "warning")
+        async with aio.connect(stage.addresses) as other:
+            new = await other.register("pay", "127.0.0.1", 80, id="i-1", checks=CHECKS).open()
+            assert (await results(client))["loop"].status == "critical"
+            await until(lambda: "replaced" in repr(old))
+            await new.report("loop")
+            new._reporters.clear()  # A program that crashes leaves its report behind.
+            await new.close()
+        await until(lambda: old.registered)
+        assert (await results(client))["loop"].status == "critical"
 
 
 async def test_reports_are_seen_and_only_changes_written(client: aio.Client) -> None:

@@ -281,7 +281,14 @@ async def end(client: aio.Client, session: int) -> None:
         await client.close_session(session)
 
 
-async def test_runs_return_with_their_states_and_to_their_places(client: aio.Client) -> None:
+@pytest.fixture
+async def other(stage: Stage):
+    """The client of a second program."""
+    async with aio.connect(stage.addresses) as client:
+        yield client
+
+
+async def test_runs_return_with_their_states_and_to_their_places(client, other) -> None:
     async def listed():
         return [(each.session, each.state.status) for each in await client.instances("pay")]
 
@@ -289,7 +296,7 @@ async def test_runs_return_with_their_states_and_to_their_places(client: aio.Cli
         await client.set_instance_state("pay", "i-1", "draining")
         async with away(old) as session:
             await end(client, session)
-            new = await client.register("pay", "127.0.0.1", 80, id="i-1").open()
+            new = await other.register("pay", "127.0.0.1", 80, id="i-1").open()
         assert await listed() == [(new.session.id, "passing")]
         await client.set_instance_state("pay", "i-1", "maintenance")
         async with away(new) as session:
@@ -298,6 +305,68 @@ async def test_runs_return_with_their_states_and_to_their_places(client: aio.Cli
             assert await listed() == [(old.session.id, "draining")]
         await until(lambda: "replaced" in repr(old))
         assert await listed() == [(new.session.id, "maintenance")]
+        await new.close()
+
+
+async def status_of(client: aio.Client) -> str:
+    (found,) = await client.instances("pay")
+    return found.state.status
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "expected"),
+    [
+        ((), "maintenance"),
+        (("maintenance", "passing"), "passing"),
+        (("maintenance", "passing", "draining"), "passing"),
+        (("maintenance", "passing", "maintenance"), "maintenance"),
+        (("starting", "passing"), "maintenance"),
+    ],
+)
+async def test_a_lifted_maintenance_stays_lifted(client, other, meanwhile, expected) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1") as old:
+        await client.set_instance_state("pay", "i-1", "maintenance")
+        async with other.register("pay", "127.0.0.1", 80, id="i-1"):
+            await until(lambda: not old.registered)
+            for status in meanwhile:
+                await client.set_instance_state("pay", "i-1", status)
+        assert await old.wait_registered(WAIT_S)
+        assert await status_of(client) == expected
+
+
+@pytest.mark.parametrize("error", [Unavailable("no node"), asyncio.CancelledError()])
+@pytest.mark.parametrize(
+    ("own", "operators", "expected"),
+    [
+        ("starting", "", "passing"),
+        ("draining", "", "passing"),
+        ("starting", "draining", "draining"),
+    ],
+)
+async def test_a_failed_change_of_state_is_written_later_unless_an_operator_has_decided(
+    client: aio.Client, monkeypatch, error, own, operators, expected
+) -> None:
+    async def fail(*_):
+        monkeypatch.undo()
+        if operators:
+            await client.set_instance_state("pay", "i-1", operators)
+        raise error
+
+    async with client.register("pay", "127.0.0.1", 80, id="i-1", status=own) as mine:
+        monkeypatch.setattr("coordinator_client._async.registration.write_state", fail)
+        with pytest.raises(type(error)):
+            await mine.set_state("passing")
+        await until(lambda: not mine._state_unwritten)
+        assert await status_of(client) == expected
+
+
+async def test_an_update_during_a_break_keeps_the_maintenance(client: aio.Client) -> None:
+    async with client.register("pay", "127.0.0.1", 80, id="i-1") as old:
+        await client.set_instance_state("pay", "i-1", "maintenance")
+        async with away(old) as session:
+            await end(client, session)
+            new = await client.register("pay", "127.0.0.1", 80, id="i-1").open()
+        assert await status_of(client) == "maintenance"
         await new.close()
 
 

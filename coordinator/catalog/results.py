@@ -1,0 +1,72 @@
+"""What a registration through a node does with the stored results of the instance's health checks."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection
+
+from coordinator.catalog.instances import CHECKS, ROOT, split_key
+from coordinator.errors import RequestError
+from coordinator.node.interface import Node
+from coordinator.node.serving.client_sessions import close_session
+from coordinator.state.accounts import Need
+from coordinator.state.commands import DeleteRange, Put, Selector, unchanged
+from coordinator.state.model import Access, KeyValue, signed_id
+from coordinator_client._shared import runs
+from coordinator_client._shared.service_reader import StoredValue
+
+
+class Results:
+    """The part of a registration's transaction that concerns results, as `runs.result_changes` decides it."""
+
+    def __init__(self, node: Node, definition: Put, previous: StoredValue | None) -> None:
+        """`previous`: the last definition with this id, if it is of the same run."""
+        self._node = node
+        checks = runs.checks_of(definition.value)
+        found = _stored(node, definition.key, list(checks))
+        moved, deleted = runs.result_changes(previous, definition.value, definition.session, found)
+        self.compares = tuple(unchanged(found[n].key, found[n].mod_revision) for n in moved)
+        self.operations: tuple[Put | DeleteRange, ...] = (
+            *(Put(found[name].key, found[name].value, definition.session) for name in moved),
+            *(DeleteRange(Selector(found[name].key)) for name in deleted),
+        )
+        self._reporters = {found[name].session: checks[name].get("ttl_ms") for name in deleted}
+        """The session of each deleted result, with the TTL of its check."""
+
+    async def close_sessions(self, deadline: float) -> None:
+        """After the transaction, closes the sessions that only existed for the deleted results.
+
+        A program that repeats a report only by keep-alives then learns that it must write its result again.
+        """
+        state = self._node.state
+        for id, ttl_ms in self._reporters.items():
+            # The session of another user's result ends by its TTL.
+            with contextlib.suppress(RequestError):
+                session = state.session(id)
+                if session and session.ttl_ms == ttl_ms and not state.session_key_count(id):
+                    await close_session(self._node, signed_id(id), deadline)
+
+
+def may(node: Node, access: Access, keys: Collection[bytes]) -> bool:
+    """Returns whether the user has this access to all keys. Unlike a refusal, this leaves no line in the audit log."""
+    rights = node.state.accounts.rights(node.user)
+    kinds = (Access.READ, Access.WRITE) if access is Access.READ_WRITE else (access,)
+    return all(rights.allow(Need(kind, key, key + b"\0")) for kind in kinds for key in keys)
+
+
+def _stored(node: Node, definition: bytes, checks: list[str]) -> dict[str, KeyValue]:
+    """Returns the results that were written for earlier registrations with the key `definition`, by check."""
+    names = split_key(definition)
+    assert names is not None
+    prefix = ROOT + f"{names[0]}/{CHECKS}/{names[2]}/".encode()
+    keys = {name: prefix + name.encode() for name in checks}
+    # A user needs no right to the results in order to register.
+    if not (keys and may(node, Access.READ_WRITE, keys.values())):
+        return {}
+    state = node.state
+    found = {name: kv for name, key in keys.items() if (kv := state.get(key)) is not None}
+    if state.get(definition) is not None:
+        return found
+    # A result that was written while no instance had the id is for the program that registers now.
+    removed_revision = state.last_change_of(definition) or state.compacted_revision
+    return {name: kv for name, kv in found.items() if kv.mod_revision <= removed_revision}
