@@ -7,6 +7,7 @@ import os
 import secrets
 import sys
 import warnings
+import weakref
 from collections.abc import Callable, Mapping, Sequence
 from types import EllipsisType
 from typing import TYPE_CHECKING, Any, Self
@@ -88,6 +89,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         connection = Connection(endpoints, timeout_s, shuffle, tls, credentials, transport)
         super().__init__(connection, make_writes(connection))
         self._generation = forks.generation()
+        self._generated = weakref.WeakValueDictionary[str, "api.Registration"]()
+        """The registrations whose ids this client has generated. An update names such an id, but has not chosen it."""
 
     def __del__(self, exiting: Callable[[], bool] = sys.is_finalizing) -> None:
         # A client may last as long as its program, and a child need not close that of its parent.
@@ -235,6 +238,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
             api.Instance(
                 service=service,
                 id=id or f"{service}-{secrets.token_hex(6)}",
+                generated_id=not id or (isinstance(id, str) and id in self._generated),
                 address=address.strip() if isinstance(address, str) else address,
                 port=validation.port(port, "port"),
                 metadata=validation.pairs(metadata, "metadata"),
@@ -266,12 +270,13 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         validation.wait(drain_s, "drain_s")
         if wait_s is not None:
             validation.wait(wait_s, "wait_s")
+        registration = api.Registration(
+            self._connection, instance, make_session, drain_s, wait_s, self._writes
+        )
+        if instance.generated_id:
+            self._generated[instance.id] = registration
         return self._connection.reminders.add(
-            api.Registration(
-                self._connection, instance, make_session, drain_s, wait_s, self._writes
-            ),
-            f"register({service!r})",
-            "the instance is not registered",
+            registration, f"register({service!r})", "the instance is not registered"
         )
 
     def discover(
