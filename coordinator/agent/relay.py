@@ -60,6 +60,8 @@ class Relay:
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
         path, query = request.rel_url.raw_path.removeprefix("/v1/"), request.query
+        if path == "/ui" or path.startswith("/ui/"):
+            raise ConsulError(404, "An agent has no dashboard: open /ui/ on one of the nodes")
         if path.startswith("/"):
             raise ConsulError(404, "Invalid URL path: not a recognized HTTP API endpoint")
         given = token_of(request)

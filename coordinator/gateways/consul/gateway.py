@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from functools import partial
 
@@ -41,6 +42,8 @@ from coordinator.state.model import SYSTEM
 PREFIX = "/v1/"
 _PUBLIC = (PREFIX + "acl/login", PREFIX + "acl/bootstrap", PREFIX + CLUSTER)
 """For callers without a token. One that they send is ignored: it may have expired, or be an agent's placeholder."""
+_UI = re.compile(r"/(ui(/.*)?)?")
+"""The paths of Consul's dashboard."""
 
 
 def setup(host: Host) -> None:
@@ -84,7 +87,10 @@ def setup(host: Host) -> None:
         *Restores(host).routes,
         *unsupported.ROUTES,
     ]
-    router = Router(Frame(site, settings, Proxies(settings.consul_proxies), queries), routes)
+    frame = Frame(site, settings, Proxies(settings.consul_proxies), queries)
+    router = Router(
+        frame, routes, host.settings.address_for_clients(host.settings.address_for_peers)
+    )
     # Paths are matched here, as aiohttp decodes them first.
     site.route("*", "*", router.answer, own_reads=True, public=_PUBLIC)
 
@@ -99,7 +105,9 @@ def _token_of(node: UserNode, request: web.Request) -> str | None:
 class Router:
     """Passes each request to its endpoint."""
 
-    def __init__(self, frame: Frame, routes: Iterable[Route]) -> None:
+    def __init__(self, frame: Frame, routes: Iterable[Route], dashboard: str) -> None:
+        """`dashboard`: the address at which this node serves its own."""
+        self._dashboard = dashboard
         self._frame = frame
         self._routes: dict[str, dict[str, Route]] = {}
         for route in routes:
@@ -108,6 +116,9 @@ class Router:
 
     async def answer(self, request: web.Request, caller: Caller) -> web.StreamResponse:
         """Returns the response to a request. Raises RequestError."""
+        if request.method in ("GET", "HEAD") and _UI.fullmatch(request.path):
+            location = f"{request.scheme}://{self._dashboard}/"
+            return web.Response(status=302, headers={"Location": location})
         methods, rest = self._find(request.rel_url.raw_path)
         route = methods.get(request.method) or methods.get("*")
         if route is None:

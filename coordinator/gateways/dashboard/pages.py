@@ -36,6 +36,9 @@ HEADERS = {
     "Referrer-Policy": "no-referrer",
 }
 
+UI = "/{path:ui(?:/.*)?}"
+"""Where users of Consul look for a dashboard."""
+
 _ADDRESS = re.compile(r"[A-Za-z0-9.-]+:[0-9]{1,5}")
 """Addresses that a policy can name; it can't name those of IPv6."""
 
@@ -96,6 +99,7 @@ class Dashboard:
         """Registers the routes."""
         for method in ("GET", "HEAD"):
             site.open_route(method, "/", self._page)
+            site.open_route(method, UI, _to_page)
             site.open_route(method, "/{path:assets/.+}", self._asset)
 
     async def _page(self, request: web.Request) -> web.Response:
@@ -114,6 +118,10 @@ class Dashboard:
         if found is None:
             raise web.HTTPNotFound
         return _respond(request, found, "public, max-age=31536000, immutable")
+
+
+async def _to_page(request: web.Request) -> web.Response:
+    return web.Response(status=302, headers={"Location": "/"})
 
 
 def _respond(request: web.Request, file: File, caching: str) -> web.Response:

@@ -103,3 +103,9 @@ async def test_no_page_without_encryption_where_clients_need_it():
     async with serving(encrypted_only=True) as client, client.get("/") as response:
         assert response.status == 403
         assert "use https" in await response.text()
+
+
+@pytest.mark.parametrize("path", ["/ui", "/ui/", "/ui/dc1/services"])
+async def test_the_paths_of_consuls_dashboard_lead_to_the_page(client, path):
+    async with client.get(path) as response:
+        assert (response.status, response.url.path) == (200, "/")
