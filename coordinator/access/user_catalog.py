@@ -113,6 +113,13 @@ class UserCatalog:
     def emptied(self) -> list[str]:
         return self.among(self._catalog.emptied())
 
+    def gone(self) -> list[str]:
+        return self.among(self._catalog.gone())
+
+    def display_name(self, name: str) -> str:
+        registered = self._catalog.display_name(name)
+        return registered if registered != name and self.shows(name) else name
+
     def dead(self) -> dict[str, Death]:
         """Returns the dead services that the user may see; the one that died last comes first."""
         deaths = self._catalog.dead().all()

@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
 
-from coordinator.catalog.dead_services import DeadServices
+from coordinator.catalog.dead_services import DeadServices, recorded_name
 from coordinator.catalog.endpoints import EndpointFollower, EndpointFollowers, Wanted
 from coordinator.catalog.health import CheckResult
 from coordinator.catalog.index import Index
@@ -119,6 +119,21 @@ class Catalog:
     def dead(self) -> DeadServices:
         """Returns the services that have lost all their instances through failures."""
         return DeadServices(self._node.state, self._index.departures, self.seen)
+
+    def gone(self) -> list[str]:
+        """Returns the services that are dead or `emptied`, ascending."""
+        return sorted({*self.emptied(), *self.dead().all()})
+
+    def display_name(self, name: str) -> str:
+        """Returns the name of a service for people: as its oldest instance was registered with it, or its last one.
+
+        Returns the portable name if no other is known.
+        """
+        return (
+            self._index.registered_name(name)
+            or self._index.departures.last_name(name)
+            or recorded_name(self._node.state, name)
+        )
 
     def down(self) -> list[str]:
         """Returns the services that have a critical instance and no healthy one, ascending."""

@@ -21,13 +21,14 @@ from coordinator.state.commands import DeleteRange, Put, Range, Selector, Txn
 from coordinator.state.model import KeyValue
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
-from coordinator_client._shared.service_rules import SERVICE_PATTERN
+from coordinator_client._shared.service_rules import SERVICE_PATTERN, registered_name
 
 RECORDS = b"/system/dead/services/"
 CURSOR = b"/system/dead/cursor"
 """Revision and service of the last death that was recorded."""
 RECORDS_MAX = 1_000
 VALUE_SIZE_BYTES_MAX = 512
+"""Members of every release delete a record that is larger."""
 TOGETHER = 32
 """Records that one transaction writes, or clears."""
 
@@ -46,6 +47,20 @@ def _parse(kv: KeyValue) -> tuple[str, Death] | None:
     # A revision in the future was imported from another cluster.
     valid = SERVICE_PATTERN.fullmatch(name) and death.revision < kv.mod_revision
     return (name, death) if valid else None
+
+
+def _encode(death: Death) -> bytes:
+    value = msgspec.json.encode(death)
+    if len(value) > VALUE_SIZE_BYTES_MAX:
+        return msgspec.json.encode(msgspec.structs.replace(death, name=""))
+    return value
+
+
+def recorded_name(state: State, service: str) -> str:
+    """Returns the name with which a dead service was registered, from its record; else the portable one."""
+    kv = state.get(record_key(service))
+    name = record[1].name if kv is not None and (record := _parse(kv)) else ""
+    return registered_name(service, name)
 
 
 def _cursor(state: State) -> tuple[int, str]:
@@ -96,7 +111,7 @@ class DeadServices:
             new = dict(islice(self._new.items(), TOGETHER))
             dropped, last = _surplus(self._recorded | new), next(reversed(new))
             values = {record_key(name): new[name] for name in new if name not in dropped}
-            puts = [Put(key, msgspec.json.encode(death)) for key, death in values.items()]
+            puts = [Put(key, _encode(death)) for key, death in values.items()]
             puts.append(Put(CURSOR, msgspec.json.encode((new[last].revision, last))))
             deleted = [record_key(name) for name in dropped]
         if not puts and not deleted:

@@ -47,6 +47,8 @@ class Death(Struct, frozen=True, gc=False):
     """The number of instances that failed."""
     owner: int = 0
     """A hash of the user who wrote the last instance."""
+    name: str = ""
+    """The name of the service, as that instance was registered with it; empty: not known."""
 
 
 class _Series(NamedTuple):
@@ -57,6 +59,8 @@ class _Series(NamedTuple):
     failed: int = 0
     orderly: int = 0
     cause: Fault | None = None
+    name: str = ""
+    """As in `Death`, once no instance is left."""
 
 
 def _fault_of(cause: Cause, state: KeyValue | None) -> Fault | None:
@@ -84,6 +88,10 @@ class Departures:
         last = self._series.get(name)
         return self._has_instances(name) or (last is not None and last.revision > revision)
 
+    def last_name(self, name: str) -> str:
+        """Returns the name with which the last instance of a service was registered; empty: not known."""
+        return self._series.get(name, _Series()).name
+
     def note(self, revision: int, stamp: Stamp | None, events: Sequence[Event]) -> None:
         """Takes the changes of one revision, after the index has them."""
         removed: dict[str, list[tuple[str, KeyValue, Cause]]] = {}
@@ -106,15 +114,16 @@ class Departures:
             faults = [_fault_of(cause, states.get((name, id))) for id, _, cause in removed[name]]
             series = self._count(name, revision, author_and_time(stamp)[1], faults)
             self.deaths.pop(name, None)
-            if (
-                series.cause is not None
-                and (any(faults) or series.failed > series.orderly)
-                and not self._has_instances(name)
-                and any(parse_instance(name, id, kv, PASSING) for id, kv, _ in removed[name])
-            ):
+            if self._has_instances(name):
+                continue
+            parsed = (parse_instance(name, id, kv, PASSING) for id, kv, _ in removed[name])
+            if (last := next(filter(None, parsed), None)) is None:
+                continue
+            self._series[name] = series._replace(name=last.name)
+            if series.cause is not None and (any(faults) or series.failed > series.orderly):
                 owner = zlib.crc32(author_and_time(removed[name][-1][1].stamp)[0].encode())
                 self.deaths[name] = Death(
-                    revision, series.time_ms, series.cause, series.failed, owner
+                    revision, series.time_ms, series.cause, series.failed, owner, last.name
                 )
 
     def _count(self, name: str, revision: int, time_ms: int, faults: list[Fault | None]) -> _Series:

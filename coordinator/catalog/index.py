@@ -124,6 +124,12 @@ class Index:
             service.listed = tuple(service.order)
         return service.listed
 
+    def registered_name(self, name: str) -> str:
+        """Returns the `Instance.name` of the oldest instance of a service, or else of a proxy; empty: it has none."""
+        service = self._services.get(name)
+        present = () if service is None else service.order or service.settings.proxies
+        return present[0].name if present else ""
+
     def settings(self, name: str) -> ServiceSettings:
         """Returns the settings of a service."""
         service = self._services.get(name)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Generic, NamedTuple, TypeVar
@@ -167,6 +167,17 @@ async def list_services(catalog: Services, node: Node, token: str, limit: int) -
             await pace.step()
         summaries.append(Summary(name, len(instances), healthy, warning))
     return Page(revision, summaries, wanted[-1] if start + len(wanted) < len(names) else "")
+
+
+async def display_names(catalog: Services, user: str, names: Iterable[str]) -> dict[str, str]:
+    """Returns the names for people by the portable ones, for those services where the two differ."""
+    found, pace = {}, Pace(user)
+    for name in names:
+        if (registered := catalog.display_name(name)) != name:
+            found[name] = registered
+        if pace.due:
+            await pace.pause()
+    return found
 
 
 async def list_instances(

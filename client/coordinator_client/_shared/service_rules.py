@@ -53,6 +53,12 @@ def portable_service(name: str) -> str:
     return f"{plain[:50]}-{_hash(lower)}".lstrip("-")
 
 
+def registered_name(service: str, claimed: Any) -> str:
+    """Returns the name that a value claims for a service, if that is a spelling of its portable name; else this one."""
+    valid = not service_fault(claimed) and portable_service(claimed) == service
+    return claimed if valid else service
+
+
 def portable_prefix(prefix: str) -> str:
     """Returns what the portable names begin with of the services whose names begin with `prefix`."""
     return re.sub(r"[^a-z0-9]", "-", prefix.lower()).lstrip("-")

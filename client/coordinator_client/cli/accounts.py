@@ -10,6 +10,7 @@ import click
 
 from coordinator_client import Access, errors
 from coordinator_client._model.calls import parse_endpoints
+from coordinator_client._shared.service_rules import portable_service
 from coordinator_client._transport.credentials import USER_VARIABLE, StoredTokens
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.options import options, shared_options
@@ -21,6 +22,7 @@ from coordinator_client.cli.permissions import (
     permission_json,
     spell,
 )
+from coordinator_client.cli.service_names import service_names
 
 ACCESS = click.Choice([access.value for access in Access])
 
@@ -289,14 +291,20 @@ def get_role(name: str) -> None:
     """Shows what a role may do, each line as `role grant` and `role revoke` accept it."""
     with options().connect() as client:
         found, layout = client.get_role(name), layout_of(client)
+        names = service_names(client)
     printer = options().printer
-    grants = list(spell(found.permissions, layout))
+    grants = list(spell(found.permissions, layout, None if printer.as_json else names))
     if printer.as_json:
         permissions = list(map(permission_json, found.permissions))
         printer.json({"role": name, "permissions": permissions, "grants": grants})
         return
     for line in grants:
         printer.line(line)
+
+
+def typed_services(keys: dict[str, Any]) -> dict[str, str]:
+    """Returns the services in the options of `role grant` or `role revoke` as they were typed, by portable name."""
+    return {portable_service(name): name for name in (*keys["register"], *keys["discover"])}
 
 
 @role.command("grant", short_help="Lets a role access keys.")
@@ -318,8 +326,9 @@ def grant(name: str, access: str | None, key: bytes | None, **keys: Any) -> None
                 permission.key,
                 range_end=permission.range_end or None,
             )
-    lines = list(spell(granted.permissions(layout), layout))
-    report(f"{name} has {', '.join(lines)}", role=name, granted=lines)
+    named = granted.permissions(layout)
+    text = ", ".join(spell(named, layout, typed_services(keys)))
+    report(f"{name} has {text}", role=name, granted=list(spell(named, layout)))
 
 
 @role.command("revoke")
@@ -344,5 +353,5 @@ def revoke(name: str, access: str | None, key: str | None, **keys: Any) -> None:
             raise errors.NotFound(f"{name} has none of these permissions")
         for permission in taken:
             client.revoke_permission(name, permission.key, range_end=permission.range_end or None)
-    lines = list(spell(named, layout))
-    report(f"{name} no longer has {', '.join(lines)}", role=name, revoked=lines)
+    text = ", ".join(spell(named, layout, typed_services(keys)))
+    report(f"{name} no longer has {text}", role=name, revoked=list(spell(named, layout)))

@@ -16,6 +16,7 @@ from click.shell_completion import BashComplete, CompletionItem
 from coordinator_client import Client, errors
 from coordinator_client._shared.printing import spell_key
 from coordinator_client.cli.options import options
+from coordinator_client.cli.service_names import service_names
 
 TIMEOUT_S = 1.0
 """For each call, and for the search of further keys."""
@@ -73,8 +74,10 @@ def keys(client: Client, context: click.Context, typed: str) -> Iterable[str]:
 
 @_from_cluster
 def services(client: Client, context: click.Context, typed: str) -> Iterable[str]:
-    """Returns the names of the services."""
-    return client.services(local=True)
+    """Returns the names of the services as they were registered; a portable one only if it alone fits."""
+    names = service_names(client, local=True)
+    found = client.services(local=True)
+    return [names[each] if names[each].startswith(typed) else each for each in found]
 
 
 @_from_cluster

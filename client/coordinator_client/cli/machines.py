@@ -11,6 +11,7 @@ from coordinator_client._model import calls
 from coordinator_client.cli import arguments
 from coordinator_client.cli.calls import ask
 from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options
+from coordinator_client.cli.service_names import ServiceNames, service_names
 from coordinator_client.pb import registry_pb2
 
 MACHINE_FIELDS = ("address", "names", "instances", "healthy", "draining")
@@ -59,8 +60,9 @@ def show(name: str) -> None:
     with options().connect() as client:
         request = registry_pb2.MachineListRequest(machine=name)
         reply = ask(client, calls.MACHINE_LIST, request)
+        names = service_names(client)
     document = {"address": reply.machines[0].address, "partial": reply.partial}
-    show_instances(document, reply.instances, INSTANCE_FIELDS)
+    show_instances(document, reply.instances, INSTANCE_FIELDS, names)
     if reply.partial and not options().printer.as_json:
         print_error(PARTIAL)
 
@@ -86,11 +88,12 @@ def drain(name: str, note: str, off: bool, visible_only: bool) -> None:
     )
     with options().connect() as client:
         reply = ask(client, calls.DRAIN_MACHINE, request)
+        names = service_names(client)
     fields: tuple[str, ...] = (*INSTANCE_FIELDS, "outcome", "error")
     as_json = options().printer.as_json
     if not as_json and not any(each.error for each in reply.instances):
         fields = fields[:-1]
-    show_instances({"address": reply.address, "error": reply.error}, reply.instances, fields)
+    show_instances({"address": reply.address, "error": reply.error}, reply.instances, fields, names)
     if reply.error:
         print_error(reply.error)
         click.get_current_context().exit(EXIT_FAILED)
@@ -100,8 +103,9 @@ def show_instances(
     document: dict[str, Any],
     instances: Sequence[registry_pb2.MachineInstance],
     fields: tuple[str, ...],
+    names: ServiceNames,
 ) -> None:
-    """Prints instances as a table, or as a part of a JSON document."""
+    """Prints instances as a table, or as a part of a JSON document. The first of the fields is the service."""
     rows = [[getattr(each, name) for name in fields] for each in instances]
     printer = options().printer
     if printer.as_json:
@@ -109,4 +113,4 @@ def show_instances(
             document | {"instances": [dict(zip(fields, row, strict=True)) for row in rows]}
         )
     else:
-        printer.table(fields, rows)
+        printer.table(fields, ((names[service], *rest) for service, *rest in rows))

@@ -66,12 +66,21 @@ def _with_access_of(held: Mapping[Span, Permission], permission: Permission) -> 
     return Permission(access, permission.key, permission.range_end)
 
 
-def spell(permissions: Iterable[Permission], layout: Layout = LAYOUT) -> Iterator[str]:
-    """Yields the arguments of `role grant` for permissions, those that belong together as one."""
+def spell(
+    permissions: Iterable[Permission],
+    layout: Layout = LAYOUT,
+    names: Mapping[str, str] | None = None,
+) -> Iterator[str]:
+    """Yields the arguments of `role grant` for permissions, those that belong together as one.
+
+    `names`: those to show for the portable names of services.
+    """
     places = {each: place for place, each in enumerate(dict.fromkeys(permissions))}
     lines, left = [], set(places)
     for purpose, name, parts in filter(None, held_purposes.recognise(_held(places), layout)):
         whole = _permissions(parts)
+        if names and purpose.metavar == "SERVICE":
+            name = names.get(name, name)
         value = f" {_quoted(name.encode(errors='surrogateescape'))}" if purpose.metavar else ""
         first = min(places[part] for part in whole if part in places)
         lines.append((first, f"--{purpose.option}{value}"))

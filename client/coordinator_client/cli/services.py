@@ -34,6 +34,8 @@ from coordinator_client._shared.service_rules import (
     WEIGHT_MAX,
     portable_id,
     portable_service,
+    registered_name,
+    split_key,
 )
 from coordinator_client.cli import arguments, completion, output
 from coordinator_client.cli.calls import ask
@@ -45,6 +47,7 @@ from coordinator_client.cli.options import (
     print_error,
     shared_options,
 )
+from coordinator_client.cli.service_names import ServiceNames, service_names
 from coordinator_client.cli.signals import closing_on_interrupt, dying_of_signal, wait_for_signal
 from coordinator_client.pb import dead_services_pb2 as pb
 
@@ -274,8 +277,9 @@ def services(name: str | None, watch: bool, count: int | None) -> None:
     with options().connect() as client:
         if watch:
             with closing_on_interrupt(client.close):
-                for number, change in enumerate(follow(client, name), 1):
-                    show_change(change)
+                names = ServiceNames()
+                for number, change in enumerate(follow(client, name, names), 1):
+                    show_change(change, names)
                     if number == count:
                         return
         elif name is None:
@@ -316,16 +320,17 @@ def list_services(client: Client) -> None:
         shown = [dict(zip(columns, row, strict=True)) for row in counted]
         dead = list(map(death_json, failed.dead))
         printer.json({"services": shown, "dead": dead, "down": list(failed.down)})
-    elif failed.dead or failed.down:
-        problems = {each.name: death_text(each) for each in failed.dead}
-        problems |= dict.fromkeys(failed.down, "down")
-        rows = {name: (name, 0, 0) for name in problems} | {row[0]: row for row in counted}
-        printer.table(
-            ("service", "instances", "passing", "problem"),
-            ((*row, problems.get(name)) for name, row in rows.items()),
-        )
-    else:
-        printer.table(("service", "instances", "passing"), counted)
+        return
+    names = service_names(client)
+    problems = {each.name: death_text(each) for each in failed.dead}
+    problems |= dict.fromkeys(failed.down, "down")
+    counted.sort(key=lambda row: names[row[0]].lower())
+    rows = dict.fromkeys(problems, (0, 0)) | {row[0]: row[1:] for row in counted}
+    titles = ("service", "instances", "passing", "problem")[: 4 if problems else 3]
+    printer.table(
+        titles,
+        ((names[name], *row, problems.get(name))[: len(titles)] for name, row in rows.items()),
+    )
 
 
 def list_instances(client: Client, name: str) -> None:
@@ -385,12 +390,18 @@ def state_word(instance: Instance) -> str:
     return instance.state.status + (",guarded" if instance.state.guarded else "")
 
 
-def follow(client: Client, name: str | None) -> Iterator[Change]:
-    """Yields an `added` for each existing instance, then the changes, of one service or of all."""
+def follow(client: Client, name: str | None, names: ServiceNames) -> Iterator[Change]:
+    """Yields an `added` for each existing instance, then the changes, of one service or of all. Fills `names`."""
     prefix = ROOT if name is None else service_prefix(name)
     tables: dict[str, ServiceTable] = {}
     with client.watch(prefix, prefix=True, snapshot=True) as batches:
         for batch in batches:
+            for kv in (*batch.kvs, *(event.kv for event in batch.events if event.is_put)):
+                match split_key(kv.key), parse_object(kv.value):
+                    case (str(service), kind, _), {"full": {"service": claimed}} if (
+                        kind == DEFINITIONS
+                    ):
+                        names.note(service, registered_name(service, claimed))
             for service in services_in(batch) | (tables.keys() if batch.snapshot else set()):
                 if service not in tables:
                     if not SERVICE_PATTERN.fullmatch(service):
@@ -410,7 +421,7 @@ def services_in(batch: EventBatch) -> set[str]:
     }
 
 
-def show_change(change: Change) -> None:
+def show_change(change: Change, names: ServiceNames) -> None:
     printer = options().printer
     if printer.as_json:
         printer.json(output.change_json(change))
@@ -418,7 +429,7 @@ def show_change(change: Change) -> None:
     instance = change.instance
     why = change.cause.value if change.type is ChangeType.REMOVED else state_word(instance)
     printer.line(
-        f"{change.type.value:<8} {instance.service}  {instance.id}  {instance.endpoint}  {why}",
+        f"{change.type.value:<8} {names[instance.service]}  {instance.id}  {instance.endpoint}  {why}",
         style=STYLES[change.type],
     )
 
@@ -513,7 +524,7 @@ def proxies(service: str, addresses: tuple[str, ...], off: bool) -> None:
         found = client.service_proxies(service)
     show_proxies(service, found)
     if addresses and not options().printer.as_json:
-        click.echo(_BALANCER_HINT.format(name=found[0].service if found else service), err=True)
+        click.echo(_BALANCER_HINT.format(name=portable_service(service)), err=True)
 
 
 _BALANCER_HINT = """\

@@ -16,6 +16,7 @@ from coordinator_client.cli.options import (
     print_error,
     shared_options,
 )
+from coordinator_client.cli.service_names import ServiceNames, service_names
 from coordinator_client.cli.signals import wait_for_signal
 
 WITHOUT_TTL_S = 100 * 365 * 86_400
@@ -69,16 +70,20 @@ def list_sessions(local: bool) -> None:
     """Lists all open sessions."""
     with options().connect() as client:
         found = client.sessions(local=local)
+        named = any("service" in record.metadata for record in found)
+        names = service_names(client, local=local) if named else ServiceNames()
     printer = options().printer
     if printer.as_json:
         printer.json({"sessions": [output.session_json(record) for record in found]})
     else:
-        printer.table(("id", "ttl", "grace", "keys", "metadata"), map(session_row, found))
+        rows = (session_row(record, names) for record in found)
+        printer.table(("id", "ttl", "grace", "keys", "metadata"), rows)
 
 
-def session_row(record: SessionRecord) -> tuple[object, ...]:
+def session_row(record: SessionRecord, names: ServiceNames) -> tuple[object, ...]:
     grace = None if record.disconnect_grace_s is None else f"{record.disconnect_grace_s:g} s"
-    metadata = " ".join(f"{name}={value}" for name, value in sorted(record.metadata.items()))
+    shown = {k: names[value] if k == "service" else value for k, value in record.metadata.items()}
+    metadata = " ".join(f"{name}={value}" for name, value in sorted(shown.items()))
     ttl = "none" if record.ttl_s == WITHOUT_TTL_S else f"{record.ttl_s:g} s"
     return record.id, ttl, grace, record.key_count, metadata
 

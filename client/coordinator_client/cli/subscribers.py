@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import Any
 
 import click
@@ -12,6 +13,7 @@ from coordinator_client._model.calls import method_of
 from coordinator_client.cli import arguments, completion
 from coordinator_client.cli.calls import ask
 from coordinator_client.cli.options import EXIT_FAILED, options, print_error, shared_options, warn
+from coordinator_client.cli.service_names import ServiceNames, service_names
 from coordinator_client.pb import subscribers_pb2 as pb
 
 LIST = method_of(pb.ListSubscribersRequest, pb.ListSubscribersResponse)
@@ -35,12 +37,12 @@ def subscribers(service: str | None) -> None:
             reply = ask(client, DEPENDENCIES, pb.DependenciesRequest())
             columns: Sequence[str] = ("caller", "uses", "subscribers")
             name, items = "dependencies", reply.dependencies
-            rows = [_edge(each) for each in items]
+            rows = list(map(partial(_edge, service_names(client)), items))
         else:
             reply = ask(client, LIST, pb.ListSubscribersRequest(service=service))
             columns = ("service", "user", "address", "interface", "follows", "seen")
             name, items = "subscribers", reply.subscribers
-            rows = [_row(each, service) for each in items]
+            rows = list(map(partial(_row, service_names(client), service), items))
     missing, printer = dict(sorted(reply.coverage.missing.items())), options().printer
     if printer.as_json:
         coverage = {"missing": missing, "not_seen": reply.coverage.not_seen}
@@ -69,19 +71,19 @@ def _names(services: Iterable[str], guessed: bool) -> str:
     return ",".join(f"{name}{'?' * guessed}" for name in services)
 
 
-def _row(each: pb.Subscriber, service: str) -> tuple[object, ...]:
+def _row(names: ServiceNames, service: str, each: pb.Subscriber) -> tuple[object, ...]:
     known = each.HasField("user")
     return (
-        _names(each.services, each.guessed) or "-",
+        _names((names[name] for name in each.services), each.guessed) or "-",
         (each.user or "-") if known else "(hidden)",
         each.address if known else "(hidden)",
         each.interface,
-        "(all)" if each.follows_all else service,
+        "(all)" if each.follows_all else names[service],
         f"{each.watches} open" if each.watches else f"{each.idle_s} s ago",
     )
 
 
-def _edge(each: pb.Dependency) -> tuple[object, ...]:
+def _edge(names: ServiceNames, each: pb.Dependency) -> tuple[object, ...]:
     other = f"(user {each.user})" if each.user else "(other programs)"
-    caller = _names([each.caller], each.guessed) if each.caller else other
-    return caller, each.service or "(all)", each.subscribers
+    caller = _names([names[each.caller]], each.guessed) if each.caller else other
+    return caller, names[each.service] or "(all)", each.subscribers

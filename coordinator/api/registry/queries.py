@@ -79,6 +79,11 @@ class RegistryQueries:
         response = ListResponse(revision=page.revision, next_page_token=page.next)
         for name, instances, healthy, _ in page.items:
             response.services.add(name=name, instances=instances, healthy=healthy)
+        names = [each.name for each in page.items]
+        names += [] if request.page_token else self._catalog.gone()
+        response.display_names.update(
+            await listing.display_names(self._catalog, self._node.user, names)
+        )
         return response
 
     async def _instances(self, call: Call, request: ListRequest) -> ListResponse:

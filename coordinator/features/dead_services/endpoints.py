@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.audit.entries import format_time
 from coordinator.catalog.departures import Fault
 from coordinator.features.dead_services.recorder import Recorder
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
+from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.services import catch_up
 from coordinator.work.steps import Pace
 
@@ -36,6 +37,7 @@ class DeadServiceList(Struct, kw_only=True):
             "first 1000 by name."
         ),
     ]
+    display_names: DisplayNames | UnsetType = UNSET
 
 
 class WhichDeadService(Struct, kw_only=True):
@@ -77,6 +79,8 @@ class DeadServiceApi:
                 )
             )
             await pace.step()
+        names = (*(each.name for each in found.dead), *found.down)
+        found.display_names = await display_names(call, names)
         return found
 
     async def dismiss_service(self, call: HttpCall, query: WhichDeadService) -> Dismissal:

@@ -54,7 +54,11 @@ class Recorder:
             for name, death in records.all().items():
                 if record_key(name) in stored:
                     log.info(
-                        "service died", service=name, cause=death.cause, revision=death.revision
+                        "service died",
+                        service=name,
+                        name=death.name,
+                        cause=death.cause,
+                        revision=death.revision,
                     )
 
     async def dismiss(self, user: User, peer: str, name: str, deadline: float) -> bool:

@@ -110,7 +110,7 @@ class InstanceReader:
             raise RequestError(
                 Status.NOT_FOUND,
                 "INSTANCE_NOT_FOUND",
-                f"service {service} has no instance {query.instance}, nor does history have one",
+                f"service {query.service} has no instance {query.instance}, nor does history have one",
             )
         described = describe(call, found, None if live is None else node.may_use_session)
         if live is None:

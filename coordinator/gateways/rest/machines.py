@@ -18,6 +18,7 @@ from coordinator.gateways.kit.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.instance_details import interface_of
 from coordinator.gateways.rest.overview import Partial, position_in
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
+from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.services import Instance, catch_up, describe
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put
@@ -59,6 +60,7 @@ class Machine(Struct, kw_only=True):
     may_drain: Annotated[bool, Meta(description="Whether the user may write the state of any.")]
     partial: Partial
     instances: list[MachineInstance]
+    display_names: DisplayNames | UnsetType = UNSET
     next: HasNext | UnsetType = UNSET
 
 
@@ -91,6 +93,7 @@ class Drained(Struct, kw_only=True):
 
     address: str
     instances: list[DrainedInstance]
+    display_names: DisplayNames | UnsetType = UNSET
     error: Annotated[str, Meta(description="With status 409: what is left.")] | UnsetType = UNSET
 
 
@@ -146,6 +149,7 @@ class MachineApi:
                 machine.next = str(position)
             else:
                 machine.instances.append(described)
+        machine.display_names = await display_names(call, (i.service for i in machine.instances))
         return machine
 
 
@@ -192,4 +196,5 @@ async def _drain(
         for each in results
     ]
     drained = Drained(address=machine.address, instances=instances, error=error or UNSET)
+    drained.display_names = await display_names(call, (each.service for each in instances))
     return Reply(drained, 409 if error else 200)

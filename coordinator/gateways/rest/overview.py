@@ -20,6 +20,7 @@ from coordinator.gateways.kit.endpoints import Endpoint
 from coordinator.gateways.kit.selection import Search
 from coordinator.gateways.rest.instance_details import interface_of
 from coordinator.gateways.rest.ranges import HasNext, Next
+from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.services import VALUES_SHOWN, catch_up, count_some
 from coordinator.work.steps import Pace
 from coordinator_client._shared.service_rules import OPERATORS_STATUSES
@@ -79,6 +80,7 @@ class Table(Struct, kw_only=True):
     interfaces: Annotated[dict[str, int], Meta(description="Likewise.")]
     tags: Annotated[dict[str, int], Meta(description="Likewise; the 200 most frequent ones.")]
     partial: Partial
+    display_names: DisplayNames | UnsetType = UNSET
     next: HasNext | UnsetType = UNSET
 
 
@@ -169,9 +171,11 @@ class Tables:
     ) -> _Entry:
         """`names`: those of a machine; None: it is a service."""
         states, interfaces, versions, tags, services = (Counter[str]() for _ in range(5))
+        spelled = set[str]()
         for instance in instances:
             states[instance.state.status] += 1
             services[instance.service] += 1
+            spelled.add(instance.name)
             count_some(interfaces, [interface_of(self._system.node, instance) or "native"])
             count_some(versions, [instance.version])
             count_some(
@@ -188,14 +192,22 @@ class Tables:
             interfaces=_most(interfaces),
         )
         words: Iterable[str]
+        display_name = self._system.catalog.display_name
         if names is None:
             row.versions, row.tags = _most(versions), _most(tags)
-            cut, words = {"versions": versions, "tags": tags}, (*row.versions, *row.tags)
+            cut, words = (
+                {"versions": versions, "tags": tags},
+                (display_name(name), *row.versions, *row.tags),
+            )
         else:
             row.services, row.names = _most(services), names
-            cut, words = {"services": services}, (*names, *services)
+            cut, words = {"services": services}, (*names, *services, *spelled)
         row.more = {k: len(v) - VALUES_IN_ROW for k, v in cut.items() if len(v) > VALUES_IN_ROW}
-        order = (0, b"", name) if names is None else machines.order_of(name)
+        order = (
+            (0, display_name(name).lower().encode(), name)
+            if names is None
+            else machines.order_of(name)
+        )
         return _Entry(row, order, tags, len(versions), "\n".join((name, *words)).lower())
 
 
@@ -232,8 +244,11 @@ async def _table(call: HttpCall, query: TableQuery, start: int, entries: list[_E
     if query.reverse:
         found.reverse()
     end = start + query.limit
+    rows = [row for _, row in found[start:end]]
+    services = (name for row in rows for name in row.services or (row.name,))
     return Table(
-        rows=[row for _, row in found[start:end]],
+        rows=rows,
+        display_names=await display_names(call, services),
         matching=len(found),
         healths={health: healths[health] for health in _HEALTHS if healths[health]},
         interfaces=_most(interfaces, VALUES_SHOWN),

@@ -28,6 +28,7 @@ from coordinator.gateways.kit.long_polls import wait_for_change
 from coordinator.gateways.kit.selection import Local, Search, Wait
 from coordinator.gateways.kit.values import Id, signature
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
+from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.subscribers import using
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 from coordinator.state.model import KeyValue, signed_id
@@ -69,6 +70,7 @@ class Services(Struct, kw_only=True):
             description="On the first page: services whose last instance was removed since compaction; the last 1000."
         ),
     ]
+    display_names: DisplayNames | UnsetType = UNSET
     next: HasNext | UnsetType = UNSET
 
 
@@ -77,10 +79,12 @@ async def list_services(call: HttpCall, query: ServicesQuery) -> Services:
     catalog, token = call.caller.catalog, _page_token(query.next)
     await catch_up(call, local=query.local)
     page = await listing.list_services(catalog, call.node, token, query.limit)
+    names = [each.name for each in page.items] + ([] if token else catalog.gone())
     return Services(
         revision=page.revision,
         services=[Summary(**each._asdict()) for each in page.items],
         emptied=[] if token else catalog.emptied(),
+        display_names=await display_names(call, names),
         next=_next(page.next),
     )
 

@@ -16,6 +16,7 @@ from coordinator.gateways.kit.endpoints import Endpoint, Reply
 from coordinator.gateways.kit.selection import Local, Search
 from coordinator.gateways.kit.values import Entry, Id, entry, session_of, shown
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
+from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.node.health.freshness import Patient
 from coordinator.node.messages import ONLY_LOOK
 from coordinator.node.serving import client_sessions
@@ -76,12 +77,14 @@ class SessionDetails(Session, kw_only=True):
     ]
     owned: Annotated[list[Entry], Meta(description="Its first 100 keys, without values.")]
     may_close: Annotated[bool, Meta(description="Whether the user may end it.")]
+    display_names: DisplayNames | UnsetType = UNSET
 
 
 class Sessions(Struct, kw_only=True):
     """Sessions in ascending order of id. Users see their own; root sees all."""
 
     sessions: list[Session]
+    display_names: DisplayNames | UnsetType = UNSET
     next: HasNext | UnsetType = UNSET
 
 
@@ -140,14 +143,18 @@ class SessionReader:
                 if pace.due:
                     await pace.pause()
                 session = _session(call, self._system, record)
-                if text and not _contains(session, text):
+                if text and not _contains(call, session, text):
                     continue
                 room -= len(msgspec.json.encode(session))
                 if len(found) == query.limit or (found and room < 0):
-                    return Sessions(sessions=found, next=found[-1].id)
+                    return Sessions(
+                        sessions=found,
+                        display_names=await _services(call, found),
+                        next=found[-1].id,
+                    )
                 found.append(session)
             if not more:
-                return Sessions(sessions=found)
+                return Sessions(sessions=found, display_names=await _services(call, found))
             after = records[-1].id
 
     async def show_session(self, call: HttpCall, query: WhichSession) -> SessionDetails:
@@ -160,19 +167,26 @@ class SessionReader:
             raise _not_found(signed_id(id))
         owned = map(node.state.get, islice(node.readable_keys_of(id), KEYS_SHOWN))
         grace_ms = record.disconnect_grace_ms
+        session = _session(call, self._system, record)
         return SessionDetails(
-            **msgspec.structs.asdict(_session(call, self._system, record)),
+            **msgspec.structs.asdict(session),
             disconnect_grace_s=None if grace_ms is None else grace_ms / 1000,
             left_s=left_s,
             owned=[entry(kv, keys_only=True) for kv in owned if kv is not None],
             may_close=node.may_use_session(id),
+            display_names=await _services(call, [session]),
         )
 
 
-def _contains(session: Session, text: str) -> bool:
+async def _services(call: HttpCall, sessions: list[Session]) -> dict[str, str] | UnsetType:
+    return await display_names(call, (each.metadata.get("service", "") for each in sessions))
+
+
+def _contains(call: HttpCall, session: Session, text: str) -> bool:
+    service = call.caller.catalog.display_name(session.metadata.get("service", ""))
     pairs = (f"{name}={value}" for name, value in session.metadata.items())
     fields = session.id, session.user or "", session.protocol, session.first_key or ""
-    return text in "\n".join(filter(None, (*fields, *pairs))).lower()
+    return text in "\n".join(filter(None, (*fields, *pairs, service))).lower()
 
 
 def _position(next: str) -> int:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from contextlib import AbstractContextManager, nullcontext
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import asdict
 
 from coordinator.access.browsers import PAGE_TOKEN
 from coordinator.access.user_subscribers import (
@@ -16,6 +17,7 @@ from coordinator.access.user_subscribers import (
 )
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
+from coordinator.gateways.rest.service_names import DisplayNames, display_names
 
 
 def using(call: HttpCall, service: str | None) -> AbstractContextManager[None]:
@@ -32,7 +34,19 @@ class SubscribersQuery(Struct, kw_only=True):
     limit: Annotated[int, Meta(ge=1, le=ITEMS_MAX, description="Return at most this many.")] = 1000
 
 
-async def list_subscribers(call: HttpCall, query: SubscribersQuery) -> ServiceSubscribers:
+class SubscriberList(ServiceSubscribers, kw_only=True):
+    """Those who follow a service; first those who name it, by their own services."""
+
+    display_names: DisplayNames | UnsetType = UNSET
+
+
+class DependencyList(Dependencies, kw_only=True):
+    """The edges of the graph of services, in ascending order."""
+
+    display_names: DisplayNames | UnsetType = UNSET
+
+
+async def list_subscribers(call: HttpCall, query: SubscribersQuery) -> SubscriberList:
     """Returns who uses a service, as all nodes see it.
 
     That is who has a watch or a blocking query open for its instances, or has recently looked them up over HTTP,
@@ -42,18 +56,22 @@ async def list_subscribers(call: HttpCall, query: SubscribersQuery) -> ServiceSu
     It needs the rights to discover and to register the service. The names and addresses of other users need the role
     root.
     """
-    return await UserSubscribers(call.node, call.caller.catalog).of_service(
+    found = await UserSubscribers(call.node, call.caller.catalog).of_service(
         query.service, query.limit, call.deadline_s()
     )
+    names = (name for each in found.subscribers for name in each.services)
+    return SubscriberList(**asdict(found), display_names=await display_names(call, names))
 
 
-async def list_dependencies(call: HttpCall) -> Dependencies:
+async def list_dependencies(call: HttpCall) -> DependencyList:
     """Returns which services follow which others: the subscribers of all services, grouped by their own service.
 
     It needs the right to write some keys of services. Without the role root, it has the subscribers of the services
     that the user may discover and register, and the user's own programs.
     """
-    return await UserSubscribers(call.node, call.caller.catalog).dependencies(call.deadline_s())
+    found = await UserSubscribers(call.node, call.caller.catalog).dependencies(call.deadline_s())
+    names = (name for each in found.dependencies for name in (each.caller, each.service))
+    return DependencyList(**asdict(found), display_names=await display_names(call, names))
 
 
 ENDPOINTS = (

@@ -24,6 +24,7 @@ from coordinator.gateways.kit.selection import (
 )
 from coordinator.gateways.rest.grants import ACCESS, ACCESS_NAMES, AccessName, Grant, grants_of
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
+from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.state import model
 from coordinator.work.steps import Pace
 
@@ -98,6 +99,7 @@ class Roles(Struct, kw_only=True):
     """Roles in ascending order of name."""
 
     roles: list[RoleDetails]
+    display_names: DisplayNames | UnsetType = UNSET
     next: HasNext | UnsetType = UNSET
 
 
@@ -145,7 +147,8 @@ async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
         layout, pace = call.node.vitals().settings, Pace(call.node.user)
         for each in found:
             each.grants = await grants_of(listed[each.name].permissions[:PARTS_SHOWN], layout, pace)
-    return Roles(roles=found, next=next)
+    named = (grant.name for each in found for grant in each.grants or ())
+    return Roles(roles=found, display_names=await display_names(call, named), next=next)
 
 
 def _caller(call: HttpCall) -> model.User:

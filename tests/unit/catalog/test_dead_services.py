@@ -10,10 +10,11 @@ import pytest
 from coordinator.catalog import dead_services, departures
 from coordinator.catalog.catalog import RECALLED_REVISIONS, Catalog
 from coordinator.catalog.dead_services import CURSOR, RECORDS, record_key
-from coordinator.catalog.encoding import definition_key, encode_state, state_key
+from coordinator.catalog.encoding import definition_key, encode_definition, encode_state, state_key
 from coordinator.state.commands import Compact, DeleteRange, Put, Range, Selector, Txn, Write
 from coordinator.state.model import Cause, Event, KeyValue, Stamp
 from coordinator.state.view import with_prefix
+from coordinator_client._shared.service_rules import portable_service
 from tests.support.bus import Bus
 from tests.support.waiting import soon
 
@@ -181,3 +182,26 @@ async def test_a_member_that_starts_finds_deaths_throughout_a_long_history(scene
         await scene.write(Put(b"/elsewhere", b""))
     await scene.kill("late")
     assert list(await scene.dead()) == ["late", "early"]
+
+
+@pytest.mark.parametrize(
+    ("name", "is_kept"), [("결제", True), ("가" * 116, True), ("가" * 255, False)]
+)
+async def test_a_dead_service_keeps_the_name_that_it_was_registered_with(scene, name, is_kept):
+    portable, fields = portable_service(name), {"address": "10.0.0.7", "port": 80}
+    await scene.write(Put(definition_key(name, "1"), encode_definition(name, "1", fields)))
+    assert scene.catalog.display_name(portable) == name
+    await scene.remove(name, CRASH)
+    assert scene.catalog.display_name(portable) == name
+    assert await scene.record() == 1
+    assert len(scene.node.state.get(record_key(portable)).value) <= 512
+    # This catalog has read no history.
+    assert Catalog(scene.node).display_name(portable) == (name if is_kept else portable)
+    assert list(await scene.dead()) == [portable]
+
+
+async def test_a_record_cannot_give_a_service_the_name_of_another(scene):
+    record = b'{"revision": 0, "time_ms": 1, "cause": "check_failed", "failed": 1, "name": "shop"}'
+    await scene.write(Put(record_key("pay"), record))
+    assert list(await scene.dead()) == ["pay"]
+    assert scene.catalog.display_name("pay") == "pay"

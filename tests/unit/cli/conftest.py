@@ -10,8 +10,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from coordinator_client import RangeResult
+from coordinator_client.cli import service_names
 from coordinator_client.cli.commands import root
 from coordinator_client.cli.options import Options
+from coordinator_client.pb.registry_pb2 import RegistryListResponse
 from tests.unit.cli.live import Live, running
 
 
@@ -65,6 +67,7 @@ def coordctl(monkeypatch: pytest.MonkeyPatch) -> Coordctl:
         return client
 
     monkeypatch.setattr(Options, "connect", connect)
+    monkeypatch.setattr(service_names, "ask", lambda *_: RegistryListResponse())
     return Coordctl(client)
 
 

@@ -7,6 +7,7 @@ import { inLine, number } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { change, read } from "../server/api.js";
 import { secondary } from "../server/secondary.js";
+import { serviceName } from "../server/service_names.js";
 import { backTo, nothing } from "../views/listing.js";
 import {
   heading,
@@ -51,16 +52,19 @@ function keysIn(grant) {
   return { kind: grant.kind, key: text(key), end: text(end) };
 }
 
+const nameIn = ({ purpose, name = "" }) =>
+  purpose === "register" || purpose === "discover" ? serviceName(name) : name;
+
 /** Returns rights as `coordctl role grant` names them. */
 function inWords(grant) {
   const { purpose, name, access } = grant;
-  if (purpose) return h("code", null, `--${purpose}`, name && [" ", inLine(name)]);
+  if (purpose) return h("code", null, `--${purpose}`, name && [" ", inLine(nameIn(grant))]);
   return [badge(access, access === "read" ? "" : "accent"), " ", keysOf(keysIn(grant))];
 }
 
 const labelOf = (grant) =>
   grant.purpose
-    ? `${grant.purpose} ${grant.name ?? ""}`.trim()
+    ? `${grant.purpose} ${nameIn(grant)}`.trim()
     : Object.values(keysIn(grant)).join(" ").trim();
 
 async function addRole() {

@@ -1,5 +1,7 @@
 /** Requests to the HTTP API of the node that served this page. */
 
+import { noteServiceNames } from "./service_names.js";
+
 const ROOT = "/api/v1";
 const TOKEN = "coordinator.token";
 const JSON_BODY = { "Content-Type": "application/json" };
@@ -111,7 +113,7 @@ export async function send(url, options = {}) {
  * @returns {Promise<any>}
  */
 export const read = async (path, parameters, signal) =>
-  (await send(urlOf(path, parameters), { signal })).json();
+  (await send(urlOf(path, parameters), { signal })).json().then(noteServiceNames);
 
 /**
  * Sends a JSON document, and returns the one in the response.

@@ -9,6 +9,7 @@ import { linkTo } from "../routes.js";
 import { mayWriteSome } from "../server/account.js";
 import { change, read } from "../server/api.js";
 import { secondary } from "../server/secondary.js";
+import { serviceName } from "../server/service_names.js";
 import { Updates } from "../server/updates.js";
 import { POLL_MS } from "../subscribers/coverage.js";
 import { causeOf } from "./wording.js";
@@ -32,7 +33,7 @@ export async function readFailed() {
   return { failed, missing };
 }
 
-/** Returns the name of the caller in a dependency. Only those of services have no space. */
+/** Returns the name of the caller in a dependency. Only those of services, which are portable, have no space. */
 export const callerOf = ({ caller, user }) => caller || (user ? `user ${user}` : "other programs");
 
 function reasonOf(service) {
@@ -111,7 +112,11 @@ export class FailedServices {
 
   #item(service) {
     const { name } = service;
-    const callers = this.dependencies.filter((each) => each.service === name).map(callerOf);
+    const shown = serviceName(name);
+    const callers = this.dependencies
+      .filter((each) => each.service === name)
+      .map(callerOf)
+      .map(serviceName);
     const more = callers.length - CALLERS_MAX;
     return h(
       "li",
@@ -120,7 +125,7 @@ export class FailedServices {
       h(
         "p",
         null,
-        h("a", { href: linkTo(`services/${name}`) }, h("b", null, name)),
+        h("a", { href: linkTo(`services/${name}`) }, h("b", null, inLine(shown))),
         reasonOf(service),
         callers.length > 0 &&
           h(
@@ -132,7 +137,7 @@ export class FailedServices {
       ),
       changeButton(
         service.may_dismiss,
-        { class: "small", "aria-label": `Dismiss ${name}`, onclick: () => this.#dismiss(name) },
+        { class: "small", "aria-label": `Dismiss ${shown}`, onclick: () => this.#dismiss(name) },
         "Dismiss",
       ),
     );
@@ -141,10 +146,10 @@ export class FailedServices {
   async #dismiss(name) {
     const text =
       "It is no longer shown as dead to anybody, and its alert ends. That also happens when an instance registers.";
-    if (!(await ask(`Dismiss ${name}`, text, "Dismiss"))) return;
+    if (!(await ask(`Dismiss ${serviceName(name)}`, text, "Dismiss"))) return;
     await attempt(async () => {
       await change("DELETE", `/dead-services/${name}`);
-      notify(`${name} is dismissed.`);
+      notify(`${serviceName(name)} is dismissed.`);
       await this.load();
     });
   }

@@ -7,9 +7,11 @@ import { below, clipped, table } from "../lib/table.js";
 import { counted, inLine } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { change, read } from "../server/api.js";
+import { serviceName } from "../server/service_names.js";
 import { backTo, nothing } from "../views/listing.js";
 import { PAGE } from "../views/overview.js";
 import { instanceButtons } from "./actions.js";
+import { serviceLink } from "./table.js";
 import { endpointOf, interfaceName, stateOf } from "./wording.js";
 
 const pathOf = (machine) => `/machines/${encodeURIComponent(machine)}`;
@@ -48,7 +50,10 @@ const showFailures = (title, error, failed) =>
         { class: "stack" },
         h("p", { class: "fault" }, inLine(error)),
         table("Unchanged instances", failed, keyOf, [
-          { title: "Instance", cell: ({ id, service }) => [clipped(id), below(service)] },
+          {
+            title: "Instance",
+            cell: ({ id, service }) => [clipped(id), below(inLine(serviceName(service)))],
+          },
           { title: "Reason", cell: (each) => clipped(each.error, 300) },
         ]),
       ),
@@ -109,7 +114,7 @@ export const MACHINE = {
       ? table("Instances", machine.instances, keyOf, [
           {
             title: "Service",
-            cell: ({ service }) => h("a", { href: linkTo(`services/${service}`) }, service),
+            cell: ({ service }) => serviceLink(service),
           },
           {
             title: "Instance",

@@ -5,6 +5,7 @@ import { badge, below, clipped } from "../lib/table.js";
 import { inLine, number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { read } from "../server/api.js";
+import { serviceName } from "../server/service_names.js";
 import { healthBadge, overview, PAGE } from "../views/overview.js";
 import { interfaceName, STATE_COLOURS } from "./wording.js";
 
@@ -31,6 +32,10 @@ export const readRows = (path, listing) =>
     ...listing.query("search", "health", "tag", "interface", "sort", "reverse"),
     limit: PAGE,
   });
+
+/** @param {string} service its portable name */
+export const serviceLink = (service) =>
+  h("a", { href: linkTo(`services/${service}`) }, inLine(serviceName(service)));
 
 const statesOf = ({ states }) => STATES.filter((state) => states[state]);
 
@@ -120,7 +125,7 @@ const COLUMNS = [
   {
     title: "Service",
     order: "name",
-    cell: ({ name }) => h("a", { href: linkTo(`services/${name}`) }, inLine(name)),
+    cell: ({ name }) => serviceLink(name),
   },
   HEALTH_COLUMN,
   INSTANCES_COLUMN,

@@ -10,6 +10,7 @@ import { go, linkTo } from "../routes.js";
 import { isRoot } from "../server/account.js";
 import { change, read } from "../server/api.js";
 import { secondary } from "../server/secondary.js";
+import { serviceName } from "../server/service_names.js";
 import { interfaceName } from "../services/wording.js";
 import { backTo, filters, nothing } from "../views/listing.js";
 import { lockLink, sessionLink } from "./links.js";
@@ -19,6 +20,10 @@ const seconds = (value) => (value === null ? null : `${number(Number(value.toFix
 const ttlOf = (session) => (session.has_ttl ? seconds(session.ttl_s) : "none");
 /** A lease of etcd's is a session without any details, as a native one may be. */
 const protocolOf = ({ protocol }) => (protocol ? interfaceName(protocol) : "etcd or native");
+
+/** The session of an instance names its service. */
+const metadataOf = ({ metadata }) =>
+  metadata.service ? { ...metadata, service: serviceName(metadata.service) } : metadata;
 
 async function end({ id, keys }, locks) {
   const held = locks.filter(({ contenders }) => contenders.some(({ holds }) => holds));
@@ -69,7 +74,7 @@ const SESSION = {
       ["Time left", session.has_ttl && (seconds(session.left_s) ?? "not known without a leader")],
       ["Grace after a disconnect", seconds(session.disconnect_grace_s)],
     ]),
-    Object.keys(session.metadata).length > 0 && part("Metadata", mappingOf(session.metadata)),
+    Object.keys(session.metadata).length > 0 && part("Metadata", mappingOf(metadataOf(session))),
     locks.length > 0 &&
       part(
         "Locks and elections",
@@ -124,7 +129,7 @@ export const SESSIONS = {
                   ]
                 : number(keys),
           },
-          { title: "Metadata", cell: ({ metadata }) => clippedPairs(metadata) },
+          { title: "Metadata", cell: (session) => clippedPairs(metadataOf(session)) },
           { title: "TTL", cell: ttlOf, kind: "number" },
         ])
       : nothing(listing.text("search") ? "No session matches." : "No session is open."),

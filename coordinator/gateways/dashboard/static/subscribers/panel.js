@@ -6,6 +6,7 @@ import { counted, duration, inLine, number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { account, mayReadAll, mayWriteAll } from "../server/account.js";
 import { read } from "../server/api.js";
+import { serviceLink } from "../services/table.js";
 import { interfaceName } from "../services/wording.js";
 import { isIncomplete, missingNodes, notSeen, POLL_MS } from "./coverage.js";
 
@@ -19,7 +20,7 @@ function ownServices({ services, guessed }) {
   if (!services.length) return quiet("no known service");
   const links = services.map((name, at) => [
     at > 0 && (guessed ? " or " : ", "),
-    h("a", { href: linkTo(`services/${encodeURIComponent(name)}`) }, inLine(name)),
+    serviceLink(name),
   ]);
   return [links, guessed && below("by its address")];
 }

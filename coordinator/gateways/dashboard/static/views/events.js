@@ -8,6 +8,7 @@ import { previewOf } from "../keys/folder_pane.js";
 import { currentRoute, go, linkTo, textOf } from "../routes.js";
 import { mayReadSome } from "../server/account.js";
 import { read, urlOf } from "../server/api.js";
+import { serviceName } from "../server/service_names.js";
 import { Stream } from "../server/stream.js";
 
 /** The oldest ones are dropped. */
@@ -16,6 +17,7 @@ const EVENTS_MAX = 1000;
 const BACK = 200;
 const PREVIEW_BYTES = 200;
 const TYPING_MS = 250;
+const NAMING_MS = 500;
 /** The keys of the cluster itself, many of which change all the time. */
 const SYSTEM = "/system/";
 
@@ -23,6 +25,15 @@ const SYSTEM = "/system/";
 
 /** Returns why a key was deleted, unless somebody just did it. */
 const causeOf = ({ cause }) => (cause === "deleted" ? "" : cause.replaceAll("_", " "));
+
+/** Returns the portable name of the service that a key belongs to; empty: none. */
+const serviceOf = (key) => /^\/services\/([a-z0-9-]+)\//.exec(key)?.[1] ?? "";
+
+/** Returns the name with which the service of a key was registered; empty: the key shows it, or has no service. */
+function hiddenName(key) {
+  const service = serviceOf(key);
+  return serviceName(service) === service ? "" : serviceName(service);
+}
 
 export class EventsView {
   /** @param {HTMLElement} main */
@@ -40,6 +51,9 @@ export class EventsView {
     this.waiting = /** @type {Event[]} */ ([]);
     this.failure = "";
     this.typing = 0;
+    /** The services that have had an event. */
+    this.services = new Set([""]);
+    this.naming = 0;
     this.shortcuts = [
       { keys: "/", does: "Filter by key", run: () => main.querySelector("input")?.focus() },
       { keys: "p", does: "Pause or continue", run: () => this.#pause() },
@@ -65,6 +79,7 @@ export class EventsView {
     this.closed = true;
     this.stream?.close();
     clearTimeout(this.typing);
+    clearTimeout(this.naming);
   }
 
   /** Begins with the latest changes, so that there is something to see. */
@@ -107,10 +122,26 @@ export class EventsView {
       const key = keyIn(change);
       // Dropped at once, or they would push out all others.
       if (!this.system && key.startsWith(SYSTEM)) continue;
+      this.#learnName(serviceOf(key));
       list.unshift({ revision, time, author, change, key, id: `${revision} ${key}` });
     }
     list.length = Math.min(list.length, EVENTS_MAX);
     this.draw();
+  }
+
+  /** Reads the list of services for their names, once for all that have their first event at about the same time. */
+  #learnName(service) {
+    if (this.services.has(service)) return;
+    this.services.add(service);
+    this.naming ||= setTimeout(async () => {
+      this.naming = 0;
+      let next;
+      do {
+        // Without the list, the keys still tell what has happened.
+        ({ next } = await read("/services", { next }).catch(() => ({})));
+      } while (next && !this.closed);
+      this.draw();
+    }, NAMING_MS);
   }
 
   #pause() {
@@ -135,7 +166,7 @@ export class EventsView {
   #matches({ change, key, author }) {
     if (this.type && change.type !== this.type) return false;
     if (!this.text) return true;
-    const texts = [textOfKey(key), change.value, author];
+    const texts = [textOfKey(key), hiddenName(key), change.value, author];
     return texts.some((text) => text?.toLowerCase().includes(this.text));
   }
 
@@ -223,6 +254,7 @@ export class EventsView {
   /** @param {Event} event */
   #event({ id, revision, time, author, change, key }) {
     const deleted = change.type === "delete";
+    const service = hiddenName(key);
     return h(
       "li",
       { key: id },
@@ -232,7 +264,7 @@ export class EventsView {
         when(time),
         h("span", { class: "quiet revision" }, number(revision)),
         h("span", { class: `badge ${deleted ? "bad" : ""}` }, deleted ? "deleted" : "written"),
-        h("span", { class: "name" }, showKey(key)),
+        h("span", { class: "name" }, service && [h("b", null, inLine(service)), " "], showKey(key)),
         deleted ? h("span", { class: "preview quiet" }, causeOf(change)) : previewOf(change),
         h("span", { class: "author quiet" }, author && inLine(author)),
       ),

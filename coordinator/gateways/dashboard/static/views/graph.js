@@ -6,6 +6,7 @@ import { counted, inLine, number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { isRoot } from "../server/account.js";
 import { read } from "../server/api.js";
+import { portableName, serviceName } from "../server/service_names.js";
 import { callerOf, readFailed } from "../services/failed.js";
 import { missingNodes, notSeen, POLL_MS } from "../subscribers/coverage.js";
 import { BOX, layOut } from "../subscribers/layout.js";
@@ -18,8 +19,10 @@ const EDGES_MAX = 80;
 const NEIGHBOURS_MAX = 12;
 const ROWS = 50;
 const LETTERS_MAX = 19;
+/** Chinese, Japanese and Korean letters, and emoji, take the room of two. */
+const WIDE = /[\u1100-\u115f\u2e80-\ud7a3\uf900-\ufaff\uff01-\uff60\u{1f300}-\u{3ffff}]/gu;
 
-/** Other nodes than services have a space in their names, which no service has. */
+/** Other nodes than services have a space in their names, which no portable name has. */
 const ALL = "all services";
 const isService = (name) => !name.includes(" ");
 
@@ -68,12 +71,21 @@ function toDraw(edges, chosen, failed) {
   return { drawn, middle, omitted: sides.flat().length - drawn.length };
 }
 
+/** Returns as much of a name as fits into a box. */
+function shortened(name) {
+  const fits = (text) => [...text.replace(WIDE, "  ")].length <= LETTERS_MAX;
+  if (fits(name)) return name;
+  const letters = [...name].slice(0, LETTERS_MAX);
+  while (!fits(`${letters.join("")}…`)) letters.pop();
+  return `${letters.join("")}…`;
+}
+
 function box({ id, x, y }, middle, trouble) {
-  const letters = [...id];
-  const text = letters.length > LETTERS_MAX ? `${letters.slice(0, LETTERS_MAX - 1).join("")}…` : id;
+  const name = serviceName(id);
+  const text = shortened(name);
   const kind = id === middle ? "middle" : isService(id) ? "" : "other";
   const colour = hasFailed(trouble) ? "failed" : (trouble ?? "");
-  const label = trouble ? `${id}: ${trouble}` : id;
+  const label = trouble ? `${name}: ${trouble}` : name;
   return h(
     "a",
     { key: id, href: around(id), class: `box ${kind} ${colour}`, "aria-label": label },
@@ -122,7 +134,7 @@ function rowsOf(edges, listing, troubles) {
     h(
       "span",
       { class: "tags" },
-      h("a", { href: around(text) }, inLine(text)),
+      h("a", { href: around(text) }, inLine(serviceName(text))),
       mark(troubles.get(text)),
     );
   return [
@@ -146,7 +158,7 @@ const GRAPH = {
   name: "",
   title: "Graph of services",
   head(listing) {
-    const chosen = listing.text("service");
+    const chosen = portableName(listing.text("service"));
     if (!chosen) return filters(listing.search("Filter services"));
     const page = linkTo(`services/${encodeURIComponent(chosen)}`);
     return [
@@ -154,7 +166,7 @@ const GRAPH = {
       h(
         "div",
         { class: "heading" },
-        h("h2", null, inLine(chosen)),
+        h("h2", null, inLine(serviceName(chosen))),
         isService(chosen) && h("a", { class: "button", href: page }, "Open the service"),
       ),
     ];
@@ -167,8 +179,10 @@ const GRAPH = {
     return { ...answer, ...failed };
   },
   draw({ dependencies, total, coverage, failed }, listing) {
-    const [chosen, search] = [listing.text("service"), listing.text("search").toLowerCase()];
-    const matches = (name) => (chosen ? name === chosen : name.toLowerCase().includes(search));
+    const chosen = portableName(listing.text("service"));
+    const search = listing.text("search").toLowerCase();
+    const matches = (name) =>
+      chosen ? name === chosen : `${name}\n${serviceName(name)}`.toLowerCase().includes(search);
     const all = dependencies.map(edgeOf);
     const troubles = troublesOf(all, failed);
     const edges = all
@@ -185,7 +199,9 @@ const GRAPH = {
     ];
     const broad = dependencies.some(({ service }) => !service) && chosen && isService(chosen);
     const notes = [
-      middle && !chosen && `There is too much to draw, so this is only around ${middle}. `,
+      middle &&
+        !chosen &&
+        `There is too much to draw, so this is only around ${serviceName(middle)}. `,
       omitted > 0 && `The table has ${counted(omitted, "more neighbour")}. `,
       broad && ["Some programs follow ", h("a", { href: around(ALL) }, ALL), ", so this one too."],
     ].filter(Boolean);
@@ -203,7 +219,7 @@ const GRAPH = {
         h(
           "p",
           { class: "alarm" },
-          `Dead or down, and no caller is seen: ${unused.slice(0, NEIGHBOURS_MAX).join(", ")}`,
+          `Dead or down, and no caller is seen: ${unused.slice(0, NEIGHBOURS_MAX).map(serviceName).join(", ")}`,
           unused.length > NEIGHBOURS_MAX && ` and ${number(unused.length - NEIGHBOURS_MAX)} more`,
         ),
       notes.length > 0 && h("p", null, notes),

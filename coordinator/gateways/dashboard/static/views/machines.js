@@ -12,6 +12,7 @@ import {
   INSTANCES_COLUMN,
   INTERFACE_COLUMN,
   readRows,
+  serviceLink,
   times,
   valuesOf,
 } from "../services/table.js";
@@ -35,12 +36,7 @@ const COLUMNS = [
     title: "Services",
     cell: (row) =>
       valuesOf(row, "services", (name, count) =>
-        h(
-          "span",
-          null,
-          h("a", { href: linkTo(`services/${name}`) }, name),
-          count > 1 && times(count),
-        ),
+        h("span", null, serviceLink(name), count > 1 && times(count)),
       ),
   },
   INTERFACE_COLUMN,

@@ -3,6 +3,7 @@
 import { h } from "../lib/dom.js";
 import { counted, number } from "../lib/text.js";
 import { read } from "../server/api.js";
+import { portableName, serviceName } from "../server/service_names.js";
 import { FailedServices } from "../services/failed.js";
 import { instanceList, readInstances } from "../services/instance_list.js";
 import { instancePage, readInstance } from "../services/instance_page.js";
@@ -73,6 +74,10 @@ export class ServicesView extends SplitView {
     return tokens === this.listing.tokens ? item : this.item;
   }
 
+  label(name) {
+    return serviceName(name);
+  }
+
   describe(service) {
     const { healthy, instances, gone, dead } = service;
     if (dead) return { dot: "bad", note: "dead", title: "It lost all its instances." };
@@ -84,12 +89,13 @@ export class ServicesView extends SplitView {
   }
 
   summary() {
-    const service = this.items?.find((each) => each.name === this.name);
+    const service = this.items?.find((each) => each.name === portableName(this.name));
     return service && h("span", { class: "quiet" }, summaryOf(service));
   }
 
   detail() {
-    const { name, item, listing } = this;
+    const { item, listing } = this;
+    const name = portableName(this.name);
     if (!item.instance) {
       return [this.failed.notice(name), instanceList(name, item, listing), subscribersOf(name)];
     }

@@ -97,6 +97,15 @@ export class SplitView {
     return item;
   }
 
+  /**
+   * Returns the name of an item for people.
+   *
+   * @param {string} name
+   */
+  label(name) {
+    return name;
+  }
+
   /** @returns {import("../lib/dom.js").Child} what stands below the list, and above the table */
   creation() {
     return null;
@@ -213,7 +222,8 @@ export class SplitView {
   #list() {
     const { noun } = this.kind;
     const filter = this.filter.toLowerCase();
-    const found = this.items?.filter((item) => item.name.toLowerCase().includes(filter)) ?? [];
+    const matches = ({ name }) => `${name}\n${this.label(name)}`.toLowerCase().includes(filter);
+    const found = this.items?.filter(matches) ?? [];
     const shown = this.items && found.slice(0, this.shownMax);
     const showMore = () => {
       this.shownMax += PAGE;
@@ -258,7 +268,7 @@ export class SplitView {
                 "aria-current": item.name === this.name ? "true" : null,
               },
               dot != null && h("span", { class: `dot ${dot}` }),
-              h("b", null, inLine(item.name)),
+              h("b", null, inLine(this.label(item.name))),
               h("span", { class: "quiet", title }, note),
             ),
           );
@@ -289,7 +299,7 @@ export class SplitView {
           },
           icon("back"),
         ),
-        h("h1", null, inLine(this.name)),
+        h("h1", null, inLine(this.label(this.name))),
         this.summary(),
       ),
       this.item ? this.detail() : h("p", { class: "empty" }, this.failure || "Loading …"),

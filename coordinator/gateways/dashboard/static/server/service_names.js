@@ -1,0 +1,26 @@
+/** The names of services for people. Links and requests keep the portable ones, which may be a hash. */
+
+/** @type {Map<string, string>} */
+const names = new Map();
+
+/** Keeps the field `display_names` of a response, and returns the response. */
+export function noteServiceNames(response) {
+  for (const [portable, name] of Object.entries(response?.display_names ?? {})) {
+    names.set(portable, name);
+  }
+  return response;
+}
+
+/**
+ * Returns the name with which a service was registered, if a response has told it.
+ *
+ * @param {string} portable
+ */
+export const serviceName = (portable) => names.get(portable) ?? portable;
+
+/**
+ * Returns the portable name for one that `serviceName` has returned; any other name as it is.
+ *
+ * @param {string} name
+ */
+export const portableName = (name) => [...names].find(([, each]) => each === name)?.[0] ?? name;
