@@ -36,7 +36,7 @@ def serving(client: Client, id: str) -> Iterator[Registration]:
     port = server.add_insecure_port("127.0.0.1:0")
     server.start()
     try:
-        with client.register("reports", "127.0.0.1", port, id=id, drain=0.5) as registration:
+        with client.register("reports", "127.0.0.1", port, id=id, drain_s=0.5) as registration:
             yield registration
     finally:
         server.stop(1).wait()

@@ -45,7 +45,7 @@ def serve(name: str) -> None:
                 raise  # it waits to become the primary again
 
     with coordinator_client.connect(ENDPOINTS) as client:
-        client.election(ELECTION, ttl=2).run(lead, name)
+        client.election(ELECTION, ttl_s=2).run(lead, name)
 
 
 class Database:

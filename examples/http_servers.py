@@ -47,8 +47,8 @@ def serve(id: str) -> None:
     ):
         threading.Thread(target=server.serve_forever, daemon=True).start()
         port = server.server_port
-        # `drain=1`: for a second after it starts to drain, it still answers callers that have not noticed this yet.
-        with client.register(SERVICE, "127.0.0.1", port, id=id, drain=1, disconnect_grace=0.2):
+        # `drain_s=1`: for a second after it starts to drain, it still answers callers that have not noticed this yet.
+        with client.register(SERVICE, "127.0.0.1", port, id=id, drain_s=1, disconnect_grace_s=0.2):
             sys.stdin.read()
         server.shutdown()
 

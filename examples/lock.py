@@ -22,7 +22,7 @@ REPORT = "/reports/today"
 
 def main() -> None:
     with coordinator_client.connect(ENDPOINTS) as client:
-        first, second = client.lock("report", ttl=5), client.lock("report", ttl=5)
+        first, second = client.lock("report", ttl_s=5), client.lock("report", ttl_s=5)
         first.acquire()
         print("first has the lock")
         # Everything that a program needs to write as the first holder.

@@ -19,7 +19,7 @@ ENDPOINTS = os.environ.get("COORDINATOR_ENDPOINTS", "127.0.0.1:2379")
 def main() -> None:
     with coordinator_client.connect(ENDPOINTS) as client:
         # If this program crashes, the instance is removed after one second; if it hangs, after three.
-        with client.register("reports", "127.0.0.1", 8080, id="reports-1", ttl=3) as registration:
+        with client.register("reports", "127.0.0.1", 8080, id="reports-1", ttl_s=3) as registration:
             (instance,) = client.instances("reports")
             print(f"{instance.id} is registered: {instance.endpoint} {instance.state.status}")
 

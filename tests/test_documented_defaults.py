@@ -74,7 +74,7 @@ def test_the_table_has_the_real_defaults() -> None:
     with_ttl = (Client.session, Client.lock, Client.election)
     assert documented() == {
         "a session, lock or leadership of a dead Python program": [
-            same(*(argument(each, "ttl") for each in with_ttl)),
+            same(*(argument(each, "ttl_s") for each in with_ttl)),
             *settings("session_ttl_ms_max"),
         ],
         "a session from `coordctl session open`": [
@@ -82,9 +82,10 @@ def test_the_table_has_the_real_defaults() -> None:
         ],
         "an instance of the Python client or `coordctl register`": [
             same(
-                argument(Client.register, "disconnect_grace"), option(services.register, "--grace")
+                argument(Client.register, "disconnect_grace_s"),
+                option(services.register, "--grace"),
             ),
-            same(argument(Client.register, "ttl"), option(services.register, "--ttl")),
+            same(argument(Client.register, "ttl_s"), option(services.register, "--ttl")),
         ],
         "an instance that registered over HTTP": [Registration(address="10.0.0.7", port=80).ttl_s],
         "an instance of Eureka's clients": [DURATION_S],
@@ -135,14 +136,14 @@ def test_sentences_have_the_real_defaults() -> None:
     check = HttpCheck()
     with_ttl = (Client.session, Client.lock, Client.election, Client.register)
     not_settings = {
-        "ttl": same(*(argument(each, "ttl") for each in with_ttl)),
-        "disconnect_grace": argument(Client.register, "disconnect_grace"),
+        "ttl_s": same(*(argument(each, "ttl_s") for each in with_ttl)),
+        "disconnect_grace_s": argument(Client.register, "disconnect_grace_s"),
         "timeout_s": argument(connect, "timeout_s"),
         "--timeout": TIMEOUT_S_DEFAULT,
-        "ttl_s": Registration(address="10.0.0.7", port=80).ttl_s,
+        "ttl_s of http.md": Registration(address="10.0.0.7", port=80).ttl_s,
         "lease": DURATION_S,
-        "interval": check.interval,
-        "timeout": check.timeout,
+        "interval_s": check.interval,
+        "timeout_s of health.md": check.timeout,
         "failures_before_critical": check.failures_before_critical,
         "validity": CERTIFICATE_DAYS * DAY_S,
         "authority": AUTHORITY_DAYS * DAY_S,
@@ -151,6 +152,8 @@ def test_sentences_have_the_real_defaults() -> None:
     seen = set()
     for path in (ROOT / "docs").rglob("*.md"):
         for name, numbers in stated(path.read_text(encoding="utf-8")):
+            if f"{name} of {path.name}" in known:
+                name = f"{name} of {path.name}"
             assert name in known, f"{path}: add the default of {name} to this test"
             real = [not_settings[name]] if name in not_settings else settings(name)
             assert numbers == pytest.approx(real), f"{path}: {name}"

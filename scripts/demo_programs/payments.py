@@ -36,8 +36,8 @@ def main(name: str, endpoints: str) -> None:
             "127.0.0.1",
             server.server_address[1],
             id=name,
-            ttl=TTL_S,
-            disconnect_grace=DISCONNECT_GRACE_S,
+            ttl_s=TTL_S,
+            disconnect_grace_s=DISCONNECT_GRACE_S,
         ) as registration,
     ):
         report(f"registered at {registration.instance.endpoint}, through node {client.endpoint}")
