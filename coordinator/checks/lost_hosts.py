@@ -5,6 +5,8 @@ These instances are not deleted, so the guard only marks them: clients use them 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from coordinator.catalog.guard import Rule, read_rule
 from coordinator.catalog.health import is_lost
 from coordinator.catalog.instances import NODES, ROOT, SETTINGS, Instance
@@ -28,17 +30,30 @@ class LostHosts:
         self._guarded: dict[str, set[str]] = {}
         """By service, the hosts on which its instances are guarded."""
         self._counted_at = float("-inf")
+        self._reviewed: set[str] = set()
+        """The services whose unmarked instances were checked again since the last loss of a host."""
 
-    def note(self, changed: Instance, now_s: float) -> None:
-        """Takes note of a change in the catalog."""
-        if changed.service != NODES:
-            return
+    def note(self, changed: Instance, now_s: float) -> Iterator[tuple[str, str]]:
+        """Takes note of a change in the catalog; returns service and id of the instances to check again.
+
+        Hosts are lost one after another. When a node marks an instance, those lost before it need the mark, too.
+        """
+        if changed.service == NODES:
+            self._note_host(changed, now_s)
+        elif self._lost_at and changed.service not in self._reviewed and _is_marked(changed):
+            self._reviewed.add(changed.service)
+            lost = (i for i in self._catalog.service(changed.service) if i.node in self._lost_at)
+            return ((i.service, i.id) for i in lost if not _is_marked(i))
+        return iter(())
+
+    def _note_host(self, changed: Instance, now_s: float) -> None:
         record = self._catalog.instance(NODES, changed.id)
         if record is None or not is_lost(record):
             self._lost_at.pop(changed.node, None)
         elif changed.node not in self._lost_at:
             self._lost_at[changed.node] = now_s
             self._guarded.clear()
+            self._reviewed.clear()
 
     def guards(self, instance: Instance, now_s: float) -> bool:
         """Returns whether an instance was lost together with most others of its service, within the window."""
@@ -59,3 +74,7 @@ class LostHosts:
         lost = [node for node in present if node in self._lost_at]
         most = len(lost) * 100 > rule.share_percent * len(present)
         return set(lost) if most and len(present) >= rule.instances_min else set()
+
+
+def _is_marked(instance: Instance) -> bool:
+    return any(check.guarded for check in instance.checks.values())

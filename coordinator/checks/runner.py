@@ -140,7 +140,8 @@ class CheckRunner:
                     self._all_changed = True
                 else:
                     for change in step.changes:
-                        self._lost.note(change.instance, self._loop.time())
+                        unmarked = self._lost.note(change.instance, self._loop.time())
+                        self._changed.update(dict.fromkeys(unmarked))
                         self._changed[change.instance.service, change.instance.id] = None
                         self._changed.update(self._aliases.concerned(change.instance))
                 self._wake.set()

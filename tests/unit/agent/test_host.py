@@ -241,14 +241,22 @@ async def test_two_agents_cannot_have_one_name(consul, agent, tmp_path):
 
 @pytest.mark.ci
 async def test_the_guard_marks_the_instances_when_most_hosts_vanish(consul, tmp_path):
+    def instances():
+        return consul.hosted.catalog.service("web")
+
     async with contextlib.AsyncExitStack() as stack:
         for number in range(4):
             agent = Agent(tmp_path / str(number), consul.port, name=f"db{number}")
             agent.write("web", service=WEB)
-            await stack.enter_async_context(agent.running())
-        await until(lambda: len(consul.hosted.catalog.service("web")) == 4)
-    await until(lambda: not any(each.healthy for each in consul.hosted.catalog.service("web")))
-    assert sum(each.spare for each in consul.hosted.catalog.service("web")) >= 2
+            first = await stack.enter_async_context(contextlib.AsyncExitStack())
+            await first.enter_async_context(agent.running())
+        await until(lambda: len(instances()) == 4)
+        await first.aclose()
+        await until(lambda: not all(each.healthy for each in instances()))
+        await idle(0.1)
+        assert not any(each.spare for each in instances())
+    await until(lambda: not any(each.healthy for each in instances()))
+    await until(lambda: all(each.spare for each in instances()), 1)
 
 
 @pytest.mark.ci
