@@ -11,7 +11,7 @@ disconnect grace which has just begun. So an instance is listed as long as any c
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import chain
 from typing import TypeVar
@@ -47,6 +47,8 @@ class Hold:
         """The time between two results of `next`, unless the cluster has no leader."""
         self.sessions: list[int] = []
         """Its session, once it has one."""
+        self.unanswered_s: Callable[[], float] | None = None
+        """Returns for how long the program's machine has not acknowledged what was sent; None: that is not known."""
         self._node = node
         self._rounds = rounds
         self._loop = asyncio.get_running_loop()
@@ -121,6 +123,16 @@ class Hold:
     def note_change(self) -> None:
         """Called when a key of its instance may have changed."""
         self._changed = True
+
+    def skip_renewal(self) -> bool:
+        """Returns whether the program has missed the last ping. Its session then becomes overdue, as the guard expects.
+
+        Otherwise the leader would learn nothing of a silent cut until the connections break, one after another.
+        """
+        if not (self._open and self.unanswered_s and self.unanswered_s() >= self.ping_s):
+            return False
+        self._told_at = self._loop.time()  # It is not this member that leaves the program waiting.
+        return True
 
     def begin_renewal(self) -> bool:
         """Returns whether it is still open. If so, `renewed` or `fail_renewal` must follow."""
@@ -270,7 +282,13 @@ class Rounds:
 
     def _begin_planned(self, at: float, holds: list[Hold]) -> None:
         self._planned.pop(at, None)
-        self._begin(holds, attach=False)
+        answering = []
+        for hold in holds:
+            if hold.skip_renewal():
+                self.plan(hold, at)
+            else:
+                answering.append(hold)
+        self._begin(answering, attach=False)
 
     def _begin(self, holds: list[Hold], *, attach: bool) -> None:
         if holds := [hold for hold in holds if hold.begin_renewal()]:

@@ -3,16 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import ctypes
+import http.client
+import json
 import signal
+import socket
+import struct
 import subprocess
 import sys
+import time
 from collections.abc import Iterable
+from contextlib import ExitStack
 
+import httpx
 import pytest
 
 from coordinator_client import aio
 from coordinator_client._model.values import Cause
 from tests.cluster.harness import Cluster
+from tests.support.waiting import wait_until
 
 FLEET = """
 import sys, time
@@ -26,6 +35,7 @@ with coordinator.connect(sys.argv[1]) as client, ExitStack() as stack:
 """
 IDS = [f"i-{n}" for n in range(6)]
 WINDOW_S = 6
+SO_ATTACH_FILTER = 26
 
 
 async def start(cluster: Cluster, ids: Iterable[str]) -> subprocess.Popen[bytes]:
@@ -86,3 +96,37 @@ async def test_a_service_that_vanishes_at_once_is_kept_for_a_while(cluster: Clus
         for program in programs:
             kill(program)
         await client.close()
+
+
+def cut_off(connection: socket.socket) -> None:
+    """Makes the kernel drop all packets that arrive for a socket, without acknowledging them."""
+    accept_nothing = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
+    program = struct.pack("HP", 1, ctypes.addressof(accept_nothing))
+    connection.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, program)
+
+
+@pytest.mark.ci
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells of unacknowledged pings")
+def test_held_calls_that_are_cut_off_silently_are_all_kept(cluster: Cluster) -> None:
+    """Their connections break one after another, and each grace ends before the next one begins."""
+    address, path = cluster.endpoints[0], "/api/v1/services/fleet"
+    body = json.dumps({"address": "10.0.0.1", "port": 80, "ttl_s": 7, "disconnect_grace_s": 0})
+
+    def listed() -> list[bool]:
+        found = httpx.get(f"http://{address}{path}", timeout=10).json()
+        return [instance["guarded"] for instance in found["instances"]]
+
+    with ExitStack() as stack:
+        connections = []
+        for id in IDS:
+            call = http.client.HTTPConnection(address, timeout=20)
+            stack.callback(call.close)
+            call.request("POST", f"{path}/{id}/hold", body)
+            connections.append(stack.enter_context(call.sock.dup()))
+            reply = stack.enter_context(call.getresponse())
+            next(line for line in reply if line.startswith(b"data:"))
+            time.sleep(0.15)  # Spreads the pings.
+        for connection in connections:
+            cut_off(connection)
+        wait_until(lambda: all(listed()))
+        assert len(listed()) == len(IDS)

@@ -41,7 +41,7 @@ class RegistryHolds:
         ):
             while True:
                 if (standing := await hold.next()) is not None:
-                    stream.expect_acknowledgements(hold.unacknowledged_s_max)
+                    hold.unanswered_s = stream.expect_acknowledgements(hold.unacknowledged_s_max)
                     last = registry_pb2.HoldResponse(
                         header=render.header(node),
                         listing=standing.listing.name,

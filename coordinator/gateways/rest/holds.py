@@ -84,7 +84,9 @@ async def _events(call: HttpCall, hold: Hold) -> AsyncGenerator[bytes]:
             yield ping()
             continue
         if told is None:
-            expect_acknowledgements(call.request.get_extra_info, hold.unacknowledged_s_max)
+            hold.unanswered_s = expect_acknowledgements(
+                call.request.get_extra_info, hold.unacknowledged_s_max
+            )
         kind = standing.listing.value
         document: dict[str, object] = {"revision": call.node.state.revision}
         if standing.listing is Listing.REGISTERED:

@@ -333,9 +333,9 @@ class FrontConnection(asyncio.Protocol):
         """Returns a future for a sender to await after it has written much."""
         return self.server.scheduler.turn(self.user, Kind.LONG)
 
-    def expect_acknowledgements(self, timeout_s: float) -> None:
+    def expect_acknowledgements(self, timeout_s: float) -> dead_peers.Unanswered | None:
         """See `WatchedStream`."""
-        dead_peers.expect_acknowledgements(self._transport.get_extra_info, timeout_s)
+        return dead_peers.expect_acknowledgements(self._transport.get_extra_info, timeout_s)
 
     def divert(self, lasts: Callable[[], bool]) -> None:
         """See `DivertibleStream`."""
@@ -1069,9 +1069,9 @@ class StreamCall(FrontCall):
         """Starts the method."""
         self.task = self.connection.server.loop.create_task(self._run())
 
-    def expect_acknowledgements(self, timeout_s: float) -> None:
+    def expect_acknowledgements(self, timeout_s: float) -> dead_peers.Unanswered | None:
         """See `WatchedStream`."""
-        self.connection.expect_acknowledgements(timeout_s)
+        return self.connection.expect_acknowledgements(timeout_s)
 
     def divert(self, lasts: Callable[[], bool]) -> None:
         """See `DivertibleStream`."""
