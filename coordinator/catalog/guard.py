@@ -58,8 +58,10 @@ RECOUNT_S = 1.0
 SERVICE_WORK = 10
 """Judging a service takes as long as looking at this many sessions, and at one for each instance that it loses."""
 
+SAMPLE_LENGTH_MAX = 500
+"""Of a larger service, the guard estimates the overdue instances from so many. Otherwise it would delay each expiry."""
+
 OUTLOOK_S_PER_INSTANCE = 0.001
-OUTLOOK_S_MAX = 0.5
 """How long the result of looking ahead is used, so that not each expiry in a series reads the whole service."""
 
 _HEIR_OF = f"{SYSTEM_PREFIX}guard"
@@ -92,7 +94,7 @@ class Rule(msgspec.Struct, frozen=True):
     instances_min: int
     """Services with fewer instances are not guarded."""
 
-    def is_exceeded(self, lost: int, of: int) -> bool:
+    def is_exceeded(self, lost: float, of: float) -> bool:
         """Returns whether a loss is more than the share."""
         return lost * 100 > self.share_percent * of
 
@@ -105,11 +107,11 @@ class _Outlook:
     """Until when it is used."""
     lost: int = 0
     """The losses within the window when it was made. Some of `missing` may have been added to them since."""
-    missing: int = 0
+    missing: float = 0
     """Instances that are overdue, or that an earlier leader has kept."""
-    draining: int = 0
+    draining: float = 0
     """Those of the overdue ones that are draining."""
-    successors: int = 0
+    successors: float = 0
     """Instances that are in contact, and were created after the first of the others had become overdue."""
     any_served: bool = False
     """Whether an overdue instance served."""
@@ -309,7 +311,7 @@ class Guard:
                 "a service loses most of its instances; they are kept for a while",
                 service=loss.name,
                 lost=lost,
-                overdue=outlook.missing,
+                overdue=round(outlook.missing),
                 of=peak,
                 window_ms=rule.window_ms,
             )
@@ -322,31 +324,31 @@ class Guard:
     def _look_ahead(
         self, state: StateMachine, loss: _Loss, overdue: Overdue
     ) -> Generator[int, None, _Outlook]:
-        """A job that looks at all instances of a service."""
+        """A job that looks at the instances of a service, or at a sample of them."""
         name, kept, outlook = loss.name, loss.service.kept, _Outlook(lost=loss.lost)
-        count, first_ms, created_ms = 0, math.inf, list[int]()
-        for id, definition in _definitions(state, name):
-            count, work = count + 1, 1
+        definitions = _definitions(name)
+        sample = state.sample(definitions, SAMPLE_LENGTH_MAX)
+        weight = _count(state, name) / max(len(sample), 1)
+        first_ms, created_ms = math.inf, list[int]()
+        for definition in sample:
+            id, work = definition.key[len(definitions.key) :].decode(errors="replace"), 0
             written_ms = definition.stamp.time_ms if definition.stamp else 0
             if (silence := overdue(definition.session)) is not None:
                 first_ms = min(first_ms, silence.overdue_ms)
                 if definition.session not in self._expiring:
-                    outlook.missing += 1
-                    outlook.draining += status_of(state, name, id) == "draining"
+                    outlook.missing += weight
+                    outlook.draining += weight * (status_of(state, name, id) == "draining")
                     if not outlook.any_served:
                         fitness, work = fitness_of(state, name, id, silence)
                         outlook.any_served = fitness is Fitness.SERVED
-                work += 1
             elif id in kept or _is_heir(state, definition.session):
                 first_ms = min(first_ms, written_ms)
-                outlook.missing += id not in kept
+                outlook.missing += weight * (id not in kept)
             elif definition.version == 1:
                 created_ms.append(written_ms)
-            yield work
-        for part in parts(created_ms):
-            outlook.successors += sum(each > first_ms for each in part)
-            yield 1 + len(part) // 50
-        outlook.until_s = loss.at_s + min(count * OUTLOOK_S_PER_INSTANCE, OUTLOOK_S_MAX)
+            yield 2 + work
+        outlook.successors = weight * sum(each > first_ms for each in created_ms)
+        outlook.until_s = loss.at_s + len(sample) * OUTLOOK_S_PER_INSTANCE
         return outlook
 
     def keep(self, state: StateMachine, ids: Sequence[int], cause: Cause) -> Inheritance:
@@ -463,22 +465,12 @@ def _get(state: StateMachine, name: str) -> KeyValue | None:
 
 def _count(state: StateMachine, service: str) -> int:
     """Returns the number of definitions of a service."""
-    prefix = ROOT + f"{service}/{DEFINITIONS}".encode()
-    found = state.range(Range(Selector(prefix + b"/", prefix + b"0"), count_only=True))
+    found = state.range(Range(_definitions(service), count_only=True))
     return found.count if isinstance(found, RangeResult) else 0
 
 
-def _definitions(state: StateMachine, service: str) -> Iterator[tuple[str, KeyValue]]:
-    """Yields id and definition of a service's instances. It reads them in parts, so the state may change meanwhile."""
-    selector, after = with_prefix(ROOT + f"{service}/{DEFINITIONS}/".encode()), b""
-    while True:
-        page = state.range(Range(selector, limit=PART_SESSIONS, start_after=after), counted=False)
-        kvs = page.kvs if isinstance(page, RangeResult) else ()
-        for kv in kvs:
-            yield kv.key[len(selector.key) :].decode(errors="replace"), kv
-        if len(kvs) < PART_SESSIONS:
-            return
-        after = kvs[-1].key
+def _definitions(service: str) -> Selector:
+    return with_prefix(ROOT + f"{service}/{DEFINITIONS}/".encode())
 
 
 def _is_heir(state: StateMachine, session_id: int) -> bool:

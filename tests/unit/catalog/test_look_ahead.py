@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Iterable
 
 import pytest
 
+from coordinator.catalog import guard
 from coordinator.catalog.guard import Guard
 from coordinator.catalog.instances import parse_state
 from coordinator.settings.core import Limits, Timing
@@ -116,6 +117,14 @@ async def test_all_are_kept_if_most_are_cut_off(fleet: Fleet, count: int, closed
     await fleet.cut(TEN[:count], closed)
     assert await fleet.guarded() == (TEN[:count] if count > 5 else [])
     assert len(fleet.states()) == (10 if count > 5 else 5)
+
+
+@pytest.mark.parametrize("count", [3, 8])
+async def test_a_large_service_is_judged_by_a_sample(fleet: Fleet, monkeypatch, count: int) -> None:
+    monkeypatch.setattr(guard, "SAMPLE_LENGTH_MAX", 4)
+    await fleet.start(TEN)
+    await fleet.cut(TEN[:count], closed=True)
+    assert await fleet.guarded() == (TEN[:count] if count > 5 else [])
 
 
 async def test_all_are_kept_if_they_renew_only_twice_in_a_ttl(fleet: Fleet) -> None:
