@@ -184,8 +184,8 @@ class Limits(Section):
     )
     guard_share_percent: int = limit(
         50,
-        "If a service loses more than this percentage of its instances within `guard_window_ms`, the guard keeps them "
-        "listed for a while.",
+        "If more than this percentage of a service's instances are overdue or were lost within `guard_window_ms`, the "
+        "guard keeps them listed for a while.",
     )
     guard_instances_min: int = limit(
         4, "Services with fewer instances are not protected by the guard."
