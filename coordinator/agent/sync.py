@@ -142,7 +142,10 @@ class Sync:
             patience_s=hold_s,
         )
         if reply.status == 404:
-            raise Unavailable("a node runs a release without agents: upgrade all nodes")
+            raise Unavailable(
+                "the server does not know the requests of agents (404): it is not the `consul_address` of a "
+                "Coordinator node, or its release has no agents"
+            )
         return reply.checked()
 
     async def start(self) -> None:

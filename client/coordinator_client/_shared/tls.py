@@ -211,10 +211,16 @@ REASONS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
             r"Hostname Verification Check failed",
             "its certificate has other names than the endpoint; `server_name` says which one to expect",
         ),
-        (r"WRONG_VERSION_NUMBER|Handshake read failed", "it does not speak TLS"),
+        (r"WRONG_VERSION_NUMBER", "it does not speak TLS"),
+        (r"Handshake read failed", "it closed the connection during the TLS handshake"),
         (
             r"Socket closed|Connection reset by peer",
-            "it closed the connection at once; does it want TLS, or a certificate that it trusts?",
+            "it closed the connection at once, without a reason; check that this is the client port of a Coordinator "
+            "node, and the TLS settings",
+        ),
+        (
+            r"Failed parsing HTTP/2",
+            "its answer is not HTTP/2; check that this is the client port of a Coordinator node",
         ),
     )
 )

@@ -36,6 +36,9 @@ SEND_FAILED_PREFIX = "Internal error from Core"
 # How the message of gRPC starts when a request was too large for the server.
 TOO_LARGE_PREFIXES = ("CLIENT: Sent message larger", "SERVER: Received message larger")
 
+# How the message starts when a gRPC server in Go, or a server of plain HTTP/2, lacks a whole service.
+_FOREIGN_PREFIXES = ("unknown service ", "Received http2 header with status")
+
 TLS_MISMATCH = "TLS_MISMATCH"
 """The reason of a failure when a node will never accept connections of this program."""
 
@@ -220,12 +223,24 @@ def error_of(failure: Failure, *, safe: bool) -> errors.CoordinatorError:
             message, _number(failure.metadata), failure.reason, failure.metadata
         )
     if failure.code is Code.UNIMPLEMENTED and not failure.reason:
-        hint = "the node does not know this call, so it probably runs an older release: upgrade it, or ask another"
-        return errors.RequestRefused(f"{hint} ({message})", "OLD_VERSION")
+        return errors.RequestRefused(_unknown_call(message), "OLD_VERSION")
     kind = _BY_REASON.get(failure.reason) or _BY_CODE.get(failure.code)
     if kind is None and failure.code not in _REFUSALS:
         return errors.CoordinatorError(f"{failure.code.name}: {message}")
     return (kind or errors.RequestRefused)(message, failure.reason, failure.metadata)
+
+
+def _unknown_call(message: str) -> str:
+    """Returns what is known of a server that lacks a method. Only its message can show that it is no node."""
+    if message.startswith(_FOREIGN_PREFIXES):
+        return (
+            f"the server is not a Coordinator node ({message}): check the endpoints; etcd, for one, has the same "
+            "default port"
+        )
+    return (
+        f"the server does not know this call ({message}): it is not a Coordinator node, or its release lacks the "
+        "call"
+    )
 
 
 # --- numbered writes ------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ node itself.
 from __future__ import annotations
 
 import contextlib
+import re
 import socket
 import ssl
 import time
@@ -24,6 +25,10 @@ GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
 SETTINGS_TYPE = 4
 TLS_RECORDS = (21, 22)
 """Alert and handshake: the types of the first record that a TLS server may send."""
+CERTIFICATE_ALERTS = re.compile(
+    r"ALERT_\w*(CERTIFICATE|UNKNOWN_CA|HANDSHAKE_FAILURE|DECRYPT_ERROR)"
+)
+"""With these, a server refuses a client's certificate, or a client without one."""
 
 
 def find_tls_fault(endpoint: str, tls: Tls | None) -> str:
@@ -92,15 +97,19 @@ def _refusal(endpoint: str, tls: Tls) -> str:
 
 
 def _rejects(endpoint: str, context: ssl.SSLContext) -> bool:
-    """Whether a node completes the TLS handshake, and then closes the connection without an answer."""
+    """Whether a server objects to the certificate, or agrees on HTTP/2 and then closes without an answer.
+
+    A server of another protocol also closes the connection, because of the greeting.
+    """
     with _connect(endpoint) as plain:
         try:
             connection = context.wrap_socket(plain)
         except ssl.SSLError as error:
-            return "ALERT" in (error.reason or "")
+            return bool(CERTIFICATE_ALERTS.search(error.reason or ""))
         with connection:
+            agreed = connection.selected_alpn_protocol() == "h2"
             try:
                 connection.sendall(GREETING)
-                return not connection.recv(1)
-            except (ssl.SSLError, ConnectionError):
-                return True
+                return not connection.recv(1) and agreed
+            except (ssl.SSLError, ConnectionError) as error:
+                return agreed or bool(CERTIFICATE_ALERTS.search(str(error)))

@@ -390,8 +390,8 @@ _INTEGRITY_ADVICE = {
     "but the one that is right. Keep their data folders.",
     "forked-history": "Keep its data folder, which may be the last copy of acknowledged writes. Stop writing, and read "
     "its log: it says how to save both histories, and how to go on with one.",
-    "shrunk-log": "It was probably started from an old copy of its data folder or machine, which can lose acknowledged "
-    "writes. It catches up by itself; check that all members run. This alarm ends after 15 minutes.",
+    "shrunk-log": "Find out whether it was started from an old copy of its data folder or machine, which can lose "
+    "acknowledged writes. It catches up by itself; check that all members run. This alarm ends after 15 minutes.",
     "clone": "Stop the copy at once: together they can vote twice, and lose writes. Then run `coordctl member replace "
     "{member}`.",
     "raised-no-space": "Find out who raised it in `coordctl audit`, and end it with `etcdctl alarm disarm`.",

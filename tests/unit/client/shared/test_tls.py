@@ -90,10 +90,15 @@ def test_unusable_files_are_refused(tmp_path: Path) -> None:
             True,
         ),
         (f"{HANDSHAKE}WRONG_VERSION_NUMBER: OK", "it does not speak TLS", False),
-        ("Handshake read failed (Socket closed)", "it does not speak TLS", False),
+        (
+            "Handshake read failed (Socket closed)",
+            "it closed the connection during the TLS handshake",
+            False,
+        ),
         (
             "recvmsg:Connection reset by peer (104)",
-            "it closed the connection at once; does it want TLS, or a certificate that it trusts?",
+            "it closed the connection at once, without a reason; check that this is the client port of a Coordinator "
+            "node, and the TLS settings",
             False,
         ),
     ],

@@ -246,5 +246,5 @@ def test_a_later_refusal_does_not_apply_to_an_earlier_attempt(
 def test_a_node_that_does_not_know_a_call_counts_as_older() -> None:
     error = error_of(Failure(Code.UNIMPLEMENTED, "Method not found!"), safe=False)
     assert isinstance(error, errors.RequestRefused) and error.reason == "OLD_VERSION"
-    assert "runs an older release" in str(error) and "Method not found!" in str(error)
+    assert "its release lacks the call" in str(error) and "Method not found!" in str(error)
     assert error_of(Failure(Code.UNIMPLEMENTED, "no", "OTHER"), safe=True).reason == "OTHER"

@@ -45,6 +45,9 @@ async def test_the_requirements_of_a_server_are_detected(authority, tmp_path):
     context.load_cert_chain(*authority.issue("node", "127.0.0.1"))
     assert "requires an encrypted connection" in await fault_of(greet, None, context)
     assert await fault_of(greet, Tls(authority.file), context) == ""
+    # A server of another protocol hangs up on the greeting, whatever the certificate is.
+    assert await fault_of(close, Tls(authority.file), context) == ""
+    context.set_alpn_protocols(["h2"])
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(authority.file)
     assert "requires a client certificate" in await fault_of(greet, Tls(authority.file), context)
