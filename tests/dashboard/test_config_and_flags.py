@@ -88,7 +88,7 @@ def test_new_version_goes_to_some_programs_first(page, client):
     assert client.get("/config/mail/default.yaml").text == "port: 26\n"
 
 
-def test_flag_is_rolled_out_and_turned_off(page, client):
+def test_flag_is_rolled_out_and_switched_off(page, client):
     definition = lambda: json.loads(client.get("/flags/new-checkout").text)  # noqa: E731
     client.put("/flags/new-checkout", json.dumps(FLAG))
     page.goto("/#/flags/new-checkout")
@@ -96,13 +96,59 @@ def test_flag_is_rolled_out_and_turned_off(page, client):
     confirm(page, "Change")
     page.get_by_text("10 % get on").first.wait_for()
     assert definition()["rollout"] == {"variant": "on", "percent": 10}
-    page.get_by_role("button", name="Turn off").click()
-    confirm(page, "Turn off")
-    page.get_by_text("turned off", exact=True).wait_for()
-    assert definition()["state"] == "DISABLED"
-    page.get_by_role("button", name="Turn on").click()
-    page.get_by_text("turned off", exact=True).wait_for(state="detached")
+    press(page, "Switch off")
+    page.get_by_text("100 % get off").wait_for()
+    page.locator(".badge", has_text="switched off").wait_for()
+    assert given(client, "new-checkout") == {False}
+    # A rule that is added meanwhile waits for the switch.
+    page.get_by_role("button", name="Add a rule").click()
+    page.get_by_label("As JSON").fill('{"if": [{"var": "qa"}, "on"]}')
+    page.get_by_role("button", name="Review changes").click()
+    page.get_by_role("dialog").get_by_text("Once the flag is switched on").wait_for()
+    confirm(page, "Change")
+    page.get_by_role("button", name="Edit the rule").wait_for()
+    assert given(client, "new-checkout") == {False}
+    check_view(page, "flag-off")
+    press(page, "Switch on")
+    page.locator(".badge", has_text="depends on the user").wait_for()
     assert definition()["rollout"]["percent"] == 10
+    assert definition()["targeting"] == {"if": [{"var": "qa"}, "on"]}
+
+
+def press(page, action):
+    page.get_by_role("button", name=action).click()
+    confirm(page, action)
+
+
+def given(client, name, default=True):
+    with client.flags() as flags:
+        return {flags.get(name, default, user, {"qa": user == 0}) for user in range(100)}
+
+
+def test_the_badge_says_what_users_get(page, client):
+    client.put_flag("plain", FLAG)
+    page.goto("/#/flags/plain")
+    badge = page.locator("main .badge").get_by_text
+    badge("off", exact=True).wait_for()
+    press(page, "Switch on")
+    badge("on", exact=True).wait_for()
+    assert given(client, "plain", False) == {True}
+    press(page, "Disable")
+    badge("disabled", exact=True).wait_for()
+    press(page, "Switch off")
+    badge("switched off", exact=True).wait_for()
+    assert given(client, "plain") == {False}
+
+
+def test_a_flag_without_an_off_variant_asks_for_one(page, client):
+    client.put_flag("engine", {"variants": {"old": "a", "new": "b"}, "defaultVariant": "new"})
+    page.goto("/#/flags/engine")
+    page.get_by_role("button", name="Switch off").click()
+    page.get_by_label("Variant (old, new)").fill("old")
+    confirm(page, "Switch off")
+    page.get_by_text("100 % get old").wait_for()
+    press(page, "Switch on")
+    page.get_by_text("100 % get new").wait_for()
 
 
 def test_new_flag_and_a_mistake_in_one(page, client):
@@ -285,7 +331,7 @@ def test_ten_thousand_flags(page, client):
     page.get_by_text("200 of 10,0").wait_for()
     page.get_by_label("Filter flags").fill("MANY-9999")
     client.put("/flags/many-9999", json.dumps(FLAG | {"state": "DISABLED"}))
-    link.get_by_text("off").wait_for()
-    page.get_by_text("turned off", exact=True).wait_for()
+    link.get_by_text("disabled").wait_for()
+    page.locator(".badge", has_text="disabled").wait_for()
     page.remove_listener("request", note)
     assert not [url for url in asked if "/flags?" in url]

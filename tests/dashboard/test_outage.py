@@ -87,4 +87,4 @@ def test_lost_majority(page, nodes, root):
     page.goto("/#/flags/beta")
     nodes.restart(2)
     banner.get_by_text("No majority").wait_for(state="detached")
-    main.locator("button:enabled", has_text="Turn off").wait_for()
+    main.locator("button:enabled", has_text="Switch off").wait_for()

@@ -35,7 +35,7 @@ def session(nodes):
         ("config/orders", "config/orders/faults", "default.yaml"),
         ("config/orders", "config", "default.yaml"),
         ("services/web", "services", "web-1"),
-        ("flags/beta", "flags?*", "Turn off"),
+        ("flags/beta", "flags?*", "Switch off"),
     ],
 )
 def test_view_survives_a_failing_request(page, session, view, path, content):

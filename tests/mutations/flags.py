@@ -58,6 +58,20 @@ MUTATIONS = [
         "rollouts",
     ),
     of_flags(
+        "a-deployment-switches-no-flag-on",
+        "endpoints",
+        "kept or value)",
+        "value)",
+        "switch",
+    ),
+    Mutation(
+        "the-switch-stops-a-schedule",
+        "client/coordinator_client/_shared/flags/switch.py",
+        "steps=(), stopped=SWITCHED_OFF",
+        "stopped=SWITCHED_OFF",
+        "tests/unit/client/shared/flags/test_switch.py",
+    ),
+    of_flags(
         "the-last-good-definition-counts",
         "reader",
         "await self._earlier(kv, pace)",

@@ -62,7 +62,7 @@ PACKAGES = {
         "errors thresholds settings.core metrics.measures net.naming shares state consensus.disk "
         "consensus.interface work",
         "intervaltree msgspec structlog coordinator_client._shared.diagnosis.facts "
-        "coordinator_client._shared.diagnosis.troubles",
+        "coordinator_client._shared.diagnosis.troubles coordinator_client._shared.flags.definitions",
     ),
     "node.serving.refusals": allow("errors state", "coordinator_client._shared.purposes"),
     # An edit of the client library, or of any other module, must not change what members send to each other.

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import secrets
 import sys
@@ -453,25 +452,12 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def put_flag(self, name: str, definition: Mapping[str, Any]) -> model.PutResult:
         """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument if it is wrong.
 
-        If it lowers a rollout and keeps earlier steps, the nodes remove the steps, and this call logs a warning.
+        If it lowers a rollout and keeps earlier steps, the nodes remove the steps. A flag that is switched off stays
+        so. In both cases, this call logs a warning.
         """
         with lazy.importing():
-            from coordinator_client._shared.flags.definitions import ROOT as FLAGS
-            from coordinator_client._shared.flags.evaluation import new_definition
-            from coordinator_client._shared.flags.faults import Fault
-            from coordinator_client._shared.flags.rollouts import stop_notice
-            from coordinator_client._sync.flag_schedules import why_stopped
-        try:
-            value = new_definition(name, definition)
-        except Fault as fault:
-            signals.pass_on()
-            raise errors.InvalidArgument(
-                f"the definition of flag {name} is wrong: {fault}"
-            ) from None
-        result = self.put(FLAGS + name, value)
-        if reason := why_stopped(self, name, value, result.revision):
-            logging.getLogger("coordinator_client").warning(stop_notice(name, reason))
-        return result
+            from coordinator_client._sync.flag_edits import put_flag
+        return put_flag(self, name, definition)
 
     # --- channels (docs/guides/pubsub.md) ----------------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""Commands on feature flags: flag list, show, put, rollout, enable, disable, evaluate, delete, import, export."""
+"""Commands on feature flags: they list, write, switch, roll out, evaluate, import and export them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import contextlib
 import json
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -24,16 +24,32 @@ from coordinator_client._shared.flags.definitions import (
     DISABLED,
     ENABLED,
     ROOT,
+    SWITCHED_OFF,
     Definition,
     Rollout,
     write,
 )
-from coordinator_client._shared.flags.evaluation import Flag, new_definition
+from coordinator_client._shared.flags.evaluation import Flag
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.flags.flagd import not_exported, read_flagd, write_flagd
-from coordinator_client._shared.flags.rollouts import stop_notice, with_percent
+from coordinator_client._shared.flags.rollouts import stop_notice, why_steps_ended, with_percent
+from coordinator_client._shared.flags.switch import (
+    status_of,
+    stays_off_notice,
+    switched_off,
+    variant_for,
+    who_gets,
+)
 from coordinator_client._shared.flags.table import FlagTable
 from coordinator_client._shared.printing import json_text
+from coordinator_client._sync.flag_edits import (
+    Edited,
+    checked,
+    edit_flag,
+    find_flag,
+    replacement,
+    switch_flag,
+)
 from coordinator_client._sync.flag_schedules import why_stopped
 from coordinator_client.cli import arguments
 from coordinator_client.cli.edits import put_keeping_session
@@ -43,14 +59,12 @@ from coordinator_client.errors import (
     CoordinatorError,
     InvalidArgument,
     LimitExceeded,
-    NotFound,
     PermissionDenied,
 )
 
 PART_FLAGS = 100
 PART_SIZE_BYTES = 1024 * 1024
 """What an import writes in one transaction, if one request can't hold all flags."""
-ATTEMPTS_MAX = 10
 DAY_S = 86_400
 ON_OFF: dict[str, Any] = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 """The definition of a new flag that was given none."""
@@ -80,64 +94,49 @@ def read_flags(client: Client) -> FlagTable[KeyValue]:
     return table
 
 
-def read_flag(client: Client, name: str) -> tuple[Flag, KeyValue]:
-    """Returns a flag and its current key; raises NotFound."""
-    kv = client.get(ROOT + name)
-    if kv is None:
-        raise NotFound(f"there is no flag {name}", "FLAG_NOT_FOUND")
-    table = FlagTable[KeyValue]()
-    table.put(kv)
-    if table.lost():
-        table.restore(name, [each.kv for each in client.history(ROOT + name) if not each.deleted])
-    if name in table.faults:
-        print_error(f"the definition of flag {name} can't be used: {table.faults[name]}")
-    if name not in table.flags:
-        raise InvalidArgument(f"flag {name} has no valid definition")
-    return table.flags[name], kv
+def read_flag(name: str) -> Flag:
+    """Returns a flag; raises NotFound."""
+    with options().connect() as client:
+        table, _ = find_flag(client, name)
+    report_fault(name, table.faults.get(name))
+    return table.flags[name]
+
+
+def report_fault(name: str, fault: str | None) -> None:
+    if fault:
+        print_error(f"the definition of flag {name} can't be used: {fault}")
 
 
 def change(name: str, edit: Callable[[Definition], Definition]) -> None:
-    """Changes a flag, and tries again if others change it at the same time."""
+    """Changes a flag, but not its switch."""
     with options().connect() as client:
-        for _ in range(ATTEMPTS_MAX):
-            found, kv = read_flag(client, name)
-            changed = edit(found.definition)
-            put = Put(kv.key, checked(name, msgspec.to_builtins(changed)), kv.session)
-            unchanged = Key(kv.key).mod_revision == kv.mod_revision
-            try:
-                result = client.txn().when(unchanged).then(put).commit()
-            except LimitExceeded:
-                if put.value != kv.value:
-                    raise
-                show_written(name, kv.mod_revision)  # It is as it should be.
-                return
-            if result.succeeded:
-                before, after = found.definition.rollout, changed.rollout
-                stopped = (
-                    after.stopped if before and before.steps and after and not after.steps else ""
-                )
-                show_written(name, result.revision, stopped)
-                return
-    raise InvalidArgument(f"others keep changing flag {name}: try again")
+        edited = edit_flag(client, name, edit)
+    off = edited.after.state == ENABLED and switched_off(edited.after) is not None
+    show_edited(name, edited, stays_off=off)
 
 
-def checked(name: str, document: Mapping[str, Any]) -> bytes:
-    """Returns the value for the key of a flag; raises InvalidArgument."""
-    try:
-        return new_definition(name, document)
-    except Fault as fault:
-        raise InvalidArgument(f"the definition of flag {name} is wrong: {fault}") from None
+def show_edited(name: str, edited: Edited, *, stays_off: bool = False, gets: str = "") -> None:
+    report_fault(name, edited.fault)
+    stopped = why_steps_ended(edited.before, edited.after)
+    show_written(name, edited.revision, stopped, stays_off=stays_off, gets=gets)
 
 
-def show_written(name: str, revision: int, stopped: str = "") -> None:
-    """`stopped`: why the write has stopped the flag's schedule."""
-    document: dict[str, Any] = {"flag": name, "revision": revision}
-    text = f"{name}  revision {revision}"
+def show_written(
+    name: str, revision: int, stopped: str = "", *, stays_off: bool = False, gets: str = ""
+) -> None:
+    """`stopped`: why the write has stopped the flag's schedule. `gets`: what users get now."""
+    printer = options().printer
+    details = {"stopped": stopped, "switched_off": stays_off, "gets": gets}
+    document = {"flag": name, "revision": revision} | {k: v for k, v in details.items() if v}
+    printer.result(document, f"{name}  revision {revision}")
+    if printer.as_json:
+        return
+    if gets:
+        printer.line(f"users get: {gets}")
     if stopped:
-        document["stopped"] = stopped
-    options().printer.result(document, text)
-    if stopped and not options().printer.as_json:
-        options().printer.line(stop_notice(name, stopped))
+        printer.line(stop_notice(name, stopped))
+    if stays_off:
+        printer.line(stays_off_notice(name))
 
 
 @flag.command("list")
@@ -150,7 +149,7 @@ def show_written(name: str, revision: int, stopped: str = "") -> None:
 )
 @shared_options
 def list_flags(stale: float | None) -> None:
-    """Lists all flags."""
+    """Lists all flags, with what their users get."""
     with options().connect() as client:
         table = read_flags(client)
         try:
@@ -167,12 +166,15 @@ def list_flags(stale: float | None) -> None:
             if stale is None or is_stale(client, found, evaluated_s, time.time() - stale * DAY_S):
                 rows.append(describe(found, evaluated_s))
     for name, fault in table.faults.items():
-        print_error(f"the definition of flag {name} can't be used: {fault}")
+        report_fault(name, fault)
     printer = options().printer
     if printer.as_json:
         printer.json({"flags": rows})
     else:
-        columns = ("key", "type", "state", "rollout", "constant", "evaluated")
+        for row in rows:
+            if row["switched_off"] and row["status"] == "off":
+                row["status"] = SWITCHED_OFF
+        columns = ("key", "type", "status", "gets", "evaluated")
         printer.table(columns, ([row[column] for column in columns] for row in rows))
 
 
@@ -192,6 +194,9 @@ def describe(found: Flag, evaluated_s: float | None) -> dict[str, Any]:
         "state": found.definition.state,
         "rollout": None if rollout is None else f"{rollout.variant} {rollout.percent:g}%",
         "constant": found.constant,
+        "status": status_of(found.definition),
+        "gets": who_gets(found.definition),
+        "switched_off": switched_off(found.definition) is not None,
         "evaluated": None if evaluated_s is None else use.write_time(evaluated_s).decode(),
     }
 
@@ -201,9 +206,7 @@ def describe(found: Flag, evaluated_s: float | None) -> dict[str, Any]:
 @shared_options
 def show(name: str) -> None:
     """Prints the definition of flag NAME."""
-    with options().connect() as client:
-        found, _ = read_flag(client, name)
-    document = msgspec.to_builtins(found.definition)
+    document = msgspec.to_builtins(read_flag(name).definition)
     if options().printer.as_json:
         options().printer.json(document)
     else:
@@ -217,7 +220,8 @@ def show(name: str) -> None:
 def put(name: str, definition: str | None) -> None:
     """Creates flag NAME, or replaces its definition, which is JSON; with -, it is read from standard input.
 
-    Without DEFINITION, it is a new flag with the values on and off, which is off.
+    Without DEFINITION, it is a new flag with the values on and off, which is off. A flag that is switched off stays
+    so.
     """
     with options().connect() as client:
         if definition is None:
@@ -234,9 +238,43 @@ def put(name: str, definition: str | None) -> None:
                 document = read_json(decode(content))
             except InvalidDocument as error:
                 raise InvalidArgument(f"the definition is not JSON: {error}") from None
-            value = checked(name, document)
+            value, stays_off = replacement(client, name, document)
             revision = put_keeping_session(client, ROOT + name, value).revision
-            show_written(name, revision, why_stopped(client, name, value, revision))
+            stopped = why_stopped(client, name, value, revision)
+            show_written(name, revision, stopped, stays_off=stays_off)
+
+
+@flag.command("on", short_help="Switches a flag on.")
+@click.argument("name", type=arguments.text)
+@shared_options
+def on(name: str) -> None:
+    """Switches flag NAME on: its rule and its rollout apply again. Without these, everybody gets the on variant.
+
+    That is the variant named on, or else the one that is true.
+    """
+    switch(name, True)
+
+
+@flag.command("off", short_help="Switches a flag off for everybody.")
+@click.argument("name", type=arguments.text)
+@click.option(
+    "--variant",
+    type=arguments.text,
+    help="What everybody gets.  [default: the variant named off, or else the one that is false]",
+)
+@shared_options
+def off(name: str, variant: str | None) -> None:
+    """Switches flag NAME off: everybody gets the off variant, whatever the defaults of the programs are.
+
+    The rule and the percentage are kept for `flag on`. Scheduled steps are removed. It also works in a full cluster.
+    """
+    switch(name, False, variant)
+
+
+def switch(name: str, on: bool, variant: str | None = None) -> None:
+    with options().connect() as client:
+        edited = switch_flag(client, name, on, variant)
+    show_edited(name, edited, gets=who_gets(edited.after))
 
 
 @flag.command("rollout")
@@ -249,7 +287,8 @@ def put(name: str, definition: str | None) -> None:
 def rollout(name: str, percent: float, variant: str | None) -> None:
     """Gives a variant of flag NAME to PERCENT of the users. Raising it only adds users.
 
-    Lowering it, or setting it to 0, removes all scheduled steps.
+    Lowering it, or setting it to 0, removes all scheduled steps. If the on variant is also the flag's default, the off
+    variant becomes the default.
     """
 
     def edit(definition: Definition) -> Definition:
@@ -257,7 +296,11 @@ def rollout(name: str, percent: float, variant: str | None) -> None:
         changed = msgspec.structs.replace(
             with_percent(before, percent), variant=variant or before.variant
         )
-        return msgspec.structs.replace(definition, rollout=changed)
+        default = definition.default_variant
+        if default == changed.variant == variant_for(definition, on=True):
+            # After `flag on`, the other users would get the same variant.
+            default = variant_for(definition, on=False) or default
+        return msgspec.structs.replace(definition, rollout=changed, default_variant=default)
 
     change(name, edit)
 
@@ -266,7 +309,7 @@ def rollout(name: str, percent: float, variant: str | None) -> None:
 @click.argument("name", type=arguments.text)
 @shared_options
 def disable(name: str) -> None:
-    """Disables flag NAME: every program uses the default in its own code, which need not be off."""
+    """Disables flag NAME: every program uses the default in its own code, which need not be off. See `flag off`."""
     change(name, lambda definition: msgspec.structs.replace(definition, state=DISABLED))
     printer = options().printer
     if not printer.as_json:
@@ -295,8 +338,7 @@ def enable(name: str) -> None:
 @shared_options
 def evaluate(name: str, id: str | None, attribute: dict[str, str]) -> None:
     """Shows which value of flag NAME a user gets, and why. USER is its id."""
-    with options().connect() as client:
-        found, _ = read_flag(client, name)
+    found = read_flag(name)
     result = found.evaluate(id, {key: read_value(text) for key, text in attribute.items()})
     if result.error is not None:
         raise InvalidArgument(result.message)
@@ -337,21 +379,24 @@ def delete(name: str) -> None:
 def import_flags(file: BinaryIO) -> None:
     """Writes the flags in FILE, a file of flagd in JSON or YAML; - is standard input.
 
-    Flags with the same names are replaced. What the file says beyond its flags is listed on standard error.
+    Flags with the same names are replaced; those that are switched off stay so. What the file says beyond its flags is
+    listed on standard error.
     """
     try:
         found = read_flagd(file.read())
     except Fault as fault:
         raise InvalidArgument(str(fault)) from None
     with options().connect() as client:
-        sessions = {}
+        present = {}
         with contextlib.suppress(PermissionDenied):
-            present = client.range(ROOT, prefix=True, keys_only=True).kvs
-            sessions = {kv.key: kv.session for kv in present}
-        puts = [
-            Put(ROOT + name, write(definition), sessions.get((ROOT + name).encode()))
-            for name, definition in found.flags.items()
-        ]
+            present = {kv.key: kv for kv in read_readable(client, ROOT)}
+        puts, kept_off = [], []
+        for name, definition in found.flags.items():
+            value, kv = write(definition), present.get((ROOT + name).encode())
+            kept = value if kv is None else checked(name, msgspec.to_builtins(definition), kv.value)
+            puts.append(Put(ROOT + name, kept, None if kv is None else kv.session))
+            if kept != value:
+                kept_off.append(name)
         try:
             client.txn().then(*puts).commit(bulk=True)
         except LimitExceeded as error:
@@ -361,10 +406,12 @@ def import_flags(file: BinaryIO) -> None:
     report_left_out(found.left_out)
     printer = options().printer
     if printer.as_json:
-        left_out = {"left_out": found.left_out} if found.left_out else {}
-        printer.json({"written": len(puts), **left_out})
+        details = {"left_out": found.left_out, "switched_off": kept_off}
+        printer.json({"written": len(puts)} | {k: v for k, v in details.items() if v})
     else:
         printer.line(f"wrote {len(puts)} flags")
+        for name in kept_off:
+            printer.line(stays_off_notice(name))
 
 
 def write_in_parts(client: Client, puts: Sequence[Put]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from coordinator.errors import RequestError
 from coordinator.features.flags.jobs import invalid_flag
 from coordinator.features.flags.reader import StoredFlag
 from coordinator.node.interface import Node
@@ -23,7 +24,15 @@ async def change_flag(
         raise invalid_flag(fault) from None
     unchanged = Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, stored.kv.mod_revision)
     put = Put(key, value, keep_session=stored.kv.session != 0)
-    outcome = await node.propose(Write(Txn((unchanged,), (put,))), deadline)
+    try:
+        outcome = await node.propose(Write(Txn((unchanged,), (put,))), deadline)
+    except RequestError as error:
+        # A full cluster also refuses to turn a flag off if the condition names an earlier revision.
+        if error.reason == "SPACE_QUOTA":
+            await node.read(local=False, min_revision=0, deadline=deadline)
+            if node.state.get(key) != stored.kv:
+                return None
+        raise
     if isinstance(outcome.result, Failure):
         raise error_of(outcome.result)
     assert isinstance(outcome.result, TxnResult)

@@ -1,11 +1,12 @@
-"""The endpoints for feature flags: list, show, write, change and delete.
+"""The endpoints for feature flags: list, show, write, change, switch and delete.
 
 They check definitions before they are written. The keys can also be written directly, by those who may.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Annotated, Any
 
 import msgspec
@@ -49,7 +50,7 @@ from coordinator.state.commands import Put, Range, Selector
 from coordinator.state.model import Access
 from coordinator.state.results import RangeResult
 from coordinator.work.steps import Pace
-from coordinator_client._shared.flags import definitions
+from coordinator_client._shared.flags import definitions, switch
 from coordinator_client._shared.flags.definitions import Definition, Rollout
 from coordinator_client._shared.flags.evaluation import (
     ERROR,
@@ -61,12 +62,26 @@ from coordinator_client._shared.flags.evaluation import (
 )
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.flags.flagd import write_flagd
-from coordinator_client._shared.flags.rollouts import active, metric_fault, stop, with_percent
+from coordinator_client._shared.flags.rollouts import (
+    active,
+    metric_fault,
+    stop,
+    why_steps_ended,
+    with_percent,
+)
 from coordinator_client._shared.flags.targeting import by_clock
 from coordinator_client._shared.flags.use import read_time
 from coordinator_client._shared.flags.values import user_id
 
 _CONDITIONS = ("If-Match", "If-None-Match")
+
+Gets = Annotated[str, Meta(description="What users get, in words for people.")]
+SwitchedOff = Annotated[
+    bool,
+    Meta(
+        description="It is switched off, so its rule and its rollout don't apply. Missing: it is not."
+    ),
+]
 
 
 class FlagPath(Struct, kw_only=True):
@@ -79,6 +94,20 @@ class FlagQuery(FlagPath, kw_only=True):
     """Parameters for reading a flag."""
 
     local: Local = False
+
+
+class SwitchOff(FlagPath, kw_only=True):
+    """Parameters for switching a flag off."""
+
+    variant: (
+        Annotated[
+            str,
+            Meta(
+                description="What everybody gets. By default, the variant named `off`, or else the one that is false."
+            ),
+        ]
+        | None
+    ) = None
 
 
 class FlagsQuery(Struct, kw_only=True):
@@ -108,6 +137,18 @@ class FlagSummary(Struct, kw_only=True):
         Annotated[str, Meta(description="`boolean`, `string`, `number` or `object`.")] | UnsetType
     ) = UNSET
     state: Annotated[str, Meta(description="`ENABLED` or `DISABLED`.")] | UnsetType = UNSET
+    status: (
+        Annotated[
+            str,
+            Meta(
+                description="What users get. `on`, `off`: everybody gets that variant. `mixed`: it depends on the "
+                "user. `fixed`: everybody gets another value. `disabled`: each program uses its own default."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
+    gets: Gets | UnsetType = UNSET
+    switched_off: SwitchedOff | UnsetType = UNSET
     rollout: Rollout | UnsetType = UNSET
     constant: (
         Annotated[bool, Meta(description="Whether all users get the same value.")] | UnsetType
@@ -132,6 +173,12 @@ class FlagDetails(FlagSummary, kw_only=True):
 
     definition: (
         Annotated[Definition, Meta(description="See docs/reference/flags.md.")] | UnsetType
+    ) = UNSET
+    rule: (
+        Annotated[Any, Meta(description="Its own rule, also while it is switched off.")] | UnsetType
+    ) = UNSET
+    off_variant: (
+        Annotated[str, Meta(description="What everybody gets when it is switched off.")] | UnsetType
     ) = UNSET
     groups: (
         Annotated[list[Group], Meta(description="Who gets what while it is enabled.")] | UnsetType
@@ -169,6 +216,8 @@ class WrittenFlag(Written, kw_only=True):
         Annotated[str, Meta(description="Why this has stopped the schedule of the rollout.")]
         | UnsetType
     ) = UNSET
+    switched_off: SwitchedOff | UnsetType = UNSET
+    gets: Gets | UnsetType = UNSET
 
 
 class ImportedFlags(Struct, kw_only=True):
@@ -180,6 +229,9 @@ class ImportedFlags(Struct, kw_only=True):
     left_out: (
         Annotated[list[str], Meta(description="What the file says, and the flags don't.")]
         | UnsetType
+    ) = UNSET
+    switched_off: (
+        Annotated[list[str], Meta(description="The flags that stay switched off.")] | UnsetType
     ) = UNSET
 
 
@@ -215,6 +267,16 @@ class FlagApi:
             ),
             Endpoint(
                 "PATCH", "/flags/{key}", self.change_flag, authorise=_may_write, headers=_CONDITIONS
+            ),
+            Endpoint(
+                "POST", "/flags/{key}/on", self.switch_on, authorise=_may_write, headers=_CONDITIONS
+            ),
+            Endpoint(
+                "POST",
+                "/flags/{key}/off",
+                self.switch_off,
+                authorise=_may_write,
+                headers=_CONDITIONS,
             ),
             Endpoint("DELETE", "/flags/{key}", self.delete_flag, headers=_CONDITIONS),
             Endpoint("POST", "/flags/{key}/metrics", self.post_metrics, authorise=_may_write),
@@ -253,7 +315,10 @@ class FlagApi:
         details = self._describe(stored, FlagDetails)
         if stored.flag is not None:
             await Pace(call.node.user).pause()
-            details.definition, details.groups = stored.flag.definition, groups_of(stored.flag)
+            details.definition = definition = stored.flag.definition
+            details.groups = groups_of(stored.flag)
+            details.rule = switch.own_rule(definition) or UNSET
+            details.off_variant = switch.off_variant(definition) or UNSET
         return Reply(details, headers={"ETag": f'"{stored.kv.mod_revision}"'})
 
     async def explain_flag(self, call: HttpCall, query: FlagPath, body: Context) -> Explanation:
@@ -291,11 +356,14 @@ class FlagApi:
     async def write_flag(
         self, call: HttpCall, query: FlagPath, body: dict[str, Any]
     ) -> Reply[WrittenFlag]:
-        """Creates a feature flag, or replaces its definition."""
+        """Creates a feature flag, or replaces its definition. A flag that is switched off stays so."""
         value, key = await _checked(call, query.key, body), key_of(query.key)
+        await call.read()
+        kept = await self._kept_off(call, query.key, value)
         self._check_count(call, (key,))
-        reply = await write_key(call, Replace(name=key), value)
+        reply = await write_key(call, Replace(name=key), kept or value)
         written = WrittenFlag(**msgspec.structs.asdict(reply.document))
+        written.switched_off = bool(kept) or UNSET
         written.stopped = await self._why_stopped(call, query, written.revision) or UNSET
         return Reply(written, reply.status, reply.headers)
 
@@ -305,13 +373,33 @@ class FlagApi:
         """Changes some fields of a definition, as a JSON Merge Patch (RFC 7396): null removes a field.
 
         `{"state": "DISABLED"}` makes every program use the default in its own code. A lower `rollout.percent`, or 0,
-        removes the scheduled steps.
+        removes the scheduled steps. A flag that is switched off stays so, and `targeting` changes its own rule.
         """
-        conditions = Conditions.of(call.request)
         try:
             definitions.check_size(body)
         except Fault as fault:
             raise jobs.invalid_flag(fault) from None
+        return await self._edit(call, query, lambda stored: _patched(stored, body))
+
+    async def switch_on(self, call: HttpCall, query: FlagPath) -> Reply[WrittenFlag]:
+        """Switches a flag on: its rule and its rollout apply again. Without these, everybody gets the on variant."""
+        return await self._edit(
+            call, query, lambda stored: _switched(stored, "on", switch.switch_on)
+        )
+
+    async def switch_off(self, call: HttpCall, query: SwitchOff) -> Reply[WrittenFlag]:
+        """Switches a flag off: everybody gets the off variant, whatever the defaults of the programs are.
+
+        The rule and the percentage are kept, and scheduled steps are removed. It also works in a full cluster.
+        """
+        off = partial(switch.switch_off, variant=query.variant)
+        return await self._edit(call, query, lambda stored: _switched(stored, "off", off))
+
+    async def _edit(
+        self, call: HttpCall, query: FlagPath, edit: Callable[[StoredFlag], Any]
+    ) -> Reply[WrittenFlag]:
+        """Writes the definition that `edit` returns, and tries again if others change the flag at the same time."""
+        conditions = Conditions.of(call.request)
         await call.read()
         for _ in range(ATTEMPTS_MAX):
             stored = await self._find(call, query.key)
@@ -319,20 +407,40 @@ class FlagApi:
             if not conditions.allow(revision):
                 raise revision_mismatch(revision)
             await Pace(call.node.user).pause()
-            before = {} if stored.flag is None else msgspec.to_builtins(stored.flag.definition)
-            stopped, percent = "", _percent_set_by(body)
-            if percent is not None and stored.flag and (old := stored.flag.definition.rollout):
-                new = with_percent(old, percent)
-                before["rollout"] = msgspec.to_builtins(new)
-                stopped = new.stopped if old.steps and not new.steps else ""
-            patched = _merge(before, body)
-            definition = definitions.read(await _checked(call, query.key, patched))
-            written = await change_flag(call.node, stored, definition, call.deadline_s())
+            definition = definitions.read(await _checked(call, query.key, edit(stored)))
+            before = None if stored.flag is None else stored.flag.definition
+            written: int | None = revision
+            if (
+                stored.fault
+                or before is None
+                or definitions.write(before) != definitions.write(definition)
+            ):
+                written = await change_flag(call.node, stored, definition, call.deadline_s())
             if written is not None:
-                stopped = stopped or await self._why_stopped(call, query, written)
-                document = WrittenFlag(revision=written, stopped=stopped or UNSET)
+                stopped = why_steps_ended(before, definition) or await self._why_stopped(
+                    call, query, written
+                )
+                document = WrittenFlag(
+                    revision=written,
+                    stopped=stopped or UNSET,
+                    switched_off=bool(switch.switched_off(definition)) or UNSET,
+                    gets=switch.who_gets(definition),
+                )
                 return Reply(document, headers={"ETag": f'"{written}"'})
         raise _busy()
+
+    async def _kept_off(self, call: HttpCall, name: str, value: bytes) -> bytes | None:
+        """Returns the value that keeps a flag switched off; None: it is not. Raises RequestError."""
+        kv = self._node.state.get(key_of(name))
+        if kv is None or definitions.SWITCHED_OFF.encode() not in kv.value:
+            return None
+        call.node.require(Put(kv.key, b""))
+        await Pace(call.node.user).pause()
+        try:
+            kept = switch.keep_off(kv.value, value)
+        except Fault as fault:
+            raise jobs.invalid_flag(Fault(f"flag {name}: {fault}")) from None
+        return None if kept is None else await _checked(call, name, kept)
 
     async def _why_stopped(self, call: HttpCall, query: FlagPath, revision: int) -> str:
         """Returns why the nodes remove the steps that were just written, if the user may read earlier versions."""
@@ -406,7 +514,12 @@ class FlagApi:
                 flag.definition.state,
                 flag.constant,
             )
-            found.targeted = bool(flag.definition.targeting)
+            found.status, found.gets = (
+                switch.status_of(flag.definition),
+                switch.who_gets(flag.definition),
+            )
+            found.switched_off = bool(switch.switched_off(flag.definition)) or UNSET
+            found.targeted = bool(switch.own_rule(flag.definition))
             found.rollout = flag.definition.rollout or UNSET
         return found
 
@@ -426,19 +539,29 @@ class FlagApi:
     async def import_flagd(self, call: HttpCall, body: bytes) -> ImportedFlags:
         """Writes the feature flags in a file of flagd, JSON or YAML, in one transaction.
 
-        Those with the same keys are replaced.
+        Those with the same keys are replaced; those that are switched off stay so.
         """
         values, left_out = await call.workers.run(
             call.node.user, jobs.read_file, body, limit_s=jobs.LIMIT_S
         )
         if len(values) > (most := call.node.limits.import_keys_max):
             raise too_large("the number of keys", len(values), most)
-        puts = [Put(key_of(name), value) for name, value in values.items()]
+        await call.read()
+        kept_off = {
+            name: kept
+            for name, value in values.items()
+            if (kept := await self._kept_off(call, name, value))
+        }
+        puts = [Put(key_of(name), value) for name, value in (values | kept_off).items()]
         self._check_count(call, (put.key for put in puts))
         revision = await run_all(call, (), puts)
         assert revision is not None
         return ImportedFlags(
-            revision=revision, written=len(puts), deleted=0, left_out=left_out or UNSET
+            revision=revision,
+            written=len(puts),
+            deleted=0,
+            left_out=left_out or UNSET,
+            switched_off=list(kept_off) or UNSET,
         )
 
     def _check_count(self, call: HttpCall, keys: Iterable[bytes]) -> None:
@@ -494,6 +617,29 @@ async def _checked(call: HttpCall, key: str, document: Mapping[str, Any]) -> byt
         return new_definition(key, document)
     except Fault as fault:
         raise jobs.invalid_flag(fault) from None
+
+
+def _switched(stored: StoredFlag, position: str, move: Callable[[Definition], Definition]) -> Any:
+    """Returns the definition of a flag after its switch was moved. Raises RequestError."""
+    try:
+        if stored.flag is None:
+            raise Fault(f"it has no valid definition: {stored.fault}")
+        return msgspec.to_builtins(move(stored.flag.definition))
+    except Fault as fault:
+        raise jobs.invalid_flag(Fault(f"the flag can't be switched {position}: {fault}")) from None
+
+
+def _patched(stored: StoredFlag, patch: dict[str, Any]) -> Any:
+    """Returns the definition of a flag with the changes of a patch, which leave its switch as it is."""
+    if stored.flag is None:
+        return _merge({}, patch)
+    definition = stored.flag.definition
+    before = msgspec.to_builtins(definition) | {"targeting": switch.own_rule(definition)}
+    if definition.rollout and (percent := _percent_set_by(patch)) is not None:
+        before["rollout"] = msgspec.to_builtins(with_percent(definition.rollout, percent))
+    patched = _merge(before, patch)
+    rule = switch.behind_switch(patched.get("targeting"), switch.switched_off(definition))
+    return patched | {"targeting": rule}
 
 
 def _merge(before: Any, patch: Any) -> Any:

@@ -7,6 +7,7 @@ can be written only a few times, and the state can't grow without bound.
 from __future__ import annotations
 
 import asyncio
+import re
 
 import msgspec
 
@@ -23,9 +24,10 @@ from coordinator.state.commands import (
 )
 from coordinator.state.description import Description
 from coordinator.state.machine import StateMachine
+from coordinator_client._shared.flags.definitions import SWITCHED_OFF
 
 GROWTH_BYTES_MAX = 1024
-"""By how much the definition may grow: its state, the reason why a rollout ended, and numbers in another form."""
+"""By how much the definition may grow: its state and switch, why a rollout ended, and numbers in another form."""
 
 REPEAT_S = 1.0
 """How long a write without a condition keeps others from replacing the same revision, as it may not be applied yet."""
@@ -46,7 +48,10 @@ class _Definition(msgspec.Struct):
 
 
 _decode = msgspec.json.Decoder(_Definition).decode
-_ALL_WAYS = frozenset(("enabled", "default", "rule", "rollout"))
+_ALL_WAYS = frozenset(("programs", "enabled", "default", "rule", "rollout"))
+"""`programs`: a disabled flag is still on in the programs whose own default is on."""
+_SWITCH = re.compile(rb'\[\s*"%s"\s*,' % SWITCHED_OFF.encode())
+"""How the arguments of the rule begin that switches a flag off."""
 
 
 def _ways_on(value: bytes) -> frozenset[str]:
@@ -56,9 +61,12 @@ def _ways_on(value: bytes) -> frozenset[str]:
     except UNREADABLE:
         return _ALL_WAYS
     if flag.state == "DISABLED":
+        return frozenset(("programs",))
+    if _SWITCH.match(memoryview((flag.targeting or {}).get("if", b""))):
         return frozenset()
     default = flag.variants.get(flag.default_variant or "", b"")
     ways = {
+        "programs": True,
         "enabled": True,
         "default": flag.default_variant != "off" and bytes(default) != b"false",
         "rule": flag.targeting,

@@ -198,6 +198,8 @@ class Cases:
             },
             "PUT /flags/{key}": flag,
             "PATCH /flags/{key}": {"state": "DISABLED"},
+            "POST /flags/{key}/on": None,
+            "POST /flags/{key}/off": None,
             "DELETE /flags/{key}": None,
             "POST /flags/{key}/metrics": {"errors": 1},
             "POST /flagd": {"flags": {"bank/on": flag | {"state": "ENABLED"}}},

@@ -70,6 +70,7 @@ def test_the_life_of_a_flag(coordctl: Coordctl) -> None:
     (listed,) = coordctl.json("list")["flags"]
     assert listed == {
         "key": "a", "type": "boolean", "state": "ENABLED", "rollout": "on 100%", "constant": True, "evaluated": None,
+        "status": "on", "gets": "on", "switched_off": False,
     }  # fmt: skip
     coordctl.run("delete", "a")
     coordctl.run("delete", "a", code=3)
@@ -195,14 +196,19 @@ def test_control_characters_are_escaped(coordctl: Coordctl, command: str) -> Non
 
 
 @pytest.mark.ci
-def test_a_flag_can_be_disabled_without_space(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_flag_can_be_disabled_and_switched_off_without_space(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     # The members would log to the standard output of the command.
     with capture_logs(), StageThread(Limits(state_size_bytes_max=100_000)) as full:
         monkeypatch.setattr(
             Options, "connect", lambda _: coordinator_client.connect(full.addresses)
         )
         with coordinator_client.connect(full.addresses) as client:
-            coordctl, on = Coordctl(client), {"variants": {"on": 1}, "defaultVariant": "on"}
+            coordctl, on = (
+                Coordctl(client),
+                {"variants": {"on": 1, "off": 0}, "defaultVariant": "on"},
+            )
             for name in "ab":
                 client.put_flag(name, on)
             client.put("/big", b"x" * 100_000)
@@ -211,6 +217,8 @@ def test_a_flag_can_be_disabled_without_space(monkeypatch: pytest.MonkeyPatch) -
             assert "quota" in coordctl.run("enable", "a", code=1).output
             for name in "ab":
                 assert "DISABLED" in coordctl.run("evaluate", name).stdout
+            assert coordctl.json("off", "a") == coordctl.json("off", "a")
+            assert coordctl.run("evaluate", "a").stdout == "off  0  STATIC\n"
 
 
 def test_a_name_that_is_not_text_hides_no_other_flag(coordctl: Coordctl) -> None:
@@ -237,3 +245,24 @@ def test_who_lowers_a_rollout_is_told_that_its_schedule_stops(coordctl: Coordctl
     assert "stops its schedule" not in caplog.text
     coordctl.client.put_flag("lower", at(0))
     assert "stops its schedule" in caplog.text
+
+
+def test_the_switch(coordctl: Coordctl) -> None:
+    coordctl.run("put", "a")
+    assert coordctl.run("on", "a").stdout.endswith("users get: on\n")
+    coordctl.run("rollout", "a", "10")
+    assert "on for 10 %, else off" in coordctl.run("list").stdout
+    definition = coordctl.run("show", "a").stdout
+    assert coordctl.json("off", "a")["gets"] == "off"
+    for command, text in (
+        (("put", "a", "-"), definition),
+        (("import", "-"), f'{{"flags": {{"a": {definition}}}}}'),
+        (("rollout", "a", "100"), ""),
+        (("enable", "a"), ""),
+    ):
+        assert "stays switched off" in coordctl.run(*command, stdin=text).stdout
+        assert coordctl.run("evaluate", "a", "u").stdout == "off  false  STATIC\n"
+    assert "switched off  off" in coordctl.run("list").stdout
+    assert coordctl.json("on", "a")["gets"] == "on"
+    assert "no variant 'x'" in coordctl.run("off", "a", "--variant", "x", code=2).output
+    coordctl.run("off", "b", code=3)

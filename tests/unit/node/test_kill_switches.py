@@ -23,6 +23,8 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import RaisedAlarm
+from coordinator_client._shared.flags.definitions import read, write
+from coordinator_client._shared.flags.switch import switch_off
 from tests.support.bus import Bus
 from tests.support.waiting import soon
 
@@ -81,6 +83,7 @@ async def test_each_way_of_turning_off_works_once(bus: Bus) -> None:
         {"targeting": None},
         {"defaultVariant": "no"},
         {"state": "DISABLED"},
+        {"state": "ENABLED", "targeting": {"if": ["switched off", "no"]}},
     )
     for number, step in enumerate(steps):
         before, changes = put(**changes), changes | step
@@ -88,6 +91,13 @@ async def test_each_way_of_turning_off_works_once(bus: Bus) -> None:
         assert await accepted(bus, if_at(bus, op) if number % 2 else op, node=number // 2)
         assert bus.nodes[0].state.get(KEY).value == op.value
         assert not await accepted(bus, op) and not await accepted(bus, before)
+
+
+async def test_the_switch_keeps_the_rule_and_is_the_last_change(bus: Bus) -> None:
+    off = write(switch_off(read(put().value)))
+    assert await accepted(bus, if_at(bus, Put(KEY, off)))
+    for op in (Put(KEY, off), OFF, put(), put(defaultVariant="no", targeting=None, rollout=None)):
+        assert not await accepted(bus, if_at(bus, op))
 
 
 async def test_nothing_else_gets_through(bus: Bus) -> None:

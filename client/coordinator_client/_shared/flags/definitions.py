@@ -36,6 +36,8 @@ GATES_MAX = 20
 ENABLED, DISABLED = "ENABLED", "DISABLED"
 LOWERED = "lowered"
 """How `Rollout.stopped` begins if a person has stopped the steps."""
+SWITCHED_OFF = "switched off"
+"""The condition of the rule that switches a flag off (`switch.py`), and `Rollout.stopped` if that removed steps."""
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True):
@@ -70,7 +72,7 @@ class Rollout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The next steps. Nodes remove a step when it starts."""
     gates: tuple[Gate, ...] = ()
     stopped: str = ""
-    """Why the steps were removed: a gate was crossed, or the rollout was lowered."""
+    """Why the steps were removed: a gate was crossed, the rollout was lowered, or the flag was switched off."""
 
 
 class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -139,7 +141,8 @@ def write(definition: Definition) -> bytes:
     """Returns the value of the key."""
     rollout = definition.rollout
     if rollout is not None and (
-        rollout.steps or (rollout.percent and not rollout.stopped.startswith(LOWERED))
+        rollout.steps
+        or (rollout.percent and not rollout.stopped.startswith((LOWERED, SWITCHED_OFF)))
     ):
         # The rollout continues.
         rollout = msgspec.structs.replace(rollout, stopped="")

@@ -21,6 +21,7 @@ from coordinator_client._shared.flags.definitions import (
     write,
 )
 from coordinator_client._shared.flags.faults import Fault
+from coordinator_client._shared.flags.switch import switched_off, variants_given
 from coordinator_client._shared.flags.values import text
 from coordinator_client._shared.validation import shown
 
@@ -108,9 +109,8 @@ class Flag:
     @property
     def constant(self) -> bool:
         """Whether all users get the same value."""
-        rollout = self.definition.rollout
-        split = rollout is not None and 0 < rollout.percent < 100
-        return self.definition.state == DISABLED or not (self.definition.targeting or split)
+        given = variants_given(self.definition)
+        return given is not None and len(given) == 1
 
 
 def read_flag(key: str, value: bytes) -> Flag:
@@ -186,6 +186,9 @@ def _build(key: str, definition: Definition) -> Evaluate:
     if definition.state == DISABLED:
         disabled = Evaluation(None, OFF, metadata=metadata)
         return lambda user, attributes: disabled
+    if (off := switched_off(definition)) is not None:
+        only = results(STATIC)[off]
+        return lambda user, attributes: only
     rest = _build_rest(key, definition, results, STATIC if rule is None else DEFAULT)
     if rule is None:
         return rest

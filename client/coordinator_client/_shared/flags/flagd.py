@@ -14,6 +14,7 @@ from coordinator_client._shared.files.json_text import read_json
 from coordinator_client._shared.flags.definitions import SIZE_BYTES_MAX, Definition, Rollout, read
 from coordinator_client._shared.flags.evaluation import new_definition
 from coordinator_client._shared.flags.faults import Fault
+from coordinator_client._shared.flags.switch import behind_switch, own_rule, switched_off
 from coordinator_client._shared.flags.targeting import DEPTH_MAX, WEIGHTS_MAX
 from coordinator_client._shared.flags.values import text
 from coordinator_client._shared.sizes import size_text
@@ -195,6 +196,10 @@ def not_exported(definitions: Mapping[str, Definition]) -> Iterator[str]:
 
 
 def _write(definition: Definition) -> Document:
+    if (off := switched_off(definition)) is not None:
+        # The switch stays outermost, so that it is still one after an import.
+        inner = _write(msgspec.structs.replace(definition, targeting=own_rule(definition)))
+        return inner | {"targeting": behind_switch(inner.get("targeting"), off)}
     fields: Document = msgspec.to_builtins(definition)
     rollout = fields.pop("rollout", None)
     # flagd requires the state.

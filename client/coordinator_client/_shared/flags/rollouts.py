@@ -17,15 +17,16 @@ from coordinator_client._shared.flags.definitions import (
     read,
 )
 from coordinator_client._shared.flags.faults import Fault
+from coordinator_client._shared.flags.switch import switched_off
 
 VERSIONS_MAX = STEPS_MAX + 2
 """How many versions of a flag `lowering` needs: back to the beginning of the longest schedule."""
 
 
 def active(definition: Definition) -> Rollout | None:
-    """Returns the rollout if it may change by itself; None: there is none, or it has ended."""
+    """Returns the rollout if it may change by itself; None: there is none, it has ended, or it does not apply."""
     rollout = definition.rollout
-    if rollout is None or definition.state == DISABLED:
+    if rollout is None or definition.state == DISABLED or switched_off(definition):
         return None
     return rollout if rollout.steps or (rollout.gates and rollout.percent) else None
 
@@ -57,6 +58,12 @@ def with_percent(rollout: Rollout, percent: float) -> Rollout:
     steps = tuple(step for step in rollout.steps if step.percent > percent)
     stopped = rollout.stopped if percent == rollout.percent else ""
     return msgspec.structs.replace(rollout, percent=percent, steps=steps, stopped=stopped)
+
+
+def why_steps_ended(before: Definition | None, after: Definition) -> str:
+    """Returns why a change has removed all steps of a rollout; empty: it has not, or gives no reason."""
+    had_steps = before and before.rollout and before.rollout.steps
+    return after.rollout.stopped if had_steps and after.rollout and not after.rollout.steps else ""
 
 
 def rollouts_in(values: Iterable[bytes]) -> list[Rollout]:
@@ -98,7 +105,7 @@ def _repeats_stopped(rollout: Rollout, earlier: Sequence[Rollout]) -> bool:
 
 
 def stop_notice(name: str, reason: str) -> str:
-    """Returns what the person who has lowered a rollout is told."""
+    """Returns what the person who has stopped a schedule is told."""
     return f"flag {name} was {reason}, which stops its schedule; to go on, write new steps"
 
 

@@ -31,12 +31,19 @@ async def test_a_flag_is_written_and_read(stage: Stage) -> None:
         "type": "boolean",
         "state": "ENABLED",
         "rollout": {"variant": "on", "percent": 10.0},
+        "status": "mixed",
+        "gets": "by its rule, else on for 10 %, else off",
         "constant": False,
         "targeted": True,
         "revision": second,
     }
     groups = [{"shares": [{"variant": "on", "percent": 100}]}]
-    assert found.json == summary | {"definition": definition, "groups": groups}
+    assert found.json == summary | {
+        "definition": definition,
+        "groups": groups,
+        "rule": {"if": [1, "on"]},
+        "off_variant": "off",
+    }
     listed = (await stage.ask("GET", FLAGS, node=1)).json
     assert [(each["key"], each["revision"]) for each in listed["flags"]] == [
         ("a/ü", first),

@@ -9,22 +9,22 @@ import { showGroups } from "./groups.js";
 import { PREFIX } from "./list.js";
 
 /**
- * Shows who would get what with a definition. Returns those groups if the user agrees; null if not. Throws an error if
+ * Shows who would get what with a changed definition. Returns those groups if the user agrees; null if not. Throws an error if
  * the definition can't be used.
  *
- * @param {string} name
- * @param {any} definition
+ * @param {any} flag
+ * @param {any} changes the fields of its definition that change
  * @param {string} title
  * @param {string} [remark]
  */
-export async function confirmDefinition(name, definition, title, remark = "") {
+export async function confirmDefinition(flag, changes, title, remark = "") {
   const { fault, groups = [] } = await checkEntry(
-    keyFromText(PREFIX + name),
-    toUtf8(JSON.stringify(definition)),
+    keyFromText(PREFIX + flag.key),
+    toUtf8(JSON.stringify({ ...flag.definition, targeting: flag.rule, ...changes })),
   );
   if (fault) throw new Error(fault);
-  const when =
-    definition.state === "DISABLED" ? "Once the flag is turned on:" : "Within milliseconds:";
+  let when = flag.state === "DISABLED" ? "Once the flag is enabled:" : "Within milliseconds:";
+  if (flag.switched_off) when = "Once the flag is switched on:";
   const answer = await showDialog(title, (close) => [
     remark && h("p", { class: "doubt" }, remark),
     h("p", null, when),

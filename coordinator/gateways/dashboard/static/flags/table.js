@@ -12,23 +12,27 @@ const HEALTHS = {
   fault: ["invalid", "bad"],
   stopped: ["stopped", "bad"],
   rollout: ["rolling out", "warning"],
-  off: ["turned off", ""],
-  on: ["enabled", "good"],
+  disabled: ["disabled", "warning"],
+  switched: ["switched off", ""],
+  off: ["off", ""],
+  mixed: ["depends on the user", "good"],
+  fixed: ["same for all", "good"],
+  on: ["on", "good"],
 };
 
-function healthOf({ fault, state, rollout }) {
+/** Returns the badge that says what the users of a flag get. */
+export const statusBadge = (flag) => healthBadge(HEALTHS, statusOf(flag));
+
+const statusOf = ({ status, switched_off }) =>
+  switched_off && status === "off" ? "switched" : status;
+
+function healthOf(flag) {
+  const { fault, state, switched_off, rollout } = flag;
   if (fault) return "fault";
-  if (state === "DISABLED") return "off";
+  if (state === "DISABLED" || switched_off) return statusOf(flag);
   if (rollout?.stopped) return "stopped";
   const percent = rollout?.percent ?? 0;
-  return (percent > 0 && percent < 100) || rollout?.steps?.length ? "rollout" : "on";
-}
-
-/** With a rule, the share of the rollout is not that of the users. */
-function whoGets({ rollout, targeted, constant }) {
-  const share = rollout && [clipped(rollout.variant, 40), ` for ${rollout.percent ?? 0}\u00a0%`];
-  if (targeted) return ["by a rule", share && below("else ", share)];
-  return share || (constant && "the same for all");
+  return (percent > 0 && percent < 100) || rollout?.steps?.length ? "rollout" : statusOf(flag);
 }
 
 /** @type {import("../lib/table.js").Column[]} */
@@ -44,10 +48,10 @@ const COLUMNS = [
     order: "health",
     cell: ({ health, fault, rollout }) => [
       healthBadge(HEALTHS, health),
-      below(clipped(fault ?? rollout?.stopped ?? "")),
+      below(clipped(fault ?? (health === "stopped" ? rollout.stopped : ""))),
     ],
   },
-  { title: "Value", cell: (flag) => flag.health !== "off" && whoGets(flag) },
+  { title: "Users get", cell: ({ gets }) => clipped(gets ?? "") },
   { title: "Type", cell: ({ type }) => type },
   {
     title: "Last used",

@@ -8,9 +8,10 @@ import { showCondition } from "./groups.js";
 import { pathOf } from "./list.js";
 
 /** Returns why a user gets a value. */
-function reasonOf({ reason, when, variant, error }, { rollout }, user) {
+function reasonOf({ reason, when, variant, error }, { rollout, switched_off }, user) {
   if (reason === "ERROR") return ["The evaluation fails: ", inLine(error)];
-  if (reason === "DISABLED") return "The flag is turned off.";
+  if (reason === "DISABLED") return "The flag is disabled.";
+  if (switched_off) return "The flag is switched off.";
   if (reason === "TARGETING_MATCH") {
     return when === undefined
       ? "The rule chooses it."
@@ -40,7 +41,7 @@ export class Trial {
       );
   }
 
-  async #evaluate({ key: name, revision, definition }) {
+  async #evaluate({ key: name, revision, rollout, switched_off }) {
     const { user } = this;
     const attributes = this.attributes.trim() || "{}";
     let shown;
@@ -67,7 +68,7 @@ export class Trial {
           " ",
           h("span", { class: "badge" }, found.reason),
         ),
-        h("p", null, reasonOf(found, definition, user)),
+        h("p", null, reasonOf(found, { rollout, switched_off }, user)),
       ];
     } catch (error) {
       shown = h("p", { class: "fault" }, inLine(/** @type {Error} */ (error).message));

@@ -1,4 +1,4 @@
-/** Feature flags: who gets which value, a rollout to a share of the users, and a switch that turns a flag off. */
+/** Feature flags: who gets which value, a rollout to a share of the users, and a switch for each flag. */
 
 import { changeButton, readOnly } from "../controls.js";
 import { sentenceOf, showGroups } from "../flags/groups.js";
@@ -6,7 +6,7 @@ import { FlagList, pathOf, PREFIX } from "../flags/list.js";
 import { confirmDefinition } from "../flags/preview.js";
 import { RuleEditor, textOfRule } from "../flags/rule_editor.js";
 import { isRounded } from "../flags/rules.js";
-import { flagTable } from "../flags/table.js";
+import { flagTable, statusBadge } from "../flags/table.js";
 import { Trial } from "../flags/trial.js";
 import { showValue } from "../keys/value.js";
 import { toUtf8 } from "../lib/bytes.js";
@@ -22,8 +22,10 @@ import { SplitView } from "./split_view.js";
 
 /** Shares that are offered as buttons. */
 const SHARES = [0, 1, 5, 10, 25, 50, 100];
+/** How many variants a question lists. */
+const VARIANTS_NAMED = 10;
 
-const isOff = (flag) => flag.state === "DISABLED";
+const isDisabled = (flag) => flag.state === "DISABLED";
 const textOfValue = (value) => (typeof value === "string" ? value : JSON.stringify(value));
 
 export class FlagsView extends SplitView {
@@ -68,20 +70,14 @@ export class FlagsView extends SplitView {
   describe(flag) {
     if (flag.fault) return { dot: "bad", note: "mistake", title: flag.fault };
     if (!flag.state) return {};
-    if (isOff(flag)) return { dot: "", note: "off" };
+    if (flag.status === "off" || isDisabled(flag)) return { dot: "", note: flag.status };
+    if (flag.status !== "mixed") return { dot: "good", note: flag.status === "on" && "on" };
     // With a rule, the share of the rollout is not that of the users.
-    return {
-      dot: "good",
-      note: flag.targeted ? "rule" : flag.rollout && `${flag.rollout.percent ?? 0} %`,
-    };
+    return { dot: "good", note: flag.targeted ? "rule" : `${flag.rollout.percent} %` };
   }
 
   summary() {
-    const { item: flag } = this;
-    if (!flag?.state) return null;
-    return isOff(flag)
-      ? h("span", { class: "badge bad" }, "turned off")
-      : h("span", { class: "badge good" }, "on");
+    return this.item?.status ? statusBadge(this.item) : null;
   }
 
   creation() {
@@ -132,18 +128,12 @@ export class FlagsView extends SplitView {
       this.draw();
     };
     const save = async (rule) => {
-      const { key: name, revision, definition } = this.item;
-      const before = definition.targeting ?? null;
+      const { key: name, revision, rule: before = null } = this.item;
       const overwrites = JSON.stringify(before) !== JSON.stringify(this.editor?.base);
       const remark = overwrites
         ? "Somebody has changed the rule meanwhile. This replaces that change."
         : "";
-      const groups = await confirmDefinition(
-        name,
-        { ...definition, targeting: rule },
-        "Change the rule?",
-        remark,
-      );
+      const groups = await confirmDefinition(this.item, { targeting: rule }, "Change the rule?", remark);
       if (!groups) return;
       await this.#change(
         name,
@@ -153,7 +143,7 @@ export class FlagsView extends SplitView {
       );
       close();
     };
-    this.editor = new RuleEditor(this.item.definition, { draw: this.draw, save, close });
+    this.editor = new RuleEditor({ ...this.item.definition, targeting: this.item.rule }, { draw: this.draw, save, close });
     this.draw();
   }
 
@@ -172,11 +162,11 @@ export class FlagsView extends SplitView {
       h(
         "div",
         { class: "actions" },
-        flag.definition && this.#switch(flag, writable),
+        flag.definition && this.#switches(flag, writable),
         flag.definition &&
           !this.editor &&
           changeButton(
-            writable && !isRounded(flag.definition.targeting),
+            writable && !isRounded(flag.rule),
             { onclick: () => this.#editRule() },
             icon("config"),
             flag.targeted ? "Edit the rule" : "Add a rule",
@@ -206,37 +196,85 @@ export class FlagsView extends SplitView {
     ];
   }
 
-  /** Returns the button that turns the flag off for everybody, or on again. */
-  #switch(flag, writable) {
-    const off = async () => {
-      const answer = await ask(
-        `Turn ${this.name} off?`,
-        "Within milliseconds, all programs use their own defaults, whoever the user is.",
-        "Turn off",
-        { danger: true },
-      );
-      if (answer)
-        await attempt(() => this.#change(flag.key, { state: "DISABLED" }, `${flag.key} is off.`));
-    };
-    const on = () =>
-      attempt(() => this.#change(flag.key, { state: "ENABLED" }, `${flag.key} is on again.`));
-    return changeButton(
-      writable,
-      {
-        class: isOff(flag) ? "primary" : "danger",
-        onclick: isOff(flag) ? on : off,
-      },
-      icon("power"),
-      isOff(flag) ? "Turn on" : "Turn off",
-    );
+  /** Moves the switch of a flag, and says what its users get then. */
+  #switch(name, position, query) {
+    return attempt(async () => {
+      const { gets } = await change("POST", `${pathOf(name)}/${position}`, undefined, query);
+      notify(inLine(`Users of ${name} get: ${gets}.`));
+      await this.load();
+    });
+  }
+
+  async #switchOn({ key: name, targeted, rollout }) {
+    const text =
+      targeted || rollout
+        ? "Within milliseconds, users get what its rule and its rollout say."
+        : "It has no rule and no rollout, so it is on for everybody within milliseconds.";
+    if (await ask(`Switch ${name} on?`, text, "Switch on")) await this.#switch(name, "on");
+  }
+
+  async #switchOff({ key: name, off_variant: variant, definition, rollout }) {
+    const text = [
+      "Within milliseconds, everybody gets ",
+      variant ? h("b", null, inLine(variant)) : "the variant that you name",
+      ". The rule and the percentage are kept.",
+      rollout?.steps?.length > 0 && " The scheduled steps are removed.",
+    ];
+    const label = `Variant (${Object.keys(definition.variants).slice(0, VARIANTS_NAMED).join(", ")})`;
+    const field = { name: "variant", label, value: definition.defaultVariant, code: true };
+    const answer = await ask(`Switch ${name} off?`, text, "Switch off", {
+      danger: true,
+      fields: variant ? [] : [field],
+    });
+    if (answer) await this.#switch(name, "off", answer);
+  }
+
+  async #setState(name, state) {
+    const disables = state === "DISABLED";
+    const text = "Each program then uses the default in its own code, which need not be off.";
+    if (disables && !(await ask(`Disable ${name}?`, text, "Disable", { danger: true }))) return;
+    await attempt(() => this.#change(name, { state }, `${name} is ${state.toLowerCase()}.`));
+  }
+
+  /** Returns the buttons that switch the flag on or off, and that disable or enable it. */
+  #switches(flag, writable) {
+    const disabled = isDisabled(flag);
+    return [
+      flag.status === "off"
+        ? changeButton(
+            writable,
+            { class: "primary", onclick: () => this.#switchOn(flag) },
+            icon("power"),
+            "Switch on",
+          )
+        : null,
+      // A schedule would soon turn on a flag that is off for now.
+      flag.status !== "off" || (flag.rollout?.steps?.length && !flag.switched_off)
+        ? changeButton(
+            writable,
+            { class: "danger", onclick: () => this.#switchOff(flag) },
+            icon("power"),
+            "Switch off",
+          )
+        : null,
+      changeButton(
+        writable,
+        { onclick: () => this.#setState(flag.key, disabled ? "ENABLED" : "DISABLED") },
+        disabled ? "Enable" : "Disable",
+      ),
+    ];
   }
 
   /** Returns who gets which value, in the order in which it is decided. */
   #answers(flag, writable) {
-    const { variants, targeting, metadata } = flag.definition;
+    const { variants, metadata } = flag.definition;
+    const alarm = isDisabled(flag)
+      ? "Disabled: each program uses its own default, and what follows does not apply now."
+      : flag.switched_off &&
+        (flag.targeted || flag.rollout) &&
+        "Switched off: the rule and the rollout apply again when it is switched on.";
     return [
-      isOff(flag) &&
-        h("p", { class: "alarm" }, icon("warning"), "Turned off: what follows does not apply now."),
+      alarm && h("p", { class: "alarm" }, icon("warning"), alarm),
       h("section", null, h("h2", null, "Who gets what"), showGroups(flag.groups)),
       this.#rollout(flag, writable),
       this.trial.view(flag),
@@ -245,7 +283,7 @@ export class FlagsView extends SplitView {
           "section",
           null,
           h("h2", null, "Rule"),
-          showValue(toUtf8(textOfRule(targeting)), "text", true, () => {}),
+          showValue(toUtf8(textOfRule(flag.rule)), "text", true, () => {}),
         ),
       flag.type !== "boolean" &&
         h(
@@ -286,8 +324,8 @@ export class FlagsView extends SplitView {
         h(
           "p",
           { class: "fault", role: "alert" },
-          stopped.startsWith("lowered")
-            ? "The schedule is stopped, as the rollout was "
+          /^(lowered|switched off)/.test(stopped)
+            ? "The schedule is stopped, as the flag was "
             : "The nodes ended this rollout: ",
           inLine(stopped),
         ),
@@ -329,17 +367,12 @@ export class FlagsView extends SplitView {
         ]
           .filter(Boolean)
           .join(" ");
-        const groups = await confirmDefinition(
-          name,
-          { ...definition, rollout: wanted },
-          title,
-          remark,
-        );
+        const groups = await confirmDefinition(flag, { rollout: wanted }, title, remark);
         if (groups)
           await this.#change(
             name,
             { rollout: wanted },
-            isOff(flag) ? "The rollout is changed." : sentenceOf(groups),
+            isDisabled(flag) || flag.switched_off ? "The rollout is changed." : sentenceOf(groups),
             revision,
           );
       });

@@ -1,0 +1,121 @@
+"""Changes the definition of a flag without undoing what others have done to it."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+import msgspec
+
+from coordinator_client import errors
+from coordinator_client._async.flag_schedules import why_stopped
+from coordinator_client._async.keys import KeySpace
+from coordinator_client._model.compares import Key
+from coordinator_client._model.operations import Put
+from coordinator_client._model.values import KeyValue, PutResult
+from coordinator_client._shared.flags.definitions import ROOT, Definition, key_fault, write
+from coordinator_client._shared.flags.evaluation import new_definition
+from coordinator_client._shared.flags.faults import Fault
+from coordinator_client._shared.flags.rollouts import stop_notice
+from coordinator_client._shared.flags.switch import (
+    keep_off,
+    stays_off_notice,
+    switch_off,
+    switch_on,
+)
+from coordinator_client._shared.flags.table import FlagTable
+
+ATTEMPTS_MAX = 30
+
+_log = logging.getLogger("coordinator_client")
+
+
+class Edited(NamedTuple):
+    """A change of a flag."""
+
+    before: Definition
+    after: Definition
+    revision: int
+    fault: str | None
+    """Why the value that it has replaced could not be used. `before` is the last valid definition then."""
+
+
+def checked(name: str, document: Mapping[str, Any], before: bytes = b"") -> bytes:
+    """Returns the value for the key of a flag; raises InvalidArgument. It stays off if the value `before` was."""
+    try:
+        value = new_definition(name, document)
+        kept = keep_off(before, value)
+        return value if kept is None else new_definition(name, kept)
+    except Fault as fault:
+        raise errors.InvalidArgument(f"the definition of flag {name} is wrong: {fault}") from None
+
+
+async def replacement(keys: KeySpace, name: str, document: Mapping[str, Any]) -> tuple[bytes, bool]:
+    """Returns the value that replaces a flag's definition, and whether it was changed to keep the flag switched off."""
+    value, kv = checked(name, document), None
+    with contextlib.suppress(errors.PermissionDenied):
+        kv = await keys.get(ROOT + name)
+    kept = value if kv is None else checked(name, document, kv.value)
+    return kept, kept != value
+
+
+async def put_flag(keys: KeySpace, name: str, document: Mapping[str, Any]) -> PutResult:
+    """Creates or replaces a flag, and logs where it does not act as its definition says."""
+    value, stays_off = await replacement(keys, name, document)
+    result = await keys.put(ROOT + name, value)
+    if stays_off:
+        _log.warning(stays_off_notice(name))
+    if reason := await why_stopped(keys, name, value, result.revision):
+        _log.warning(stop_notice(name, reason))
+    return result
+
+
+async def find_flag(keys: KeySpace, name: str) -> tuple[FlagTable[KeyValue], KeyValue]:
+    """Returns a table with the last valid definition of a flag, and its key; raises NotFound or InvalidArgument."""
+    kv = await keys.get(ROOT + name)
+    if kv is None:
+        raise errors.NotFound(f"there is no flag {name}", "FLAG_NOT_FOUND")
+    table = FlagTable[KeyValue]()
+    table.put(kv)
+    if table.lost():
+        table.restore(name, [each.kv for each in await keys.history(kv.key) if not each.deleted])
+    if name not in table.flags:
+        raise errors.InvalidArgument(f"flag {name} has no valid definition: {table.faults[name]}")
+    return table, kv
+
+
+async def edit_flag(keys: KeySpace, name: str, edit: Callable[[Definition], Definition]) -> Edited:
+    """Changes a flag, and tries again if others change it at the same time. Writes nothing if nothing changes."""
+    for _ in range(ATTEMPTS_MAX):
+        table, kv = await find_flag(keys, name)
+        before, fault = table.flags[name].definition, table.faults.get(name)
+        after = edit(before)
+        value = checked(name, msgspec.to_builtins(after))
+        if value == write(before) and not fault:
+            return Edited(before, after, kv.mod_revision, None)
+        unchanged = Key(kv.key).mod_revision == kv.mod_revision
+        try:
+            result = await keys.txn().when(unchanged).then(Put(kv.key, value, kv.session)).commit()
+        except errors.LimitExceeded:
+            # A full cluster also refuses to turn a flag off if the condition names an earlier revision.
+            if await keys.get(kv.key) == kv:
+                raise
+            continue
+        if result.succeeded:
+            return Edited(before, after, result.revision, fault)
+    raise errors.InvalidArgument(f"others keep changing flag {name}: try again")
+
+
+async def switch_flag(keys: KeySpace, name: str, on: bool, variant: str | None = None) -> Edited:
+    """Switches a flag on, or off to a variant; raises InvalidArgument if the flag does not allow that."""
+    if (wrong := key_fault(name)) is not None:
+        raise errors.InvalidArgument(f"the name {wrong}")
+    if variant is not None and (on or not isinstance(variant, str)):
+        raise errors.InvalidArgument("variant is the name of a variant, and only for switching off")
+    try:
+        return await edit_flag(keys, name, switch_on if on else lambda it: switch_off(it, variant))
+    except Fault as fault:
+        position = "on" if on else "off"
+        raise errors.InvalidArgument(f"flag {name} can't be switched {position}: {fault}") from None

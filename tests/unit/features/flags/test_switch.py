@@ -1,0 +1,71 @@
+"""The switch of a flag over HTTP, judged by what OFREP answers."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from coordinator.settings.core import Limits
+from tests.unit.features.flags.conftest import Stage, open_stage
+
+FLAG = "/api/v1/flags/a"
+RULE = {"if": [{"var": "qa"}, "on"]}
+ROLLOUT = {"variant": "on", "percent": 0.001, "steps": [{"percent": 100, "after_s": 3600}]}
+
+
+async def values(stage: Stage) -> list[bool]:
+    """Returns what a tester and another user get."""
+    contexts = ({"targetingKey": "ann", "qa": qa} for qa in (True, False))
+    return [(await stage.evaluate("a", context=each, node=1)).json["value"] for each in contexts]
+
+
+async def test_only_on_ends_off(stage: Stage) -> None:
+    await stage.write("a", targeting=RULE, rollout=ROLLOUT)
+    definition = (await stage.ask("GET", FLAG)).json["definition"]
+    off = (await stage.ask("POST", f"{FLAG}/off")).json
+    assert (off["gets"], off["stopped"]) == ("off", "switched off")
+    assert (await stage.ask("POST", f"{FLAG}/off")).json["revision"] == off["revision"]
+    (listed,) = (await stage.ask("GET", "/api/v1/flags")).json["flags"]
+    assert (listed["status"], listed["switched_off"], listed["constant"]) == ("off", True, True)
+    for request in (
+        ("PUT", FLAG, definition),
+        ("POST", "/api/v1/flagd", {"flags": {"a": definition}}),
+        ("PATCH", FLAG, {"targeting": None, "rollout": {"percent": 100}}),
+        ("PATCH", FLAG, {"targeting": RULE, "rollout": None}),
+    ):
+        assert (await stage.ask(*request)).json["switched_off"], request
+        assert await values(stage) == [False, False]
+    assert (await stage.ask("POST", f"{FLAG}/on", If_Match='"1"')).status == 412
+    assert (await stage.ask("POST", f"{FLAG}/on")).status == 200
+    assert await values(stage) == [True, False]
+
+
+async def test_what_can_not_be_switched_is_refused(stage: Stage) -> None:
+    assert (await stage.ask("POST", f"{FLAG}/off")).status == 404
+    await stage.put("/flags/a", "{")
+    assert (await stage.ask("POST", f"{FLAG}/off")).status == 400
+    await stage.write("a", variants={"old": 1, "new": 2}, defaultVariant="new")
+    for position in ("on", "off", "off?variant=older"):
+        assert (await stage.ask("POST", f"{FLAG}/{position}")).json["reason"] == "INVALID_FLAG"
+    assert (await stage.ask("POST", f"{FLAG}/off?variant=old")).json["gets"] == "old"
+
+
+async def test_the_switch_and_a_concurrent_edit_both_count(stage: Stage) -> None:
+    await stage.write("a", defaultVariant="on")
+    await asyncio.gather(
+        stage.ask("POST", f"{FLAG}/off"), stage.ask("PATCH", FLAG, {"targeting": RULE}, node=1)
+    )
+    found = (await stage.ask("GET", FLAG)).json
+    assert (found["status"], found["rule"]) == ("off", RULE)
+
+
+async def test_several_people_switch_off_in_a_full_cluster(tmp_path: Path) -> None:
+    async with open_stage(tmp_path, Limits(state_size_bytes_max=100_000)) as stage:
+        await stage.write("a", targeting=RULE, rollout=ROLLOUT)
+        await stage.put("/big", "x" * 100_000)
+        replies = await asyncio.gather(
+            *(stage.ask("POST", f"{FLAG}/off", node=n % 2) for n in range(4))
+        )
+        assert [reply.status for reply in replies] == [200] * 4
+        assert await values(stage) == [False, False]
+        assert (await stage.ask("POST", f"{FLAG}/on")).json["reason"] == "SPACE_QUOTA"
