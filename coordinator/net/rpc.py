@@ -15,7 +15,6 @@ from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
 
 from coordinator.errors import RequestError, Status
-from coordinator.net.dead_peers import Unanswered
 from coordinator.settings.core import Timing
 
 RequestT = TypeVar("RequestT", covariant=True)
@@ -84,7 +83,7 @@ class DrainingStream(Stream[RequestT, ResponseT], Protocol[RequestT, ResponseT])
 class WatchedStream(Stream[RequestT, ResponseT], Protocol[RequestT, ResponseT]):
     """A stream whose handler must learn in time that the client's machine is gone."""
 
-    def expect_acknowledgements(self, timeout_s: float) -> Unanswered | None:
+    def expect_acknowledgements(self, timeout_s: float) -> Callable[[], float] | None:
         """See `dead_peers.expect_acknowledgements`."""
         ...
 
