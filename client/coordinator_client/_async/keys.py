@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, Callable
 from coordinator_client import errors
 from coordinator_client._async import callbacks
 from coordinator_client._async.connection import Connection
+from coordinator_client._async.expiring import put_expiring
 from coordinator_client._async.txn import Txn
 from coordinator_client._async.watch import Watch
 from coordinator_client._async.writes import Writes
@@ -260,6 +261,7 @@ class KeySpace(io.LoopBound):
         key: str | bytes,
         value: str | bytes = b"",
         *,
+        ttl_s: float | None = None,
         session: Owner | int | None = None,
         sequence: bool = False,
         prev: bool = False,
@@ -270,9 +272,17 @@ class KeySpace(io.LoopBound):
         `session`: the key is deleted when that session ends. `sequence`: append ten digits to the key, counted for each
         parent; the result contains the complete key. `prev`: also return the previous key and value. Raises
         SessionNotFound or LimitExceeded.
+
+        `ttl_s`: instead of `session`, the key is deleted this many seconds after the call began, whether or not this
+        program still runs. Another put replaces the TTL, or removes it if it has none. Each such key takes a session.
         """
         request = kv_pb2.PutRequest(**put_fields(key, value, session, sequence, prev))
-        reply = await self._writes.call(calls.PUT, request, timeout_s)
+        if ttl_s is None:
+            reply = await self._writes.call(calls.PUT, request, timeout_s)
+        elif session is None:
+            reply = await put_expiring(self._connection, self._writes, request, ttl_s, timeout_s)
+        else:
+            raise errors.InvalidArgument("give either ttl_s or session, not both")
         return calls.put_result(reply, reply.header.revision)
 
     async def delete(

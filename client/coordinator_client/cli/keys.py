@@ -66,6 +66,13 @@ def show_kvs(kvs: Iterable[KeyValue], keys_only: bool = False) -> None:
 @click.argument("key", type=arguments.key, shell_complete=completion.keys)
 @click.argument("value", required=False, type=arguments.raw)
 @click.option(
+    "--ttl",
+    "ttl_s",
+    type=float,
+    metavar="SECONDS",
+    help="Delete the key after this time. It replaces the key's TTL or session.",
+)
+@click.option(
     "--session",
     type=arguments.number,
     metavar="ID",
@@ -76,12 +83,21 @@ def show_kvs(kvs: Iterable[KeyValue], keys_only: bool = False) -> None:
 )
 @click.option("--prev", is_flag=True, help="Also print the previous value.")
 @shared_options
-def put(key: bytes, value: bytes | None, session: int | None, sequence: bool, prev: bool) -> None:
+def put(
+    key: bytes,
+    value: bytes | None,
+    ttl_s: float | None,
+    session: int | None,
+    sequence: bool,
+    prev: bool,
+) -> None:
     """Writes a key. If VALUE is missing or -, the value is read from standard input.
 
     If standard input is empty, - writes an empty value; a missing VALUE writes nothing and exits with 2. Put -- before
     arguments that begin with a dash: put -- KEY -5
     """
+    if ttl_s is not None and session is not None:
+        raise click.UsageError("give either --ttl or --session, not both")
     content = sys.stdin.buffer.read() if value is None or value == b"-" else value
     if value is None and not content:
         raise click.UsageError(
@@ -89,7 +105,9 @@ def put(key: bytes, value: bytes | None, session: int | None, sequence: bool, pr
             "use '' to write an empty value"
         )
     with options().connect() as client:
-        if session is None and not sequence:
+        if ttl_s is not None:
+            result = client.put(key, content, ttl_s=ttl_s, sequence=sequence, prev=prev)
+        elif session is None and not sequence:
             result = put_keeping_session(client, key, content, prev=prev)
         else:
             result = client.put(key, content, session=session, sequence=sequence, prev=prev)

@@ -46,6 +46,14 @@ def test_put_takes_the_value_from_argument_or_input(coordctl: Coordctl) -> None:
     assert client.calls[-1][2] == {"session": 9, "sequence": True, "prev": True}
 
 
+def test_put_with_a_ttl(coordctl: Coordctl) -> None:
+    coordctl.client.answers["put"] = PutResult(b"/a", 7)
+    coordctl.run("put", "/a", "1", "--ttl", "2.5")
+    assert coordctl.client.calls[-1][2] == {"ttl_s": 2.5, "sequence": False, "prev": False}
+    both = coordctl.run("put", "/a", "1", "--ttl", "2", "--session", "0", code=2)
+    assert "either --ttl or --session" in both.stderr
+
+
 def test_put_warns_if_it_cannot_keep_a_session(coordctl: Coordctl) -> None:
     coordctl.client.answers["put"] = PutResult(b"/a", 7, KeyValue(b"/a", b"1", 5, 6, 2, 9))
     done = coordctl.run("put", "/a", "2")

@@ -1,0 +1,91 @@
+# Generated from coordinator_client/_async/expiring.py by scripts/unasync.py; edit that file instead.
+"""Writes a key with a TTL. The key gets a session of its own, which nobody keeps alive."""
+
+from __future__ import annotations
+
+from coordinator_client import errors
+from coordinator_client._model import calls
+from coordinator_client._process import signals
+from coordinator_client._shared import validation
+from coordinator_client._sync.connection import Connection
+from coordinator_client._sync.deadline import Deadline
+from coordinator_client._sync.session import GIVE_UP_TIMEOUT_S, open_request
+from coordinator_client._sync.writes import Writes
+from coordinator_client.pb import kv_pb2, session_pb2
+
+METADATA = {"purpose": "the TTL of a key"}
+ATTEMPTS_MAX = 3
+
+
+def put_expiring(
+    connection: Connection,
+    writes: Writes,
+    request: kv_pb2.PutRequest,
+    ttl_s: float,
+    timeout_s: float | None,
+) -> kv_pb2.PutResponse:
+    """Makes a put whose key is deleted after `ttl_s` seconds; raises what a put raises."""
+    opening = open_request(ttl_s, None, METADATA)
+    timeout_s = connection.timeout_s if timeout_s is None else validation.timeout(timeout_s)
+    deadline = Deadline(timeout_s)
+    for _ in range(ATTEMPTS_MAX):
+        try:
+            # If the answer is lost, the call can be repeated: the first session has no keys, and expires.
+            session = connection.call(
+                calls.SESSION_OPEN, opening, safe=True, timeout_s=_left_s(deadline, timeout_s)
+            )
+        except errors.DeadlineExceeded as error:
+            # A write never ends with DeadlineExceeded.
+            signals.pass_on()
+            raise errors.Unavailable(f"nothing was written: {error}") from error
+        request.session = session.id
+        try:
+            reply = _put_with_previous(writes, request, deadline, timeout_s)
+        except errors.SessionNotFound:
+            signals.pass_on()
+            continue  # The TTL was over before the put arrived.
+        except errors.RequestRefused:
+            _close_if_unused(connection, session.id)
+            raise
+        # Otherwise a key that is often written with a long TTL would use up the sessions of the cluster.
+        if reply.prev_kv.session:
+            _close_if_unused(connection, reply.prev_kv.session)
+        if not request.prev_kv:
+            reply.ClearField("prev_kv")
+        return reply
+    raise errors.Unavailable(f"nothing was written: the put took longer than its TTL of {ttl_s} s")
+
+
+def _left_s(deadline: Deadline, timeout_s: float) -> float:
+    if deadline.passed:
+        raise errors.Unavailable(f"nothing was written within {timeout_s} s")
+    return deadline.limit_s(timeout_s)
+
+
+def _put_with_previous(
+    writes: Writes, request: kv_pb2.PutRequest, deadline: Deadline, timeout_s: float
+) -> kv_pb2.PutResponse:
+    """Makes the put, and asks for the previous key unless the user may only write."""
+
+    def put(prev_kv: bool) -> kv_pb2.PutResponse:
+        sent = kv_pb2.PutRequest()
+        sent.CopyFrom(request)
+        sent.prev_kv = prev_kv
+        return writes.call(calls.PUT, sent, _left_s(deadline, timeout_s))
+
+    if not (request.prev_kv or request.sequence):
+        with signals.suppress(errors.PermissionDenied):
+            return put(True)
+    return put(request.prev_kv)
+
+
+def _close_if_unused(connection: Connection, id: int) -> None:
+    """Closes a session that was opened for a TTL and has no keys. If that fails, the session expires by itself."""
+    timeout_s = min(GIVE_UP_TIMEOUT_S, connection.timeout_s)
+    with signals.suppress(errors.CoordinatorError):
+        found = connection.call(
+            calls.SESSION_GET, session_pb2.SessionGetRequest(id=id), safe=True, timeout_s=timeout_s
+        )
+        if dict(found.session.metadata) == METADATA and not found.session.key_count:
+            closing = session_pb2.SessionCloseRequest(id=id)
+            connection.call(calls.SESSION_CLOSE, closing, safe=True, timeout_s=timeout_s)
