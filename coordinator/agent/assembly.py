@@ -27,6 +27,7 @@ from coordinator.errors import ConfigError
 from coordinator.gateways.dns.settings import check_domain
 from coordinator.net.naming import is_loopback
 from coordinator.server import logs
+from coordinator_client._shared.schemes import without_schemes
 from coordinator_client._shared.service_rules import id_fault
 from coordinator_client._shared.tls import CurrentContext, Tls
 from coordinator_client.errors import InvalidArgument
@@ -57,8 +58,9 @@ class Plan:
         check_domain("domain", options.domain)
         if options.alt_domain:
             check_domain("alt_domain", options.alt_domain)
-        self._nodes = addresses.nodes_of(link.nodes, [*options.retry_join, *options.start_join])
-        self._tls = _tls_of(options, self._nodes, link.insecure)
+        nodes, needs_tls = without_schemes(link.nodes)
+        self._nodes = addresses.nodes_of(nodes, [*options.retry_join, *options.start_join])
+        self._tls = _tls_of(options, self._nodes, link.insecure, needs_tls)
         self._folder = Folder(options.data_dir)
         self.config = self._evaluated(config.load(sources, self._folder.registry()))
         name = options.node_name or socket.gethostname()
@@ -131,7 +133,9 @@ class Plan:
         asyncio.run(main())
 
 
-def _tls_of(options: config.Options, nodes: Sequence[Address], insecure: bool) -> Tls | None:
+def _tls_of(
+    options: config.Options, nodes: Sequence[Address], insecure: bool, needs_tls: bool
+) -> Tls | None:
     """Returns the certificates: from the variables of `coordctl`, or else from Consul's settings."""
     found = asdict(Tls.from_environment() or Tls())
     sections = options.tls_sections
@@ -139,7 +143,7 @@ def _tls_of(options: config.Options, nodes: Sequence[Address], insecure: bool) -
         found[name] = found[name] or next(filter(None, (getattr(s, name) for s in sections)), None)
     if bool(found["cert_file"]) != bool(found["key_file"]):
         raise ConfigError("set both cert_file and key_file, or neither")
-    if any(found.values()):
+    if needs_tls or any(found.values()):
         return Tls(**found)
     if any(section.verify_outgoing or section.verify_server_hostname for section in sections):
         raise ConfigError("verify_outgoing or verify_server_hostname needs ca_file")

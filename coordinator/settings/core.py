@@ -22,6 +22,7 @@ from coordinator.settings.fields import (
     text,
     timing,
 )
+from coordinator_client._shared.schemes import without_schemes
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -426,8 +427,8 @@ class Settings(Section):
     join: tuple[str, ...] = items(
         "host:port",
         "Instead of `cluster`: client addresses of a running cluster to which this node was added. Only used while "
-        "`data_dir` is empty.",
-        parse_address,
+        "`data_dir` is empty. They may begin with `http://`, or with `https://` if this node has `tls_cert_file`.",
+        lambda name, each: parse_address(name, without_schemes(each)[0]),
         JOIN_ADDRESSES_MAX,
     )
     rejoin: bool = switch(
@@ -535,7 +536,7 @@ class Settings(Section):
     def join_addresses(self) -> tuple[str, ...]:
         """Where a node with an empty data folder asks to join; none: it is one of the first members."""
         if self.join or not self.rejoin:
-            return self.join
+            return tuple(without_schemes(each)[0] for each in self.join)
         port = self.client_address.rpartition(":")[2]
         others = (member for member in self.cluster if member.name != self.name)
         return tuple(f"{member.peer_address.rpartition(':')[0]}:{port}" for member in others)
@@ -607,6 +608,8 @@ class Settings(Section):
             raise ConfigError("cluster: an address occurs twice")
         if names and self.name not in names:
             raise ConfigError(f"cluster: this node, {self.name}, is not among {', '.join(names)}")
+        if without_schemes(",".join(self.join))[1] and not self.tls_cert_file:
+            raise ConfigError("join: https:// needs tls_cert_file and tls_key_file on this node")
         if self.rejoin and not self.join_addresses:
             raise ConfigError("rejoin needs the other members, in cluster or in join")
         if self.join and self.cluster and not self.rejoin:

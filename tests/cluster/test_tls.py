@@ -92,6 +92,8 @@ def test_the_library_and_coordctl(guarded: Guarded) -> None:
     for variable in ("CACERT", "CERT", "KEY"):
         shell.environment[f"COORDINATOR_{variable}"] = ""
     assert shell.text("get", "/b", *guarded.flags) == "2\n"
+    urls = ",".join(f"https://{endpoint}" for endpoint in endpoints)
+    assert shell.text("get", "/b", "--endpoints", urls, *guarded.flags) == "2\n"
 
 
 @pytest.mark.full

@@ -516,7 +516,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         request = cluster_pb2.StatusRequest(digest=validation.flag(digest, "digest"))
         if endpoint is None:
             endpoint = self.endpoint
-        address = calls.parse_endpoint(endpoint)
+        address = self._connection.address_of(endpoint)
         reply = await self._connection.call_endpoint(address, calls.STATUS, request, timeout_s)
         return calls.member_status(reply, address)
 
@@ -585,6 +585,9 @@ def connect(
 ) -> Client:
     """Returns a client of the cluster at `endpoints`: host:port, several separated by commas, or a sequence.
 
+    An endpoint may begin with `http://`, which changes nothing, or with `https://`, which makes `Tls()` the default of
+    `tls` for all of them.
+
     Without `endpoints`, it uses what `coordctl` would: the context in $COORDINATOR_CONTEXT, else
     $COORDINATOR_ENDPOINTS, else the current context, else 127.0.0.1:2379. `tls` and `user` then default to those of the
     context and the environment.
@@ -624,7 +627,7 @@ def connect(
         target = find_target()
         endpoints, tls = target.endpoints, target.tls if tls is None else tls
         user = target.user if user is None else user
-    credentials = find_credentials(calls.parse_endpoints(endpoints), user, password)
+    credentials = find_credentials(calls.parse_urls(endpoints)[0], user, password)
     return Client(
         endpoints,
         timeout_s,

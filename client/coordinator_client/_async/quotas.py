@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 import coordinator_client.aio as api
 from coordinator_client._async.connection import Connection
-from coordinator_client._model import calls
 from coordinator_client._shared import lazy, validation
 from coordinator_client._transport import io_async as io
 
@@ -88,6 +87,6 @@ class Quotas(io.LoopBound):
                 quotas.USAGE, request, safe=True, timeout_s=timeout_s
             )
         else:
-            address = calls.parse_endpoint(endpoint)
+            address = self._connection.address_of(endpoint)
             reply = await self._connection.call_endpoint(address, quotas.USAGE, request, timeout_s)
         return tuple(map(quotas.usage_of, reply.users))

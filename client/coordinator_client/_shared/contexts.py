@@ -15,6 +15,7 @@ from typing import Any
 
 from coordinator_client._shared import validation
 from coordinator_client._shared.files import private
+from coordinator_client._shared.schemes import without_schemes
 from coordinator_client._shared.tls import VARIABLES, Tls
 from coordinator_client.errors import InvalidArgument
 
@@ -97,6 +98,7 @@ class Target:
     """A cluster, and how to connect to it."""
 
     endpoints: str
+    """Without `http://` and `https://`."""
     tls: Tls | None
     user: str | None
 
@@ -104,7 +106,8 @@ class Target:
 def find_target(chosen: str = "") -> Target:
     """Returns what `coordctl` uses if it has no other option than `--context`. Raises InvalidArgument."""
     context = chosen_context(chosen)
-    return Target(context["endpoints"], tls_of(context), context.get("user"))
+    endpoints, needs_tls = without_schemes(context["endpoints"])
+    return Target(endpoints, tls_of(context) or (Tls() if needs_tls else None), context.get("user"))
 
 
 def _read(path: Path) -> dict[str, Any]:

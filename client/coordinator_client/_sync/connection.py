@@ -19,6 +19,7 @@ from coordinator_client._process import forks, signals
 from coordinator_client._process.clock import Liveness
 from coordinator_client._shared import validation
 from coordinator_client._shared.grpc_options import MESSAGE_SIZE_BYTES_MAX
+from coordinator_client._shared.schemes import without_schemes
 from coordinator_client._shared.sizes import over_limit
 from coordinator_client._shared.tls import Tls, explain, is_distrust, is_unclear, secured
 from coordinator_client._sync.cleanup import Cleanup
@@ -103,7 +104,9 @@ class Connection:
         transport: str | None = None,
     ) -> None:
         self._transport = choose(transport)
-        self.endpoints = calls.parse_endpoints(endpoints)
+        self.endpoints, needs_tls = calls.parse_urls(endpoints)
+        if needs_tls and tls is None:
+            tls = Tls()
         self.login = Login(credentials or Credentials())
         self.timeout_s = validation.timeout(timeout_s)
         self._tls = tls
@@ -630,6 +633,15 @@ class Connection:
         message = f"{endpoint} belongs to another cluster"
         # If a write was applied, then not in the client's cluster.
         return CallFailed(Failure(Code.UNAVAILABLE, message, metadata={"applied": "no"}))
+
+    def address_of(self, endpoint: str) -> str:
+        """Returns host:port of one endpoint that the program names for a call; raises InvalidArgument."""
+        address, needs_tls = without_schemes(validation.text(endpoint, "endpoint"))
+        if needs_tls and self._tls is None:
+            raise errors.InvalidArgument(
+                f"endpoint {validation.shown(endpoint)} needs TLS, but the client was connected without it"
+            )
+        return calls.parse_endpoint(address)
 
     def call_endpoint(
         self,

@@ -6,7 +6,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import coordinator_client as api
-from coordinator_client._model import calls
 from coordinator_client._shared import lazy, validation
 from coordinator_client._sync.connection import Connection
 from coordinator_client._transport import io_sync as io
@@ -85,6 +84,6 @@ class Quotas(io.LoopBound):
         if endpoint is None:
             reply = self._connection.call(quotas.USAGE, request, safe=True, timeout_s=timeout_s)
         else:
-            address = calls.parse_endpoint(endpoint)
+            address = self._connection.address_of(endpoint)
             reply = self._connection.call_endpoint(address, quotas.USAGE, request, timeout_s)
         return tuple(map(quotas.usage_of, reply.users))

@@ -6,7 +6,7 @@ import os
 
 import click
 
-from coordinator_client._model.calls import parse_endpoints
+from coordinator_client._model.calls import parse_urls
 from coordinator_client._shared.contexts import FIELDS, FILES, NAME, ContextFile, find_context
 from coordinator_client.cli import arguments
 from coordinator_client.cli.options import complete_context, given_options, printer, shared_options
@@ -40,7 +40,7 @@ def set_context(name: str) -> None:
         raise InvalidArgument(
             "a context stores no password: give only the user, and use coordctl login"
         )
-    parse_endpoints(values["endpoints"])
+    parse_urls(values["endpoints"])
     stored.contexts[name] = {field: values[field] for field in FIELDS if values.get(field)}
     stored.save()
     _report("set", name)

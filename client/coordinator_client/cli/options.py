@@ -23,6 +23,7 @@ from coordinator_client._shared.contexts import (
     tls_of,
 )
 from coordinator_client._shared.printing import visible
+from coordinator_client._shared.schemes import without_schemes
 from coordinator_client._shared.standard_streams import drop_output
 from coordinator_client._shared.tls import NOT_CONNECTED, VARIABLES
 from coordinator_client._transport.credentials import PASSWORD_VARIABLE, USER_VARIABLE, has_password
@@ -150,6 +151,9 @@ class Options:
     user: str | None = None
     """NAME or NAME:PASSWORD."""
 
+    def __post_init__(self) -> None:
+        self.endpoints, self._needs_tls = without_schemes(self.endpoints)
+
     @property
     def credentials(self) -> tuple[str | None, str | None]:
         """The user and the password in --user; None if they are not there."""
@@ -158,8 +162,8 @@ class Options:
 
     @property
     def tls(self) -> Tls | None:
-        """The TLS settings from options and environment; None for connections without TLS."""
-        return tls_of(vars(self))
+        """The TLS settings from options, environment and `https://`; None for connections without TLS."""
+        return tls_of(vars(self)) or (Tls() if self._needs_tls else None)
 
     def connect(
         self, user: str | None = None, password: str | None = None, *, may_ask: bool = True
@@ -305,7 +309,7 @@ def shared_options(command: CommandT) -> CommandT:
             metavar="HOST:PORT,…",
             expose_value=False,
             callback=_remember,
-            help="Nodes to connect to, tried in this order.  "
+            help="Nodes to connect to, tried in this order. With https:// before one, all use TLS.  "
             f"[default: those of the context, ${ENDPOINTS_VARIABLE}, or {ENDPOINTS_DEFAULT}]",
         ),
         click.option(

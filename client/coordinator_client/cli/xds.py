@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from coordinator_client._model.calls import parse_endpoints
+from coordinator_client._model.calls import parse_urls
 from coordinator_client._shared.service_rules import label_fault
 from coordinator_client._shared.tls import Tls, secured
 from coordinator_client._shared.xds import (
@@ -51,10 +51,10 @@ def bootstrap(server: str | None, zone: str | None) -> None:
     given = options()
     if zone is not None and (fault := label_fault(zone)) is not None:
         raise InvalidArgument(f"--zone {fault}")
-    endpoints = parse_endpoints(given.endpoints if server is None else server)
+    endpoints, needs_tls = parse_urls(given.endpoints if server is None else server)
     if server is not None and len(endpoints) > 1:
         raise InvalidArgument(f"--server takes one address: {ONE_NAME}")
-    tls = given.tls
+    tls = given.tls or (Tls() if needs_tls else None)
     if tls and tls.server_name and server is None:
         raise InvalidArgument(
             "gRPC can't be told another name for the nodes' certificates: "

@@ -42,6 +42,7 @@ from coordinator.tools.setup.folders import (
 )
 from coordinator.tools.setup.settings_text import cluster_in, for_machine, with_cluster
 from coordinator_client._shared.contexts import ContextFile, find_context
+from coordinator_client._shared.schemes import without_schemes
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2
 
@@ -267,10 +268,13 @@ class Setup:
             return [Machine("", _host(each.peer_address)).address(CLIENT_PORT) for each in members]
 
         context, known = self._context(), {*endpoints(self._listed()), *endpoints(cluster)}
-        before = [each.strip() for each in context["endpoints"].split(",")]
+        listed, needs_tls = without_schemes(context["endpoints"])
+        before = [each.strip() for each in listed.split(",")]
         after = ",".join([*endpoints(cluster), *(each for each in before if each not in known)])
         if known.isdisjoint(before) or set(before) == set(after.split(",")):
             return
+        if needs_tls:
+            after = ",".join(f"https://{each}" for each in after.split(","))
         try:
             own, stored = find_context(str(self._admin.absolute())), ContextFile()
             copies = [

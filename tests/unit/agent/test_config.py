@@ -110,6 +110,8 @@ def test_errors_name_the_file_and_the_line(tmp_path, name, content, message):
         (["-retry-join=127.0.0.1"], 0, "Services: api web\n"),
         ([], 2, "--nodes"),
         (["--nodes", "192.0.2.1"], 2, "unencrypted"),
+        (["--nodes", "http://127.0.0.1", "-hcl", "verify_outgoing = true"], 2, "needs ca_file"),
+        (["--nodes", "https://127.0.0.1:8500", "-hcl", "verify_outgoing = true"], 0, "Services"),
         (["--nodes", "127.0.0.1", "-hcl", "verify_outgoing = true"], 2, "needs ca_file"),
         (["--nodes", "127.0.0.1", "-client", "{{ GetIP }}"], 2, "`GetIP` is not supported"),
         (["--nodes", "127.0.0.1", "-hcl", 'ca_file = "none.pem"'], 2, "can't read none.pem"),

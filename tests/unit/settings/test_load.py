@@ -68,6 +68,7 @@ def test_a_flag_wins_over_the_environment_over_the_file(tmp_path: Path) -> None:
         ({"cluster": "n1=127.0.0.1:1,n2=127.0.0.1:1"}, "address occurs twice"),
         ({"cluster": "n1=127.0.0.1:x"}, "port"),
         ({"join": "127.0.0.1"}, "host:port"),
+        ({"join": "h:1,https://h:2"}, "https:// needs tls_cert_file"),
         ({"join": ",".join(f"h:{i}" for i in range(1, 66))}, "more than 64"),
         ({"join": "h:1", "cluster": "n1=h:1"}, "exclude each other"),
         ({"dns_address": "10.1.2.3:53"}, "--dns-allow-remote"),
@@ -250,6 +251,7 @@ def test_addresses_to_join() -> None:
     for given in (" h:1, h:2,,h:1", ["h:1", "h:2"]):
         assert load({"join": given}, {}).join == ("h:1", "h:2")
     assert load({"join": ""}, {}).join == ()
+    assert load({"join": "http://h:1/"}, {}).join_addresses == ("h:1",)
     for wrong in (7, ["h:1", 7], {"h": 1}):
         with pytest.raises(ConfigError, match="join must be"):
             load({"join": wrong}, {})
