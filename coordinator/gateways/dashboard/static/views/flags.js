@@ -133,7 +133,12 @@ export class FlagsView extends SplitView {
       const remark = overwrites
         ? "Somebody has changed the rule meanwhile. This replaces that change."
         : "";
-      const groups = await confirmDefinition(this.item, { targeting: rule }, "Change the rule?", remark);
+      const groups = await confirmDefinition(
+        this.item,
+        { targeting: rule },
+        "Change the rule?",
+        remark,
+      );
       if (!groups) return;
       await this.#change(
         name,
@@ -143,7 +148,10 @@ export class FlagsView extends SplitView {
       );
       close();
     };
-    this.editor = new RuleEditor({ ...this.item.definition, targeting: this.item.rule }, { draw: this.draw, save, close });
+    this.editor = new RuleEditor(
+      { ...this.item.definition, targeting: this.item.rule },
+      { draw: this.draw, save, close },
+    );
     this.draw();
   }
 
