@@ -18,6 +18,7 @@ from coordinator.server.gateways import GATEWAYS, SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.load import all_settings, load
 from coordinator.version import BUILD
+from coordinator_client._shared.habits import KnowsHabits
 from coordinator_client._shared.printing import visible
 from coordinator_client._shared.quick_imports import quick_imports
 from coordinator_client._shared.standard_streams import drop_output, open_missing
@@ -59,7 +60,7 @@ COMMANDS = {
 """Commands that are imported when they are used, because most of them take long to import."""
 
 
-class Program(click.Group):
+class Program(KnowsHabits):
     """The command group. It prints errors as one line, and exits with the matching code."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from coordinator.agent.known_settings import flags
+from coordinator_client._shared.habits import for_flag
 from coordinator_client._shared.quick_imports import quick_imports
 
 _UNUSED = ("colorama", "cryptography", "greenlet", "rich")
@@ -62,8 +63,7 @@ def _settings_in(given: dict[str, Any]) -> dict[str, Any]:
             elif kind is list:
                 value = list(value)
             place = found.setdefault(block, {}) if block else found
-            # Two flags stand for `server`.
-            place[name] = place.get(name) or value
+            place[name] = value
     return found
 
 
@@ -99,6 +99,9 @@ def agent(nodes: str, ttl: float, insecure: bool, validate: bool, **given: Any) 
     SIGHUP reloads the files. docs/clients/consul-agent.md describes it. docs/reference/agent-settings.md lists
     Consul's further flags.
     """
+    for flag in ("dev", "server"):
+        if given[flag]:
+            raise click.UsageError(str(for_flag(flag, ["agent"])))
     settings, paths = _settings_in(given), [*given["config_dir"], *given["config_file"]]
     with quick_imports(without=_UNUSED):
         from coordinator.agent import assembly, files

@@ -69,7 +69,7 @@ GROUPS = (
           "unlike Consul's, the agent does not leave at a signal by default"),
     Group(HONOURED, "auto_reload_config check_update_interval discard_check_output log_level log_json", ""),
 
-    Group(REFUSED, "server", "this is the file of a server: run `coordinator serve` there"),
+    Group(REFUSED, "server", "an agent is no server: run `coordinator serve` instead"),
     Group(REFUSED, "ports.https", "the agent serves only HTTP, to the programs on its host"),
     Group(REFUSED, "auto_encrypt.tls auto_config.enabled",
           "give the agent a certificate from `coordinator certs` instead"),

@@ -27,6 +27,7 @@ def generate() -> dict[str, list[str]]:
         "agent-settings.md": [*agent_settings.describe()],
         "coordctl.md": [*commands.describe_coordctl()],
         "coordinator.md": [*commands.describe_coordinator()],
+        "counterparts.md": [*commands.describe_counterparts()],
         "http-api.md": [*http_api.describe(description)],
         "metrics.md": [*metrics.describe(figures)],
         **python_api.describe(),

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import click
 
 from coordinator.cli import main
+from coordinator_client._shared.habits import TABLE
 from coordinator_client.cli.commands import root
 from scripts.reference.markdown import inline, listing, paragraphs, table
 
@@ -20,6 +21,19 @@ def describe_coordctl() -> Iterator[str]:
 def describe_coordinator() -> Iterator[str]:
     """Yields the paragraphs about the server's command."""
     return _describe_program(main, "coordinator")
+
+
+def describe_counterparts() -> Iterator[str]:
+    """Yields the paragraphs about the commands and flags of other programs."""
+    for program, rows in TABLE.items():
+        yield f"## {program}"
+        yield table(
+            ("command or flag", "counterpart"),
+            (
+                (", ".join(f"`{each}`" for each in typed.split(", ")), counterpart)
+                for typed, counterpart in rows.items()
+            ),
+        )
 
 
 def _describe_program(program: click.Group, name: str) -> Iterator[str]:

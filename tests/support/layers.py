@@ -178,7 +178,7 @@ PACKAGES = {
         "coordinator_client._shared.webhook_keys",
     ),
     "features.dead_services": allow(
-        f"access.changes api.render audit gateways.rest.services {GATEWAY}",
+        f"access.changes api.render audit gateways.rest.service_names gateways.rest.services {GATEWAY}",
         "msgspec prometheus_client structlog coordinator_client.pb",
     ),
     "features.doctor": allow(
@@ -346,6 +346,8 @@ CLIENT_PACKAGES = {
         f"coordinator_client._shared.validation {BUDGET}",
         "mmh3 msgspec",
     ),
+    # Only the two commands import it.
+    "_shared.habits": allow("", "click"),
     "_shared.http2": allow("coordinator_client._shared.http2", "hpack msgspec"),
     "_model.values": allow(
         "coordinator_client._model.records coordinator_client._names coordinator_client._shared.lazy "

@@ -11,6 +11,7 @@ import click
 from click.shell_completion import add_completion_class
 
 from coordinator_client._shared.commit import with_commit
+from coordinator_client._shared.habits import KnowsHabits
 from coordinator_client._version import __version__
 from coordinator_client.cli.completion import Bash
 from coordinator_client.cli.options import ErrorExits, prefer_own, shared_options
@@ -117,7 +118,7 @@ class _Commands(UserDict[str, Any]):
         return self.data[name]
 
 
-class _ByTask(ErrorExits):
+class _ByTask(KnowsHabits, ErrorExits):
     """Lists the commands by task in the help."""
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -72,7 +72,7 @@ def test_hcl(tmp_path, content):
         ("a_hcl", '\nports {\nhttp = "x"\n}', "line 3: Expected `int`"),
         ("a_hcl", "\nverify_outgoing = 1", "line 2: Expected `bool`"),
         ("a_hcl", "\nacl { defaut_policy = 1 }", "line 2: acl.defaut_policy is no setting"),
-        ("a_hcl", "\nserver = true", "line 2: server: this is the file of a server"),
+        ("a_hcl", "\nserver = true", "line 2: server: an agent is no server"),
         ("a_hcl", "ports {\nhttps = 8501 }", "line 2: ports.https"),
         ("a_hcl", 'acl {\ndown_policy = "allow" }', "line 2: only deny"),
         ("a_hcl", 'acl { tokens {\nagent = "a\\n" } }', "line 2: a token has a line break"),

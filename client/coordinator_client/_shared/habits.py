@@ -1,0 +1,261 @@
+"""Answers a command or flag of `etcdctl` or `consul` with its counterpart, for `coordctl` and `coordinator`.
+
+docs/reference/counterparts.md is generated from the table.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
+from typing import Any, NamedTuple
+
+import click
+
+NONE = "none: "
+"""How the text begins for what has no counterpart."""
+
+# fmt: off
+TABLE: dict[str, dict[str, str]] = {
+    "etcdctl": {
+        "put, set, update": "`coordctl put KEY VALUE`",
+        "get": "`coordctl get KEY`",
+        "ls": "`coordctl ls PATH`",
+        "del, rm": "`coordctl del KEY`",
+        "rmdir": "`coordctl del PATH --prefix`",
+        "mkdir, setdir, updatedir": "none: a folder exists while it has keys",
+        "txn, mk": "`coordctl txn FILE`",
+        "watch, exec-watch": "`coordctl watch KEY`",
+        "lock, elect": "`coordctl lock NAME -- COMMAND`",
+        "lease": "`coordctl session`",
+        "lease grant": "`coordctl session open --ttl SECONDS`",
+        "lease keep-alive": "`coordctl session open --keep`",
+        "lease list, lease timetolive": "`coordctl session list`",
+        "lease revoke": "`coordctl session close ID`",
+        "endpoint, endpoint status, alarm, alarm list": "`coordctl status`",
+        "endpoint health, cluster-health, check": "`coordctl doctor`",
+        "endpoint hashkv": "`coordctl status --digest`",
+        "alarm disarm": "none: the cluster's own alarms end with their cause, and `etcdctl` itself ends the others",
+        "compaction, compact, defrag": "none: the nodes compact their history and files by themselves",
+        "member": "`coordctl member`",
+        "member update": "`coordctl member update-address MEMBER PEER_ADDRESS`",
+        "move-leader": "`coordctl move-leader TARGET`",
+        "snapshot, backup": "`coordctl snapshot save FILE`",
+        "snapshot restore": "`coordinator restore FILE`",
+        "snapshot status": "`coordinator inspect FILE`",
+        "make-mirror": "`coordctl cp FROM TO --to-endpoints HOST:PORT`, or `coordinator export-etcd`",
+        "migrate": "`coordinator import-etcd`",
+        "downgrade": "`coordinator serve --hold-format` during an upgrade, which keeps the way back open",
+        "auth": "`coordctl auth`",
+        "user": "`coordctl user`",
+        "user grant-role": "`coordctl user grant NAME ROLE`",
+        "user revoke-role": "`coordctl user revoke NAME ROLE`",
+        "role": "`coordctl role`",
+        "role grant-permission": "`coordctl role grant NAME ACCESS KEY`",
+        "role revoke-permission": "`coordctl role revoke NAME ACCESS KEY`",
+        "version": "`coordctl --version` or `coordinator --version`",
+        "help": "`coordctl --help` or `coordinator --help`",
+        "completion": "`_COORDCTL_COMPLETE=bash_source coordctl`, or `zsh_source` or `fish_source`",
+        "put --lease": "`coordctl put --session ID`, or `coordctl put --ttl SECONDS`",
+        "put --ignore-lease, put --ignore-value": "none: give the value and the session again",
+        "--prev-kv": "`coordctl put --prev`, `coordctl del --prev` or `coordctl watch --prev`",
+        "--rev": "`coordctl get --revision NUMBER` or `coordctl watch --revision NUMBER`",
+        "get --consistency": "`coordctl get --local`, for a read that may be stale",
+        "get --print-value-only": "`coordctl get KEY`, which prints only the value",
+        "get --count-only": "`coordctl du PREFIX`",
+        "get --from-key": "`coordctl get PREFIX --prefix --after KEY`",
+        "get --order, get --sort-by": "none: keys are listed in ascending order",
+        "del --from-key": "`coordctl del PREFIX --prefix`",
+        "role --from-key": "`coordctl role grant --range-end KEY`",
+        "watch --progress-notify": "none: a watch prints only changes",
+        "--interactive, -i": "none: `coordctl txn -` reads standard input, and a terminal is asked for passwords",
+        "user --new-user-password": "`coordctl user add NAME --password-file FILE`",
+        "member --peer-urls": "`coordctl member add NAME PEER_ADDRESS`",
+        "member --learner": "`coordctl member add NAME PEER_ADDRESS`, which always adds a learner",
+        "--cluster": "`coordctl status`, which asks all members",
+        "--write-out, -w, --hex": "`coordctl --output json`",
+        "--command-timeout, --dial-timeout": "`coordctl --timeout SECONDS`",
+        "--password": "`coordctl --user NAME:PASSWORD`",
+        "--discovery-srv, --discovery-srv-name, -d, --insecure-discovery": "`coordctl --endpoints HOST:PORT`",
+        "--insecure-transport, --insecure-skip-tls-verify":
+            "`coordctl --cacert FILE --server-name NAME` for TLS, where certificates are always verified",
+        "--keepalive-time, --keepalive-timeout": "none: the client checks its connections by itself",
+        "--debug": "`coordctl doctor`",
+    },
+    "etcd": {
+        "--listen-client-urls": "`coordinator serve --client-address HOST:PORT`",
+        "--listen-peer-urls": "`coordinator serve --peer-address HOST:PORT`",
+        "--advertise-client-urls": "`coordinator serve --advertised-client-address HOST:PORT`",
+        "--initial-advertise-peer-urls": "`coordinator serve --advertised-peer-address HOST:PORT`",
+        "--initial-cluster": "`coordinator serve --cluster MEMBERS`",
+        "--initial-cluster-state": "`coordinator serve --join HOST:PORT`, for a cluster that exists",
+        "--initial-cluster-token": "`coordinator serve --cluster-token TEXT`",
+    },
+    "consul": {
+        "kv": "`coordctl put`, `coordctl get`, `coordctl ls` and `coordctl del`",
+        "kv put": "`coordctl put KEY VALUE`",
+        "kv get": "`coordctl get KEY`",
+        "kv delete": "`coordctl del KEY`",
+        "kv export": "`coordctl export PREFIX FILE`",
+        "kv import": "`coordctl import FILE`",
+        "catalog, catalog services, services": "`coordctl services`",
+        "catalog nodes": "`coordctl machine list`",
+        "services register": "`coordctl register NAME --address HOST --port PORT`",
+        "services deregister": "`coordctl deregister SERVICE INSTANCE`",
+        "maint": "`coordctl maintenance SERVICE INSTANCE`, or `coordctl machine drain MACHINE`",
+        "event": "`coordctl publish CHANNEL MESSAGE`",
+        "agent": "`coordinator agent` on a host, or `coordinator serve` for a server",
+        "validate": "`coordinator agent --validate`",
+        "reload": "the signal SIGHUP to `coordinator agent`",
+        "members, operator, operator raft list-peers": "`coordctl members`",
+        "join": "`coordctl member add NAME PEER_ADDRESS`, and then `coordinator serve --join HOST:PORT`",
+        "leave, force-leave, operator raft remove-peer": "`coordctl member remove MEMBER`",
+        "operator raft transfer-leader": "`coordctl move-leader TARGET`",
+        "operator usage": "`coordctl top`",
+        "info": "`coordctl status`",
+        "debug, troubleshoot, operator autopilot": "`coordctl doctor`",
+        "monitor": "the standard error of a node, or `coordinator cluster logs N` for a local cluster",
+        "snapshot inspect, snapshot decode": "`coordinator inspect FILE`",
+        "acl, acl policy, acl role": "`coordctl role`",
+        "acl bootstrap": "`coordctl user add root`, and then `coordctl auth enable`",
+        "acl token": "`coordctl token`",
+        "login": "`coordctl login NAME`",
+        "logout": "`coordctl logout`",
+        "tls, keygen, keyring": "`coordinator certs`",
+        "tls ca": "`coordinator certs ca DIR`",
+        "tls cert": "`coordinator certs node DIR NAME HOST`, or `coordinator certs user DIR NAME`",
+        "connect, intention, resource, config read, config write, config delete":
+            "none: there is no service mesh; `coordctl config` is for the settings of applications",
+        "catalog datacenters, peering, rtt": "none: a cluster is one datacenter",
+        "exec": "none: nodes and agents run no commands for others",
+        "agent -dev": "`coordinator serve` for one node, or `coordinator cluster start` for three",
+        "agent -server": "`coordinator serve`",
+        "serve -dev, serve -server, serve -bootstrap, serve -ui":
+            "`coordinator serve`, which is a cluster of one with a dashboard",
+        "serve -bootstrap-expect, serve -retry-join": "`coordinator serve --cluster MEMBERS`",
+        "serve -bind, serve -client": "`coordinator serve --peer-address HOST:PORT --client-address HOST:PORT`",
+        "-recurse": "`coordctl get PREFIX --prefix` or `coordctl del PREFIX --prefix`",
+        "get -keys, get -separator": "`coordctl ls PATH`",
+        "-detailed, -format, get -base64": "`coordctl --output json`",
+        "put -base64": "`coordctl put KEY -`, which reads any bytes from standard input",
+        "-cas, -modify-index": "`coordctl txn FILE`",
+        "put -acquire, put -release": "`coordctl lock NAME -- COMMAND`",
+        "put -flags": "none: `consul` itself sets the flags of a key",
+        "lock -try": "`coordctl lock --timeout SECONDS`",
+        "lock -n": "none: the Python client has semaphores",
+        "lock -child-exit-code, lock -pass-stdin, lock -shell, lock -name, lock -monitor-retry, lock -verbose":
+            "`coordctl lock NAME -- COMMAND`, which passes on input and exit code, and uses no shell",
+        "watch -type, watch -key, watch -prefix, watch -shell":
+            "`coordctl watch KEY`, `coordctl watch PREFIX --prefix` or `coordctl services NAME --watch`",
+        "watch -service, watch -passingonly, watch -state, watch -tag": "`coordctl services NAME --watch`",
+        "watch -name": "`coordctl subscribe CHANNEL`",
+        "register -name": "`coordctl register NAME`",
+        "register -meta": "`coordctl register --metadata NAME=VALUE`",
+        "-reason": "`coordctl maintenance --note TEXT`",
+        "-disable": "`coordctl maintenance --off`",
+        "services -node": "`coordctl machine show MACHINE`",
+        "services -tags, services -node-meta": "`coordctl services NAME --output json`",
+        "members -status": "`coordctl status`",
+        "-http-addr": "`coordctl --endpoints HOST:PORT`",
+        "-token, -token-file": "`coordctl --user NAME` or `coordctl login NAME`, with a password",
+        "-ca-file, -ca-path": "`coordctl --cacert FILE`",
+        "-client-cert, -client-key": "`coordctl --cert FILE --key FILE`",
+        "-tls-server-name": "`coordctl --server-name NAME`",
+        "-stale": "`coordctl get --local`",
+        "-datacenter, -wan": "`coordctl --context NAME`, which chooses a cluster",
+        "-namespace, -partition, -segment": "none: teams have prefixes and roles instead",
+    },
+}
+"""By program: what is typed there, and what to use here. A flag counts in the command before it, or in all."""
+# fmt: on
+
+
+class Habit(NamedTuple):
+    """One command or flag of the table."""
+
+    program: str
+    command: tuple[str, ...]
+    flag: str
+    counterpart: str
+
+    def __str__(self) -> str:
+        typed = " ".join(filter(None, (*self.command, self.flag)))
+        if self.counterpart.startswith(NONE):
+            why = self.counterpart.removeprefix(NONE)
+            return f"{self.program}'s `{typed}` has no counterpart: {why}."
+        return f"Instead of {self.program}'s `{typed}`, use {self.counterpart}."
+
+
+def habits() -> Iterator[Habit]:
+    """Yields all commands and flags of the table."""
+    for program, rows in TABLE.items():
+        for typed, counterpart in rows.items():
+            for words in map(str.split, typed.split(", ")):
+                flag = words.pop() if words[-1].startswith("-") else ""
+                yield Habit(program, tuple(words), flag, counterpart)
+
+
+def for_flag(flag: str, words: Sequence[str]) -> Habit | None:
+    """Returns the row for a flag among these words. As in Consul, it may have one dash or two."""
+    found = (
+        each
+        for each in habits()
+        if each.flag and each.flag.lstrip("-") == flag.lstrip("-") and set(each.command) <= {*words}
+    )
+    return next(found, None)
+
+
+def _for_command(words: Sequence[str], known: int) -> Habit | None:
+    """Returns the longest command with which the words begin, if it is longer than the `known` ones."""
+    found = (
+        each
+        for each in habits()
+        if not each.flag
+        and known < len(each.command)
+        and each.command == (*words[: len(each.command)],)
+    )
+    return max(found, key=lambda each: len(each.command), default=None)
+
+
+def _options_of(context: click.Context) -> set[str]:
+    return {name for each in context.command.get_params(context) for name in each.opts}
+
+
+def _answers(error: click.UsageError, failed: click.Context, arguments: Sequence[str]) -> list[str]:
+    """Returns a sentence for the command and for each flag that belongs to another program."""
+    root, words = failed.find_root(), list(takewhile(lambda word: word != "--", arguments))
+    while words and words[0].partition("=")[0] in _options_of(root):
+        del words[: 1 if "=" in words[0] else 2]
+    command = _for_command(words, len(failed.command_path.split()) - len(root.command_path.split()))
+    found = [str(command)] if command else []
+    if command or isinstance(error.__cause__ or error, click.NoSuchOption):
+        own = _options_of(failed)
+        for flag in (word.partition("=")[0] for word in words if word.startswith("-")):
+            if flag not in own and (habit := for_flag(flag, words)):
+                found.append(str(habit))
+            elif f"-{flag}" in own:
+                found.append(f"Instead of `{flag}`, use `-{flag}`.")
+    return list(dict.fromkeys(found))
+
+
+class KnowsHabits(click.Group):
+    """A program that answers with the table, where click would suggest whatever is spelled alike."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        ctx.meta[__name__] = tuple(args)
+        with _answering(ctx):
+            return super().parse_args(ctx, args)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        with _answering(ctx):
+            return super().invoke(ctx)
+
+
+@contextlib.contextmanager
+def _answering(root: click.Context) -> Iterator[None]:
+    try:
+        yield
+    except click.UsageError as error:
+        if found := _answers(error, error.ctx or root, root.meta[__name__]):
+            raise click.UsageError("\n".join(found), error.ctx) from error
+        raise
