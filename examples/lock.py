@@ -14,7 +14,7 @@ It prints
 import os
 
 import coordinator_client
-from coordinator_client import DeadlineExceeded, FenceStale
+from coordinator_client import FenceStale
 
 ENDPOINTS = os.environ.get("COORDINATOR_ENDPOINTS", "127.0.0.1:2379")
 REPORT = "/reports/today"
@@ -27,9 +27,7 @@ def main() -> None:
         print("first has the lock")
         # Everything that a program needs to write as the first holder.
         holder, fence = first.key, first.fence
-        try:
-            second.acquire(timeout_s=0.2)
-        except DeadlineExceeded:
+        if not second.try_acquire():
             print("second can't get it")
         first.release()
 

@@ -17,6 +17,7 @@ CoordinatorError
 ├── Unavailable               no node could serve the request in time; nothing was changed
 │   └── TlsMismatch           encryption or certificates of program and nodes do not match
 ├── DeadlineExceeded          the timeout has passed; nothing was changed; also a TimeoutError
+│   └── LockTaken             others still hold the lock or all permits, or lead
 ├── ReplyTooLarge             the request was applied, but its reply is too large to be sent
 ├── PartlyDeleted             a delete in parts failed after some of them; has the number of deleted keys
 ├── OutcomeUnknown            a write may have been applied, or may still be
@@ -154,6 +155,10 @@ class TlsMismatch(Unavailable):
 
 class DeadlineExceeded(CoordinatorError, TimeoutError):
     """The timeout of the call has passed. A write never ends with this (see OutcomeUnknown)."""
+
+
+class LockTaken(DeadlineExceeded):
+    """The time to wait for a lock, a permit or a leadership is over, and the cluster has answered that it is taken."""
 
 
 class ReplyTooLarge(CoordinatorError):

@@ -26,6 +26,27 @@ def of_transport(name: str, module: str, old: str, new: str, tests: str) -> Muta
 
 MUTATIONS = [
     of_client(
+        "https-is-never-plain-text",
+        "_async/connection",
+        "if needs_tls and tls is None:",
+        "if False:",
+        "tests/unit/client/connection/test_urls.py",
+    ),
+    of_client(
+        "a-ttl-closes-no-session-that-has-keys",
+        "_async/expiring",
+        " and not found.session.key_count:",
+        ":",
+        "tests/unit/client/keys/test_expiring.py",
+    ),
+    of_client(
+        "a-lock-is-not-taken-because-no-node-answers",
+        "_async/lock",
+        "taken=watch.served or watch.lost_at_s is None",
+        "taken=True",
+        "tests/unit/client/recipes/test_try_lock.py",
+    ),
+    of_client(
         "leaving-a-node-is-no-crash",
         "_async/keepalive",
         "stream.finish()",

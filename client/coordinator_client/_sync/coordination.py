@@ -53,7 +53,7 @@ class Coordination(KeySpace):
         `ttl_s`: how many seconds the holder keeps it without a keep-alive; `disconnect_grace_s`: after its connection
         broke. `reentrant`: the task or thread that holds it may acquire it again. `owner`: describes the holder for
         people, by default by its host and process. `on_lost`: called once, in the background, with a lock that is lost.
-        `timeout_s`: how long entering the block waits before it raises DeadlineExceeded, and the default of `acquire`.
+        `timeout_s`: how long entering the block waits before it raises LockTaken, and the default of `acquire`.
         """
         queue = self._queue(
             lock_rules.LOCK,

@@ -63,7 +63,7 @@ def lock(
     if wait_s is not None:
         validation.wait(wait_s, "--timeout")
     with dying_of_signal(), options().connect() as client:
-        wanted = client.lock(name, ttl=ttl)
+        wanted = client.lock(name, ttl_s=ttl)
         try:
             with raising_on_signal():
                 _acquire(wanted, name, wait_s)
@@ -98,6 +98,8 @@ def _acquire(wanted: Lock, name: str, wait_s: float | None) -> None:
         try:
             wanted.acquire(left_s)
             return
+        except errors.LockTaken:
+            raise
         except errors.SessionLost as error:
             warn(f"{error}; waiting for lock {name} again")
             queued = True
@@ -107,4 +109,6 @@ def _acquire(wanted: Lock, name: str, wait_s: float | None) -> None:
         time.sleep(pauses.next_s())
         if wait_s is not None:
             left_s = max(0.0, began_s + wait_s - time.monotonic())
-    raise errors.DeadlineExceeded(f"/locks/{name}: not acquired within {wait_s} s")
+    raise errors.DeadlineExceeded(
+        f"/locks/{name}: not acquired within {wait_s} s: no node answered in time"
+    )

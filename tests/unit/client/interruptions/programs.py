@@ -96,6 +96,15 @@ async def busy_lock(g):
         await g.client.lock(g.name, ttl=TTL_S).acquire(0)
 
 
+@row(hold_lock)
+async def tried_lock(g):
+    lock = g.client.lock(g.name, ttl_s=TTL_S)
+    try:
+        await lock.try_acquire()
+    finally:
+        await lock.release()
+
+
 @row()
 async def reentrant_lock(g):
     lock = g.client.lock(g.name, ttl=TTL_S, reentrant=True)
