@@ -407,7 +407,9 @@ def consul_routes(monkeypatch):
     """The routes that the gateway registers."""
     routes, router = [], consul.Router
     monkeypatch.setattr(
-        consul, "Router", lambda frame, given: routes.extend(given) or router(frame, given)
+        consul,
+        "Router",
+        lambda frame, given, *rest: routes.extend(given) or router(frame, given, *rest),
     )
     return routes
 

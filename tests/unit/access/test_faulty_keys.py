@@ -341,7 +341,9 @@ async def test_readers_survive_what_users_store(run, monkeypatch):
     print(f"SEED={seed}")
     chance, routes, router = random.Random(seed), [], consul.Router
     monkeypatch.setattr(
-        consul, "Router", lambda frame, given: routes.extend(given) or router(frame, given)
+        consul,
+        "Router",
+        lambda frame, given, *rest: routes.extend(given) or router(frame, given, *rest),
     )
     with capture_logs([format_exc_info]) as logged, without_errors(logged):
         async with sharing() as teams:
