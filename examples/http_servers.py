@@ -29,7 +29,7 @@ CALLERS = 2
 
 
 def serve(id: str) -> None:
-    """Runs one server. It drains and ends when its standard input is closed."""
+    """Runs one server. It drains and ends on SIGTERM, or when its standard input is closed."""
 
     class Who(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -41,16 +41,14 @@ def serve(id: str) -> None:
         def log_message(self, *args: object) -> None:
             pass
 
-    with (
-        ThreadingHTTPServer(("127.0.0.1", 0), Who) as server,
-        coordinator_client.connect(ENDPOINTS) as client,
-    ):
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+    coordinator_client.drain_on_sigterm()
+    server = ThreadingHTTPServer(("127.0.0.1", 0), Who)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    with coordinator_client.connect(ENDPOINTS) as client:
         port = server.server_port
         # `drain_s=1`: for a second after it starts to drain, it still answers callers that have not noticed this yet.
         with client.register(SERVICE, "127.0.0.1", port, id=id, drain_s=1, disconnect_grace_s=0.2):
             sys.stdin.read()
-        server.shutdown()
 
 
 class Callers:
@@ -120,7 +118,8 @@ def main() -> None:
                 print("api-1 was killed")
                 callers.show("api-2", "api-3")
 
-                servers["api-2"].communicate()
+                servers["api-2"].terminate()
+                servers["api-2"].wait()
                 print("api-2 drained and ended")
                 callers.show("api-3")
     finally:

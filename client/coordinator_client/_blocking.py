@@ -47,6 +47,7 @@ if typing.TYPE_CHECKING:
     from coordinator_client._model.values import User as User
     from coordinator_client._model.webhooks import Webhook as Webhook
     from coordinator_client._model.webhooks import WebhookDelivery as WebhookDelivery
+    from coordinator_client._process.sigterm import drain_on_sigterm as drain_on_sigterm
     from coordinator_client._recipes.leaders import Leader as Leader
     from coordinator_client._recipes.queue_items import QueueItem as QueueItem
     from coordinator_client._recipes.topic_messages import TopicMessage as TopicMessage

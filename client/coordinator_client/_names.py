@@ -38,6 +38,7 @@ def homes(client: str, channel: str) -> dict[str, str]:
         "_model.records": RECORDS,
         "_model.values": VALUES,
         "_model.webhooks": "Webhook WebhookDelivery",
+        "_process.sigterm": "drain_on_sigterm",
         "_recipes.leaders": "Leader",
         "_recipes.queue_items": "QueueItem",
         "_recipes.topic_messages": "TopicMessage",

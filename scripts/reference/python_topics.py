@@ -19,7 +19,7 @@ TOPICS: dict[str, dict[str, str]] = {
             Client.session Session Client.sessions Client.get_session Client.close_session SessionRecord""",
     },
     "python-services.md": {
-        "Registration": "Client.register Registration",
+        "Registration": "Client.register Registration drain_on_sigterm",
         "Discovery": """
             Client.discover ServiceView Client.discover_all ServicesView Client.instances Client.services
             Instance InstanceState Changes Change ChangeType""",

@@ -25,7 +25,7 @@ from coordinator_client._model.compares import Compare, Key, selector
 from coordinator_client._model.operations import Delete, Get, Put
 from coordinator_client._model.values import Cause, Event, KeyValue
 from coordinator_client._model.watch_cursor import WatchSpec
-from coordinator_client._process import forks, uwsgi
+from coordinator_client._process import forks, sigterm, uwsgi
 from coordinator_client._services.instances import (
     CheckResult,
     Instance,
@@ -252,6 +252,7 @@ class Registration(Opening):
                     self._first_attempt_done.set()
                 if self._refusal is not None:
                     raise self._refusal
+        sigterm.track(self)
         return self
 
     async def _undo_open(self) -> None:

@@ -1,0 +1,240 @@
+"""Drains the registrations of a program on SIGTERM, and then ends the program, if it has asked for that.
+
+The signal handler only starts a thread, so the interrupted code, which may be the program's server, goes on. That
+thread drains and deregisters, and then sends SIGTERM again: only a handler can end what the main thread is doing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import inspect
+import logging
+import os
+import signal
+import sys
+import threading
+import time
+import weakref
+from collections.abc import Callable, Iterator
+from types import FrameType
+from typing import TYPE_CHECKING, Any, Protocol
+
+from coordinator_client import errors
+from coordinator_client._process import forks, signals
+from coordinator_client._shared import validation
+
+if TYPE_CHECKING:
+    import asyncio
+
+_log = logging.getLogger("coordinator_client")
+
+ANSWER_TIMEOUT_S = 1.5
+"""How long the cluster may take to confirm the drain, and then the deregistration."""
+POLL_S = 0.02
+
+Handler = Callable[[int, FrameType | None], object]
+
+
+class Drainable(Protocol):
+    """A registration of the blocking or of the asyncio client."""
+
+    _drain_s: float
+
+    @property
+    def _stop(self) -> Any:
+        """The flag that is set once it is closed, or belongs to a parent process."""
+
+    def set_state(self, status: str) -> Any: ...
+    def _deregister(self, timeout_s: float | None) -> Any: ...
+
+
+_registrations: weakref.WeakKeyDictionary[Drainable, asyncio.AbstractEventLoop | None] = (
+    weakref.WeakKeyDictionary()
+)
+"""The registrations that were opened, each with its event loop if it is one of the asyncio client."""
+
+
+def track(registration: Drainable) -> None:
+    """Records a registration that was just opened."""
+    awaited = inspect.iscoroutinefunction(registration.set_state)
+    _registrations[registration] = _running_loop() if awaited else None
+
+
+def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> None:
+    """Makes SIGTERM drain all registrations of this process, deregister them, and end the program with status 0.
+
+    Call it once in the main thread; with asyncio, in the main coroutine and without `await`. The program runs on during
+    the drain, and a second SIGTERM cuts the drain short. Then `SystemExit` is raised in the main thread, or the task
+    that made this call is cancelled, so `finally` clauses and `with` blocks run. If SIGTERM already had a handler, that
+    is called instead, and has to end the program. docs/guides/deploy-a-service.md is the guide.
+
+    `drain_s`: how many seconds to drain registrations that have no `drain_s` of their own. All are deregistered
+    together, after the longest time. `exit_timeout_s`: how many seconds the program then has to end, before it is ended
+    with status 1. Raises NotUsableHere in any other thread than the main one.
+    """
+    validation.wait(drain_s, "drain_s")
+    validation.wait(exit_timeout_s, "exit_timeout_s")
+    if threading.current_thread() is not threading.main_thread():
+        raise errors.NotUsableHere(
+            "Python handles signals only in the main thread: call drain_on_sigterm there; it also drains the "
+            "registrations of other threads"
+        )
+    of_loop = _take_handler_of_loop()
+    earlier = signal.getsignal(signal.SIGTERM)
+    if isinstance(earlier, _Shutdown):
+        earlier = earlier.earlier
+    signal.signal(signal.SIGTERM, _Shutdown(drain_s, exit_timeout_s, of_loop or earlier))
+    _block_during_forks()
+
+
+@functools.cache
+def _block_during_forks() -> None:
+    """Makes SIGTERM wait until a new child has its handler back, because Python drops what a child catches before."""
+    masks = threading.local()
+
+    def block() -> None:
+        masks.before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+
+    def restore() -> None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, masks.before)
+
+    if hasattr(os, "register_at_fork"):
+        # A child runs the hook of `forks` first, as that is older.
+        os.register_at_fork(before=block, after_in_parent=restore, after_in_child=restore)
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    # Most blocking programs never load asyncio.
+    find = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
+    return None if find is None else find()
+
+
+def _take_handler_of_loop() -> Handler | None:
+    """Removes and returns the handler of `loop.add_signal_handler`, which the loop would call before the drain."""
+    loop = _running_loop()
+    if loop is None or sys.platform == "win32":
+        return None
+    handle = getattr(loop, "_signal_handlers", {}).get(signal.SIGTERM)
+    if loop.remove_signal_handler(signal.SIGTERM) and handle is None:
+        _log.warning(
+            "drain_on_sigterm replaces the event loop's handler for SIGTERM, which this kind of loop does not reveal; "
+            "to keep a handler, install it with signal.signal"
+        )
+    return None if handle is None else lambda *_: loop.call_soon_threadsafe(handle._run)
+
+
+class _Shutdown:
+    """The handler for SIGTERM."""
+
+    def __init__(
+        self, drain_s: float, exit_timeout_s: float, earlier: Handler | int | None
+    ) -> None:
+        self._drain_s, self._exit_timeout_s, self.earlier = drain_s, exit_timeout_s, earlier
+        self._task = sys.modules["asyncio"].current_task() if _running_loop() else None
+        self._process_id = os.getpid()
+        self._begun = self._hurried = self._deregistered = self._ending = False
+        forks.register(self)
+
+    def restart_in_child(self) -> None:
+        """See `forks`: a child has not asked for this handler."""
+        if signal.getsignal(signal.SIGTERM) is self:
+            with contextlib.suppress(ValueError):  # Another thread has noticed a fork in C.
+                signal.signal(signal.SIGTERM, self.earlier or signal.SIG_DFL)
+
+    def __call__(self, number: int, frame: FrameType | None) -> None:
+        if self._process_id != os.getpid():
+            signal.signal(number, self.earlier or signal.SIG_DFL)
+            signal.raise_signal(number)
+        elif not self._begun:
+            self._begun = True
+            if not signals.detach(self._run):
+                self._deregistered = True
+                self(number, frame)
+        elif not self._deregistered:
+            self._hurried = True
+        elif callable(self.earlier):
+            self.earlier(number, frame)
+        elif self._ending:
+            # The default action would do nothing in the first process of a container.
+            os._exit(128 + number)
+        else:
+            self._ending = True
+            if loop := _running_loop():
+                loop.call_soon_threadsafe(self._end_task, loop)
+            else:
+                sys.exit(0)
+
+    def _end_task(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Cancels only the program's main task, so that its clean-up can wait for the tasks that answer calls."""
+        task = self._task
+        if task is None or task.get_loop() is not loop or not task.cancel():
+            sys.exit(0)
+        task.add_done_callback(lambda _: task.cancelled() and sys.exit(0))
+
+    def _run(self) -> None:
+        try:
+            self._drain()
+        finally:
+            self._deregistered = True
+            os.kill(self._process_id, signal.SIGTERM)
+        if not callable(self.earlier):
+            time.sleep(self._exit_timeout_s)
+            _log.error(
+                "the program is ended by force, as it still runs %g s after its drain: stop its threads in a finally "
+                "clause, or give drain_on_sigterm a longer exit_timeout_s",
+                self._exit_timeout_s,
+            )
+            os._exit(1)
+
+    def _drain(self) -> None:
+        found = _open_registrations()
+        answered = [_start(each, functools.partial(each.set_state, "draining")) for each in found]
+        _wait(ANSWER_TIMEOUT_S, lambda: self._hurried or all(each() for each in answered))
+        # Also if the cluster has not confirmed the drain: calls are in progress all the same.
+        drain_s = max((each._drain_s or self._drain_s for each in found), default=0.0)
+        _wait(drain_s, lambda: self._hurried)
+        answered = [
+            _start(each, functools.partial(each._deregister, ANSWER_TIMEOUT_S))
+            for each in _open_registrations()  # The program may have opened more.
+        ]
+        _wait(ANSWER_TIMEOUT_S, lambda: all(each() for each in answered))
+
+
+def _open_registrations() -> list[Drainable]:
+    # Unlike an iteration, `keyrefs` can't be disturbed by another thread that registers.
+    known = [reference() for reference in _registrations.keyrefs()]
+    return [each for each in known if each is not None and not each._stop.is_set()]
+
+
+def _start(registration: Drainable, call: Callable[[], Any]) -> Callable[[], bool]:
+    """Makes a call of a registration in the background; returns a function that tells whether it has ended."""
+    ended, loop = threading.Event(), _registrations[registration]
+
+    @contextlib.contextmanager
+    def reporting() -> Iterator[None]:
+        try:
+            yield
+        except errors.CoordinatorError as error:
+            _log.warning("%r could not drain and deregister on SIGTERM: %s", registration, error)
+        finally:
+            ended.set()
+
+    async def in_loop() -> None:
+        with reporting():
+            await call()
+
+    if loop is None:
+        signals.detach(reporting()(call))
+    elif loop.is_closed():
+        ended.set()
+    else:
+        sys.modules["asyncio"].run_coroutine_threadsafe(in_loop(), loop)
+    return ended.is_set
+
+
+def _wait(timeout_s: float, condition: Callable[[], bool]) -> None:
+    """Polls, because a signal handler can't safely take the lock of an event."""
+    deadline_s = time.monotonic() + timeout_s
+    while not condition() and time.monotonic() < deadline_s:
+        time.sleep(POLL_S)

@@ -1,0 +1,130 @@
+"""The servers of docs/guides/deploy-a-service.md are replaced by SIGTERM under load, and no POST fails."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import threading
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from urllib.request import urlopen
+
+import httpx
+import pytest
+
+from coordinator_client import connect, http_transport
+from coordinator_client._services.instances import service_prefix
+from scripts.environment import ROOT
+from tests.cluster.test_sigterm import ORDERLY, removals
+from tests.support.doc_blocks import read_blocks
+from tests.support.ports import find_free_ports
+from tests.support.waiting import wait_until
+
+FILES = {
+    block.words["file"]: block.text
+    for block in read_blocks(ROOT / "docs/guides/deploy-a-service.md")
+    if "file" in block.words
+} | {
+    "payments_wsgi.py": """
+def app(request, start_response):
+    request["wsgi.input"].read()
+    start_response("204 No Content", [])
+    return []
+""",
+    "payments_asgi.py": """
+async def app(scope, receive, send):
+    if scope["type"] == "http":
+        await receive()
+        await send({"type": "http.response.start", "status": 204})
+        await send({"type": "http.response.body"})
+""",
+}
+SERVERS = {
+    "blocking": "python payments.py",
+    "asyncio": "python payments_aio.py",
+    "gunicorn": "sh start-gunicorn.sh",
+    "uvicorn": "sh start-uvicorn.sh",
+    "lifespan": "uvicorn --port 8000 payments_lifespan:app",
+}
+PATIENCE_S = 60
+
+
+@contextlib.contextmanager
+def running(command, folder, cluster):
+    port = str(find_free_ports(1)[0])
+    folder.mkdir()
+    for name, text in FILES.items():
+        (folder / name).write_text(text.replace("8000", port))
+    variables = os.environ | {
+        "COORDINATOR_ENDPOINTS": ",".join(cluster.endpoints),
+        "HOME": str(folder),
+        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+    }
+    words = command.replace("8000", port).split()
+    with subprocess.Popen(
+        words, cwd=folder, env=variables, stdout=subprocess.DEVNULL, start_new_session=True
+    ) as server:
+        try:
+            yield server
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(server.pid, signal.SIGKILL)
+
+
+@contextlib.contextmanager
+def load(view):
+    """Sends POSTs without retries, and over kept connections. Yields how many each server has answered."""
+    answered, stop, balancer = Counter(), threading.Event(), view.balancer()
+
+    def call_plainly():
+        while not stop.wait(0.005):
+            with balancer.pick() as call:
+                urlopen(f"http://{call.endpoint}/pay", b"9.99", PATIENCE_S).close()
+            answered[call.endpoint] += 1
+
+    def call_with_httpx():
+        with httpx.Client(transport=http_transport(view), timeout=PATIENCE_S) as http:
+            while not stop.wait(0.005):
+                http.post("http://payments/pay", content=b"9.99").raise_for_status()
+
+    with ThreadPoolExecutor(4) as pool:
+        callers = [pool.submit(call) for call in (call_plainly, call_with_httpx) * 2]
+        try:
+            yield answered
+        finally:
+            stop.set()
+            for caller in callers:
+                caller.result()
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [
+        # Under coordctl, uvicorn takes the same steps as gunicorn.
+        pytest.param(kind, marks=pytest.mark.full if kind == "uvicorn" else pytest.mark.ci)
+        for kind in SERVERS
+    ],
+)
+def test_no_post_fails_and_no_exit_is_a_crash(shared_cluster, tmp_path, kind):
+    with (
+        connect(shared_cluster.endpoints, timeout_s=PATIENCE_S) as client,
+        client.discover("payments") as view,
+        client.watch(service_prefix("payments"), prefix=True) as watch,
+        running(SERVERS[kind], tmp_path / "old", shared_cluster) as old,
+        contextlib.ExitStack() as later,
+    ):
+        wait_until(lambda: [each for each in view.instances() if each.healthy], PATIENCE_S)
+        with load(view) as answered:
+            new = later.enter_context(running(SERVERS[kind], tmp_path / "new", shared_cluster))
+            wait_until(lambda: len(answered) == 2, PATIENCE_S)
+            old.terminate()
+            # uvicorn ends by raising the signal again, which systemd counts as success too.
+            clean = (0, -signal.SIGTERM) if kind in ("uvicorn", "lifespan") else (0,)
+            assert old.wait(PATIENCE_S) in clean
+        new.terminate()
+        assert new.wait(PATIENCE_S) in clean
+        assert removals(watch, 2) == [ORDERLY] * 2
