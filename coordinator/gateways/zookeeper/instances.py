@@ -77,6 +77,12 @@ def registration_of(service: str, id: str, data: bytes) -> registration.Registra
     )
 
 
+def _start_of(data: bytes) -> object:
+    """Returns what tells the runs of a program apart: the start time that Curator stores, or else the whole data."""
+    fields = parse_object(data) if len(data) <= SIZE_BYTES_MAX else None
+    return _object(fields).get("registrationTimeUTC") or data
+
+
 def _port(value: object) -> int:
     return value if type(value) is int and value > 0 else 0
 
@@ -255,9 +261,11 @@ class Instances:
         if then is None:
             return False
         if then.create_revision != znode.create_revision:
-            # After each reconnect, Curator creates its znode again, with the same data, which include its start time.
+            # After each reconnect, Curator deletes its znode and creates it again.
             now_ms = self._node.state.time.time_ms
-            return then.value == znode.value and run.is_presumed_for(user, now_ms, deletes=True)
+            presumed = run.is_presumed_for(user, now_ms, deletes=True)
+            if not presumed or _start_of(then.value) != _start_of(znode.value):
+                return False
         before = registration_of(wanted.service, wanted.id, then.value)
         moved = is_successor(run.definition.kv.value, wanted.definition())
         return not moved and before is not None and before.status == wanted.status

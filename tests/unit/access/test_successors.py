@@ -161,3 +161,18 @@ async def test_a_report_applies_only_to_its_run(expires, reports_first, port, fi
             await report()
         await over_http(teams, port, checks=checks, **fields)
         assert await statuses(teams) == [status]
+
+
+@pytest.mark.parametrize(("port", "status"), [(80, "passing"), (81, "critical")])
+async def test_a_probe_of_consul_applies_only_to_its_address(port, status) -> None:
+    async def register(port: int) -> None:
+        check = {"CheckID": "up", "TCP": f"127.0.0.1:{port}", "Interval": "10s"}
+        body = {"Name": "bank", "Port": port, "Check": check}
+        await teams.do("root", "PUT", "/v1/agent/service/register", body)
+
+    async with sharing() as teams:
+        await register(80)
+        (found,) = teams.catalog.service("bank")
+        await teams.put("root", f"/services/bank/checks/{found.id}/up", {"state": "passing"})
+        await register(port)
+        assert await statuses(teams) == [status]

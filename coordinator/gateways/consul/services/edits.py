@@ -106,6 +106,17 @@ class Draft:
         self.checks[name] = check.fields
         self.own = replace(self.own, checks=self.own.checks | {name: check.own})
 
+    def pass_to(self, fields: Registration) -> None:
+        """Ends the drain and the results of probes if `fields` are those of a new run. Raises RequestError."""
+        probes = {
+            name for name, check in self.checks.items() if check.get("kind") not in (TTL, ALIAS)
+        }
+        draining = self.state.status == "draining"
+        with field_errors():
+            if (probes or draining) and is_successor(self.fields.definition(), fields.definition()):
+                self.restarted |= probes
+                self.state = InstanceState() if draining else self.state
+
     def start(self, name: str, kind: object, initial: InstanceState) -> None:
         """Lets a check begin anew."""
         if kind == TTL:
@@ -293,10 +304,7 @@ class NodeEdit:
         old = (stored and self.open(stored)) or self.service(id, taking=True)
         if old is not None:
             own = replace(own, checks=old.own.checks)
-            if old.state.status == "draining":
-                with field_errors():
-                    if is_successor(old.fields.definition(), fields.definition()):
-                        old.state = InstanceState()
+            old.pass_to(fields)
             if self._drafts.get(pair) is old:
                 old.fields, old.own = fields, own
                 return old

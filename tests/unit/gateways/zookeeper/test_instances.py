@@ -68,7 +68,7 @@ async def test_only_the_same_run_returns_with_an_operators_state(members, reconn
     key, term = b"/services/web/state/a", members.bus.nodes[0].term
     for session, started, status in ((1, 5, "passing"), (2, 5, "draining"), (3, 6, "passing")):
         await members.propose(SessionOpen(session, 60_000))
-        data = spring(registrationTimeUTC=started)
+        data = spring(registrationTimeUTC=started, updated=session)
         await members.propose(Write(Put(b"/zk/services/web/a", data, session)))
         await until(lambda: listed(members))
         assert listed(members, key)["state"] == status
