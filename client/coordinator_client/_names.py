@@ -54,9 +54,9 @@ def homes(client: str, channel: str) -> dict[str, str]:
         "_shared.tls": "Tls",
         "errors": (
             "AlreadyExists Closed ClusterMismatch Compacted CoordinatorError DeadlineExceeded "
-            "FenceStale FutureRevision InvalidArgument InvalidConfig LimitExceeded LoginFailed "
-            "NoInstance NotFound NotUsableHere OutcomeUnknown PartlyDeleted PermissionDenied "
-            "ReplyTooLarge RequestRefused SessionExists SessionLost SessionNotFound TlsMismatch "
-            "Unavailable"
+            "FenceStale FutureRevision InvalidArgument InvalidConfig LimitExceeded LockTaken "
+            "LoginFailed NoInstance NotFound NotUsableHere OutcomeUnknown PartlyDeleted "
+            "PermissionDenied ReplyTooLarge RequestRefused SessionExists SessionLost "
+            "SessionNotFound TlsMismatch Unavailable"
         ),
     }

@@ -121,6 +121,7 @@ if typing.TYPE_CHECKING:
     from coordinator_client.errors import InvalidArgument as InvalidArgument
     from coordinator_client.errors import InvalidConfig as InvalidConfig
     from coordinator_client.errors import LimitExceeded as LimitExceeded
+    from coordinator_client.errors import LockTaken as LockTaken
     from coordinator_client.errors import LoginFailed as LoginFailed
     from coordinator_client.errors import NoInstance as NoInstance
     from coordinator_client.errors import NotFound as NotFound

@@ -44,6 +44,7 @@ __all__ = [
     "InvalidArgument",
     "InvalidConfig",
     "LimitExceeded",
+    "LockTaken",
     "LoginFailed",
     "NoInstance",
     "NotFound",
