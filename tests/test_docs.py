@@ -44,7 +44,14 @@ PAGES = [
     ROOT / "examples/README.md",
     *sorted((ROOT / "docs").rglob("*.md")),
 ]
-FIRST_PAGES = ("README.md", "tutorial.md", "follow-a-primary.md")
+FIRST_PAGES = (
+    "README.md",
+    "tutorial.md",
+    "add-cache-servers.md",
+    "deploy-a-service.md",
+    "follow-a-primary.md",
+    "switch-a-feature.md",
+)
 """The names of the pages that must work with only the packages that `make run` installs."""
 EXAMPLES = sorted((ROOT / "examples").glob("*.py"))
 SLOW_EXAMPLES = ("database_primary.py", "http_servers.py")
