@@ -471,8 +471,8 @@ MUTATIONS = [
     of_services(
         "only-a-new-run-takes-the-id-of-another-program",
         "catalog/held_instance",
-        "other < self._rank",
-        "not self._begun",
+        "runs.has_precedence(self._rank, found, guarded=guarded)",
+        "guarded or not self._begun",
         "holds",
     ),
     of_services(
