@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import partial
@@ -12,6 +13,7 @@ from typing import Any
 
 import aiohttp
 import grpc
+from aiohttp import web
 from google.protobuf.wrappers_pb2 import StringValue
 
 from coordinator_client import aio
@@ -77,10 +79,35 @@ class Servers(AsyncExitStack):
         return calls
 
 
+class Probes(AsyncExitStack):
+    """Targets of HTTP checks. While one has no result, its requests wait, so nodes can only remember an earlier one."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._results: dict[str, str] = {}
+        self._known: dict[str, asyncio.Event] = defaultdict(asyncio.Event)
+
+    async def start(self) -> None:
+        runner = web.ServerRunner(web.Server(self._answer, access_log=None), shutdown_timeout=0.1)
+        await runner.setup()
+        self.push_async_callback(runner.cleanup)
+        await web.TCPSite(runner, HOST, 0).start()
+        self.url = f"http://{HOST}:{runner.addresses[0][1]}"
+
+    def show(self, path: str, result: str) -> None:
+        self._results[path] = result
+        (self._known[path].set if result else self._known[path].clear)()
+
+    async def _answer(self, request: web.BaseRequest) -> web.Response:
+        await self._known[request.path].wait()
+        return web.Response(status=503 if self._results[request.path] == "critical" else 200)
+
+
 class Follower:
     """Follows a stream of endpoints from node to node, and keeps the newer list."""
 
-    def __init__(self) -> None:
+    def __init__(self, service: str) -> None:
+        self._service = service
         self._ports: set[int] = set()
         self._revision = 0
 
@@ -92,7 +119,7 @@ class Follower:
             self._ports, self._revision = ports, revision
 
     async def over_http(self, address: str) -> None:
-        url = f"http://{address}/api/v1/endpoints/{SERVICE}"
+        url = f"http://{address}/api/v1/endpoints/{self._service}"
         async with aiohttp.request("GET", url, headers={"X-Coordinator-Stale": "cut-off"}) as reply:
             async for name, data in events(reply):
                 if name == "endpoints":
@@ -100,7 +127,7 @@ class Follower:
                     self._take(ports, data["revision"], data.get("stale", False))
 
     async def over_grpc(self, address: str) -> None:
-        request = FollowRequest(service=SERVICE, allow_stale=True)
+        request = FollowRequest(service=self._service, allow_stale=True)
         async with grpc.aio.insecure_channel(address, OWN_CONNECTION) as channel:
             async for message in RegistryStub(channel).Follow(request):
                 if message.service:
@@ -108,9 +135,24 @@ class Follower:
                     self._take(ports, message.revision, message.stale)
 
 
-async def python_balancer(addresses: list[str], stack: AsyncExitStack) -> Calls:
+def follower(
+    follow: Callable[[Follower, str], Awaitable[None]],
+    addresses: list[str],
+    stack: AsyncExitStack,
+    service: str = SERVICE,
+) -> lookups.Look:
+    """Starts a Follower with one of its methods."""
+    following = Follower(service)
+    task = asyncio.create_task(in_turn(addresses, partial(follow, following)))
+    stack.push_async_callback(cancel, task)
+    return following.look
+
+
+async def python_balancer(
+    addresses: list[str], stack: AsyncExitStack, service: str = SERVICE
+) -> Calls:
     client = await stack.enter_async_context(aio.connect(addresses, timeout_s=SETTLE_S))
-    view = await stack.enter_async_context(client.discover(SERVICE, allow_stale=True))
+    view = await stack.enter_async_context(client.discover(service, allow_stale=True))
     channel = await stack.enter_async_context(aio.grpc_channel(view))
 
     async def calls(count: int) -> set[str]:
@@ -151,8 +193,5 @@ async def lasting_callers(
     """Starts the callers that know all nodes, and outlast their failures."""
     callers = {"xDS": await xds_balancer(addresses, stack)}
     for name, follow in ("SSE", Follower.over_http), ("Follow", Follower.over_grpc):
-        follower = Follower()
-        task = asyncio.create_task(in_turn(addresses, partial(follow, follower)))
-        stack.push_async_callback(cancel, task)
-        callers[name] = servers.calling(follower.look)
+        callers[name] = servers.calling(follower(follow, addresses, stack))
     return callers | {"Python": await python_balancer(addresses, stack)}

@@ -6,6 +6,7 @@ import asyncio
 import json
 import struct
 import time
+import uuid
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, closing, suppress
 from itertools import cycle
@@ -15,7 +16,7 @@ import aiohttp
 import grpc
 from kazoo.exceptions import NodeExistsError, NoNodeError
 
-from coordinator_client import aio, errors
+from coordinator_client import HttpCheck, TtlCheck, aio, errors
 from coordinator_client.pb import registry_pb2 as pb
 from coordinator_client.pb.registry_pb2_grpc import RegistryStub
 from coordinator_client.pb.session_pb2 import SessionKeepAliveRequest
@@ -26,9 +27,11 @@ from tests.zookeeper import messages
 SERVICE = "pay"
 HOST = "127.0.0.1"
 TTL_S = 3
+CHECK = "work"
 PAUSE_S = 0.2
 SETTLE_S = 90
 FAILURES = (aiohttp.ClientError, grpc.RpcError, errors.CoordinatorError, OSError, EOFError)
+SPRING_STATUSES = {"passing": "UP", "starting": "STARTING"}
 OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1)]
 """Otherwise a new channel inherits the pauses of others that have failed to reach the address."""
 
@@ -72,12 +75,31 @@ async def events(reply: aiohttp.ClientResponse):
 class Program:
     """It reaches each node over a link of its own.
 
-    Subclasses have `set_state`, `deregister`, and `stay`, which keeps the instance registered through `node`.
+    Subclasses have `set_state`, `deregister`, `register_again`, and `stay`, which keeps the instance registered through
+    `node`.
     """
 
-    def __init__(self, id: str, port: int, state: str) -> None:
+    patience_s: float | None = PAUSE_S
+    """How long it waits in `say_in_vain`."""
+
+    def __init__(
+        self,
+        id: str,
+        port: int,
+        state: str,
+        *,
+        service: str = SERVICE,
+        ttl_s: int = TTL_S,
+        timeout_s: float = 5,
+        check: dict[str, Any] | None = None,
+        metadata: dict[str, str] | None = None,
+    ) -> None:
+        """`check` defines the health check CHECK, as in the keys. `timeout_s` is for the library's calls."""
         self.stack = AsyncExitStack()
         self.id, self.port, self.first_state = id, port, state
+        self.service, self.ttl_s, self.timeout_s = service, ttl_s, timeout_s
+        self.check, self.metadata = check, metadata or {}
+        self.run_name: str | None = uuid.uuid4().hex
         self.session: Any = None
         self.answered = False
         """Whether a node has answered its registration since the last break."""
@@ -97,8 +119,16 @@ class Program:
         self.http = await self.stack.enter_async_context(
             aiohttp.ClientSession(raise_for_status=True)
         )
+        self._begin_loop()
+
+    def _begin_loop(self) -> None:
         self._task = asyncio.create_task(self.run())
         self.stack.push_async_callback(cancel, self._task)
+
+    async def wait_for_answer(self) -> None:
+        async with asyncio.timeout(SETTLE_S):
+            while not self.answered:
+                await asyncio.sleep(0.05)
 
     async def run(self) -> None:
         async def use(address: str) -> None:
@@ -132,6 +162,31 @@ class Program:
 
         await insist(attempt)
 
+    async def say_in_vain(self, state: str) -> None:
+        """Sets a state once, over a connection that loses the request. Leaves the program disconnected."""
+        async with self._busy:
+            await self.disconnect(silently=True)
+            with suppress(*FAILURES):
+                async with asyncio.timeout(self.patience_s):
+                    await self.set_state(state)
+
+    async def update(self, state: str, metadata: dict[str, str]) -> None:
+        """Registers again as the same run, in the way that the manual gives for the interface."""
+
+        async def attempt() -> None:
+            async with self._busy:
+                self.first_state, self.metadata = state, metadata
+                await self.register_again()
+
+        await insist(attempt)
+
+    async def report(self, result: str) -> None:
+        """Reports the result of CHECK, if that is a TTL check."""
+        reply = await self.send("POST", "/api/v1/sessions", {"ttl_s": self.check["ttl_ms"] / 1000})
+        key = f"/services/{self.service}/checks/{self.id}/{CHECK}"
+        path = f"/api/v1/keys{key}?session={json.loads(reply)['session']}"
+        await self.send("PUT", path, {"state": result})
+
     async def leave(self) -> None:
         """Deregisters. If the session has just ended, the instance is gone anyway."""
         async with self._busy:
@@ -150,20 +205,49 @@ class Program:
 
 
 class Python(Program):
-    """The library goes from node to node by itself."""
+    """The library goes from node to node by itself, and has its own timeout."""
+
+    patience_s = None
 
     async def run(self) -> None:
-        self._client = await self.stack.enter_async_context(aio.connect(self.addresses))
-        self._registration = self._client.register(
-            SERVICE, HOST, self.port, id=self.id, ttl=TTL_S, status=self.first_state, wait_s=0
-        )
-        await self._registration.open()
+        client = aio.connect(self.addresses, timeout_s=self.timeout_s)
+        self._client = await self.stack.enter_async_context(client)
+        self._registration = await self._register()
         while True:
             # The library does not tell whether a replaced registration has reached a node.
             if not self.answered:
-                await insist(self._client.services)
+                await insist(lambda: self._client.instances(self.service))
                 self.answered = True
             await asyncio.sleep(PAUSE_S)
+
+    async def _register(self) -> aio.Registration:
+        checks = None
+        if self.check:
+            fields = {
+                name.removesuffix("_ms"): value / 1000 if name.endswith("_ms") else value
+                for name, value in self.check.items()
+            }
+            checks = {CHECK: {"ttl": TtlCheck, "http": HttpCheck}[fields.pop("kind")](**fields)}
+        return await self._client.register(
+            self.service,
+            HOST,
+            self.port,
+            id=self.id,
+            ttl=self.ttl_s,
+            status=self.first_state,
+            metadata=self.metadata,
+            checks=checks,
+            wait_s=0,
+        ).open()
+
+    async def register_again(self) -> None:
+        former, self._registration = self._registration, await self._register()
+        if not await self._registration.wait_registered(SETTLE_S):
+            raise TimeoutError("the update is not registered")
+        await former.close()
+
+    async def report(self, result: str) -> None:
+        await self._registration.report(CHECK, result)
 
     async def set_state(self, state: str) -> None:
         await self._registration.set_state(state)
@@ -180,13 +264,23 @@ class Renewing(Program):
             async with self._busy:
                 await self.renew()
             self.answered = True
-            await asyncio.sleep(TTL_S / 3)
+            await asyncio.sleep(self.ttl_s / 3)
+
+    async def register_again(self) -> None:
+        await self.renew()
 
 
 class Holding(Program):
     """Its loop goes on after it has deregistered, as in a program that takes long to exit."""
 
     removed = False
+
+    async def register_again(self) -> None:
+        """The former call stays open until the new one is answered."""
+        former, self.answered = self._task, False
+        self._begin_loop()
+        await self.wait_for_answer()
+        await cancel(former)
 
     async def leave(self) -> None:
         async def attempt() -> None:
@@ -199,11 +293,12 @@ class Holding(Program):
 class OverHttp(Program):
     @property
     def path(self) -> str:
-        return f"/api/v1/services/{SERVICE}/{self.id}"
+        return f"/api/v1/services/{self.service}/{self.id}"
 
     @property
     def fields(self) -> dict[str, Any]:
-        return {"address": HOST, "port": self.port, "ttl_s": TTL_S}
+        fields = {"address": HOST, "port": self.port, "metadata": self.metadata}
+        return fields | {"ttl_s": self.ttl_s, "checks": self.check and {CHECK: self.check}}
 
     async def set_state(self, state: str) -> None:
         await self.send("POST", f"{self.path}/state?session={self.session}", {"state": state})
@@ -234,7 +329,7 @@ class HttpPut(Renewing, OverHttp):
 
 class HttpHold(Holding, OverHttp):
     async def stay(self) -> None:
-        body = self.fields | {"state": self.first_state, "run": str(self.port)}
+        body = self.fields | {"state": self.first_state, "run": self.run_name}
         async with self.http.post(f"http://{self.node}{self.path}/hold", json=body) as reply:
             async for name, data in events(reply):
                 if name == "registered":
@@ -243,24 +338,43 @@ class HttpHold(Holding, OverHttp):
                     self.answered, self.removed = True, name == "removed"
 
 
+class HoldWithoutRun(HttpHold):
+    async def stay(self) -> None:
+        self.run_name = None
+        await super().stay()
+
+
 class OverGrpc(Program):
     @property
     def instance(self) -> pb.Instance:
-        state = f"STATE_{self.first_state.upper()}"
-        return pb.Instance(service=SERVICE, id=self.id, address=HOST, port=self.port, state=state)
+        checks = {}
+        if self.check:
+            fields = dict(self.check)
+            kind = fields.pop("kind")
+            own = {"ttl": "ttl_ms", "http": "url"}[kind]
+            checks[CHECK] = pb.Check(**{kind: {own: fields.pop(own)}}, **fields)
+        return pb.Instance(
+            service=self.service,
+            id=self.id,
+            address=HOST,
+            port=self.port,
+            state=f"STATE_{self.first_state.upper()}",
+            metadata=self.metadata,
+            checks=checks,
+        )
 
     def channel(self) -> grpc.aio.Channel:
         return grpc.aio.insecure_channel(self.node, OWN_CONNECTION)
 
     async def set_state(self, state: str) -> None:
         request = pb.SetStateRequest(
-            service=SERVICE, id=self.id, session=self.session, state=f"STATE_{state.upper()}"
+            service=self.service, id=self.id, session=self.session, state=f"STATE_{state.upper()}"
         )
         async with self.channel() as channel:
             await RegistryStub(channel).SetState(request)
 
     async def deregister(self) -> None:
-        request = pb.DeregisterRequest(service=SERVICE, id=self.id, session=self.session)
+        request = pb.DeregisterRequest(service=self.service, id=self.id, session=self.session)
         async with self.channel() as channel:
             await RegistryStub(channel).Deregister(request)
 
@@ -270,7 +384,7 @@ class GrpcRegister(OverGrpc):
         async def keep_alives():
             while True:
                 yield SessionKeepAliveRequest(ids=[self.session])
-                await asyncio.sleep(TTL_S / 3)
+                await asyncio.sleep(self.ttl_s / 3)
 
         async with self.channel() as channel:
             if self.session:
@@ -279,15 +393,22 @@ class GrpcRegister(OverGrpc):
                         break
                     self.answered = True
             request = pb.RegisterRequest(
-                instance=self.instance, ttl_ms=1000 * TTL_S, keep_state=bool(self.session)
+                instance=self.instance, ttl_ms=1000 * self.ttl_s, keep_state=bool(self.session)
             )
             async with self._busy:
                 self.session = (await RegistryStub(channel).Register(request)).session
 
+    async def register_again(self) -> None:
+        request = pb.RegisterRequest(instance=self.instance, session=self.session, keep_state=True)
+        async with self.channel() as channel:
+            await RegistryStub(channel).Register(request)
+
 
 class GrpcHold(Holding, OverGrpc):
     async def stay(self) -> None:
-        request = pb.HoldRequest(instance=self.instance, ttl_ms=1000 * TTL_S, run=str(self.port))
+        request = pb.HoldRequest(
+            instance=self.instance, ttl_ms=1000 * self.ttl_s, run=self.run_name
+        )
         async with self.channel() as channel:
             async for response in RegistryStub(channel).Hold(request):
                 self.session = response.session or self.session
@@ -304,12 +425,27 @@ class Consul(Renewing):
 
     async def renew(self) -> None:
         if not self.registered:
-            body = {"Name": SERVICE, "ID": self.id, "Address": HOST, "Port": self.port}
-            body["Check"] = {"TTL": f"{TTL_S}s"}
-            await self.send("PUT", "/v1/agent/service/register", body)
-            self.registered = True
+            await self.register_again()
         result = "pass" if (self.state or self.first_state) == "passing" else "fail"
-        await self.send("PUT", f"/v1/agent/check/{result}/service:{self.id}")
+        url = f"http://{self.node}/v1/agent/check/{result}/service:{self.id}"
+        async with self.http.put(url, raise_for_status=False) as reply:
+            if reply.status != 404:  # With 404, an operator has deregistered it.
+                reply.raise_for_status()
+
+    async def register_again(self) -> None:
+        checks = [{"CheckID": f"service:{self.id}", "TTL": f"{self.ttl_s}s"}]
+        if self.check:
+            names = {"ttl_ms": "TTL", "interval_ms": "Interval", "timeout_ms": "Timeout"}
+            times = {names[name]: f"{ms}ms" for name, ms in self.check.items() if name in names}
+            url = {"HTTP": self.check["url"]} if "url" in self.check else {}
+            checks.append({"CheckID": f"{CHECK}:{self.id}"} | times | url)
+        body = {"Name": self.service, "ID": self.id, "Address": HOST, "Port": self.port}
+        body |= {"Meta": self.metadata, "Checks": checks}
+        await self.send("PUT", "/v1/agent/service/register", body)
+        self.registered = True
+
+    async def report(self, result: str) -> None:
+        await self.send("PUT", f"/v1/agent/check/update/{CHECK}:{self.id}", {"Status": result})
 
     async def set_state(self, state: str) -> None:
         self.state = state
@@ -326,35 +462,40 @@ class Consul(Renewing):
 class Eureka(Renewing):
     """It registers again when its state has changed, or a renewal gets status 404."""
 
-    state, changed_ms = "", 0
+    state, changed_ms, described, sent = "", 0, None, False
 
     async def renew(self) -> None:
-        if self.state:
-            url = f"http://{self.node}/eureka/apps/{SERVICE}/{self.id}"
+        if self.sent:
+            url = f"http://{self.node}/eureka/apps/{self.service}/{self.id}"
             async with self.http.put(url, raise_for_status=False) as reply:
                 if reply.status != 404:
                     return reply.raise_for_status()
-        return await self.set_state(self.state or self.first_state)
+        return await self.register_again()
+
+    async def register_again(self) -> None:
+        await self.set_state(self.state or self.first_state)
 
     async def set_state(self, state: str) -> None:
-        if state != self.state:
-            self.changed_ms = time.time_ns() // 1_000_000
+        self.state, self.sent = state, False
+        if self.described != (state, self.metadata):
+            self.described, self.changed_ms = (state, self.metadata), time.time_ns() // 1_000_000
         instance = {
-            "app": SERVICE.upper(),
+            "app": self.service.upper(),
             "instanceId": self.id,
             "hostName": HOST,
             "ipAddr": HOST,
             "port": {"$": self.port, "@enabled": "true"},
-            "status": {"passing": "UP", "starting": "STARTING"}.get(state, "DOWN"),
+            "status": SPRING_STATUSES.get(state, "DOWN"),
             "lastDirtyTimestamp": self.changed_ms,
+            "metadata": self.metadata,
             "dataCenterInfo": {"name": "MyOwn"},
-            "leaseInfo": {"durationInSecs": TTL_S, "renewalIntervalInSecs": 1},
+            "leaseInfo": {"durationInSecs": self.ttl_s, "renewalIntervalInSecs": 1},
         }
-        await self.send("POST", f"/eureka/apps/{SERVICE}", {"instance": instance})
-        self.state = state
+        await self.send("POST", f"/eureka/apps/{self.service}", {"instance": instance})
+        self.sent = True
 
     async def deregister(self) -> None:
-        await self.send("DELETE", f"/eureka/apps/{SERVICE}/{self.id}")
+        await self.send("DELETE", f"/eureka/apps/{self.service}/{self.id}")
 
 
 class Curator(Renewing):
@@ -367,7 +508,7 @@ class Curator(Renewing):
 
     @property
     def path(self) -> bytes:
-        return f"/services/{SERVICE}/{self.id}".encode()
+        return f"/services/{self.service}/{self.id}".encode()
 
     @property
     def data(self) -> bytes:
@@ -387,13 +528,13 @@ class Curator(Renewing):
         return code
 
     async def stay(self) -> None:
-        if time.monotonic() > self.heard_at + TTL_S:
+        if time.monotonic() > self.heard_at + self.ttl_s:
             self.session = 0  # Curator does not wait to be told that it has expired.
         reader, writer = await asyncio.open_connection(*self.node.split(":"))
         with closing(writer):
             async with self._busy:
                 self._reader, self._writer = reader, writer
-                hello = messages.connect(1000 * TTL_S, self.session, self.password)
+                hello = messages.connect(1000 * self.ttl_s, self.session, self.password)
                 self.session, self.password = struct.unpack_from(
                     "!8xq4x16s", await self._exchange(hello)
                 )
@@ -413,8 +554,25 @@ class Curator(Renewing):
         self.state = state
         await self._ask(messages.set_data(self.path, self.data))
 
+    async def register_again(self) -> None:
+        await self._ask(messages.set_data(self.path, self.data))
+
     async def deregister(self) -> None:
         await self._ask(messages.delete(self.path), NoNodeError.code)
+
+
+class Spring(Curator):
+    """Spring Cloud Zookeeper uses Curator, and puts its status and metadata into the payload."""
+
+    started_ms = 0
+
+    @property
+    def data(self) -> bytes:
+        self.started_ms = self.started_ms or time.time_ns() // 1_000_000
+        status = SPRING_STATUSES.get(self.state or self.first_state, "DOWN")
+        payload = {"metadata": self.metadata | {"instance_status": status}}
+        fields = {"address": HOST, "port": self.port, "registrationTimeUTC": self.started_ms}
+        return json.dumps(fields | {"payload": payload}).encode()
 
 
 YIELDING = (Python, HttpHold, GrpcHold)

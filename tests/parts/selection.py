@@ -16,6 +16,7 @@ from tests.parts.table import QUICK
 LONG = (
     "tests/cluster/test_deployment.py::test_upgrade_set_up_replace_renew_and_restore",
     "tests/cluster/test_calls_arrive.py::test_calls_reach_what_the_model_allows[long]",
+    "tests/cluster/test_pairs_of_events.py::test_pairs_of_events_follow_the_rule[all]",
     "tests/etcd/test_kubernetes.py::test_its_api_server_restarts_with_200_mb_of_secrets",
     "tests/faults/test_rounds.py::test_many_rounds",
     "tests/faults/test_memory.py",
