@@ -34,7 +34,7 @@ TOPICS: dict[str, dict[str, str]] = {
     },
     "python-settings.md": {
         "Application settings": "Client.config LiveConfig",
-        "Feature flags": "Client.flags Flags Evaluation FlagChanges Client.put_flag",
+        "Feature flags": "Client.flags Flags Evaluation FlagChanges Client.put_flag Client.switch_flag",
         "OpenFeature": "FlagProvider",
     },
     "python-locks.md": {

@@ -459,6 +459,22 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
             from coordinator_client._async.flag_edits import put_flag
         return await put_flag(self, name, definition)
 
+    async def switch_flag(
+        self, name: str, on: bool, *, variant: str | None = None
+    ) -> model.PutResult:
+        """Switches a feature flag on or off (docs/guides/switch-a-feature.md); raises NotFound or InvalidArgument.
+
+        Off, everybody gets the off variant, whatever the defaults of the programs are, and scheduled steps are removed.
+        On, the flag's rule and rollout apply again; without these, everybody gets the on variant.
+
+        `variant`: what everybody gets while it is off; by default the one named `off`, or else the one that is False.
+        """
+        with lazy.importing():
+            from coordinator_client._async.flag_edits import switch_flag
+            from coordinator_client._shared.flags.definitions import ROOT as FLAGS
+        edited = await switch_flag(self, name, validation.flag(on, "on"), variant)
+        return model.PutResult((FLAGS + name).encode(), edited.revision)
+
     # --- channels (docs/guides/pubsub.md) ----------------------------------------------------------------
 
     async def publish(

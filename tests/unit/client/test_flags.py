@@ -156,6 +156,24 @@ async def test_a_new_definition_is_checked(client: aio.Client) -> None:
         await client.put_flag("a", {"variants": {"x": object()}})
 
 
+async def test_a_flag_stays_off_until_it_is_switched_on(client: aio.Client, caplog) -> None:
+    definition = {"variants": {"on": True, "off": False}, "defaultVariant": "on"}
+    await client.put_flag("a", definition)
+    first, second = await asyncio.gather(*(client.switch_flag("a", on=False) for _ in range(2)))
+    assert first == second
+    await client.put_flag("a", definition | {"metadata": {"team": "shop"}})
+    assert "stays switched off" in caplog.text
+    async with client.flags() as flags:
+        changes = flags.changes()
+        assert flags.get("a", True) is False
+        await client.switch_flag("a", on=True)
+        await changes.next(WAIT_S)
+        assert flags.get("a", False) is True
+    for arguments, variant in ((("a", "off"), None), (("a", True), "on"), ((None, True), None)):
+        with pytest.raises(InvalidArgument):
+            await client.switch_flag(*arguments, variant=variant)
+
+
 @pytest.mark.parametrize("restored", [False, True], ids=["recreated", "restored"])
 async def test_flags_follow_to_another_cluster(
     stage: Stage, client: aio.Client, restored: bool
