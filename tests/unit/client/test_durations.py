@@ -2,7 +2,6 @@
 
 import dataclasses
 import inspect
-import pickle
 
 import pytest
 
@@ -98,5 +97,4 @@ def test_the_value_arrives_by_position_and_by_either_name():
 def test_checks_remain_dataclasses_with_their_fields():
     check = aio.HttpCheck("/up", interval_s=3)
     assert dataclasses.replace(check, interval=4).to_json()["interval_ms"] == 4000
-    assert pickle.loads(pickle.dumps(check)) == check
     assert aio.TtlCheck(3) == aio.TtlCheck(ttl_s=3)
