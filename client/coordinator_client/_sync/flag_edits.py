@@ -7,14 +7,18 @@ import logging
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-import msgspec
-
 from coordinator_client import errors
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Put
 from coordinator_client._model.values import KeyValue, PutResult
 from coordinator_client._process import signals
-from coordinator_client._shared.flags.definitions import ROOT, Definition, key_fault, write
+from coordinator_client._shared.flags.definitions import (
+    ROOT,
+    Definition,
+    document_of,
+    key_fault,
+    write,
+)
 from coordinator_client._shared.flags.evaluation import new_definition
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.flags.rollouts import stop_notice
@@ -94,7 +98,7 @@ def edit_flag(keys: KeySpace, name: str, edit: Callable[[Definition], Definition
         table, kv = find_flag(keys, name)
         before, fault = table.flags[name].definition, table.faults.get(name)
         after = edit(before)
-        value = checked(name, msgspec.to_builtins(after))
+        value = checked(name, document_of(after))
         if value == write(before) and not fault:
             return Edited(before, after, kv.mod_revision, None)
         unchanged = Key(kv.key).mod_revision == kv.mod_revision

@@ -150,6 +150,12 @@ def write(definition: Definition) -> bytes:
     return msgspec.json.encode(definition)
 
 
+def document_of(definition: Definition) -> dict[str, Any]:
+    """Returns a definition as decoded JSON."""
+    document: dict[str, Any] = msgspec.to_builtins(definition)
+    return document
+
+
 def check_fields(document: Mapping[str, Any]) -> None:
     """Raises Fault for a field that does not exist: in a new definition, it is a mistake."""
     for place, kind in _KINDS.items():

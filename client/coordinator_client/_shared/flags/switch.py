@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
-from msgspec import to_builtins
 from msgspec.structs import replace
 
 from coordinator_client._shared.flags.definitions import (
@@ -17,6 +16,7 @@ from coordinator_client._shared.flags.definitions import (
     ENABLED,
     SWITCHED_OFF,
     Definition,
+    document_of,
     read,
 )
 from coordinator_client._shared.flags.faults import Fault
@@ -124,8 +124,7 @@ def keep_off(before: bytes, value: bytes) -> dict[str, Any] | None:
         raise Fault(
             f"the flag is switched off to the variant {shown(variant)}: keep that variant, or switch the flag on first"
         )
-    document: dict[str, Any] = to_builtins(switch_off(definition, variant))
-    return document
+    return document_of(switch_off(definition, variant))
 
 
 def stays_off_notice(name: str) -> str:
