@@ -32,9 +32,9 @@ class Row(NamedTuple):
     """`break`, or `changed`: a break during which the program has changed. The cluster takes these for a restart."""
     traits: str = ""
     """`waits`: it is listed again when a newer run has ended.
-    `presumed`: on a new connection it is the same run only if it has neither changed nor been replaced.
+    `presumed`: it counts as a new run if it was replaced in a break, and a new state ends an operator's.
     `retries`: a state is written late if the call times out. `no-checks`: it reports its health as its state.
-    `overrides`: only an operator ends an operator's state, and a successor inherits maintenance and results.
+    `overrides`: only an operator ends an operator's state, and a successor inherits maintenance and reports.
     `believed`: while it says that it can't serve, that is listed in place of an operator's state.
     `no-session`: it stays listed in a break, and only its TTL check fails."""
 
@@ -68,6 +68,8 @@ class Run:
     state: str
     result: str
     """Of its check; empty: it has none yet."""
+    probed: bool
+    """Whether the nodes run its check."""
     edition: int = 0
     """Each update raises this number in its metadata."""
     decision: str = ""
@@ -115,7 +117,7 @@ class Model:
         former = self.listed()
         if former and former.registered and run.row.has("overrides"):
             run.decision = "maintenance" if former.decision == "maintenance" else ""
-            run.result = former.result
+            run.result = run.result if run.probed else former.result
         for older in self.runs:
             older.kept = False
             older.decision = "" if older.away and older.row.has("presumed") else older.decision
@@ -153,7 +155,5 @@ class Model:
             run.decision = ""
         if run.row.has("believed") and run.state == "starting" and run.listed_decision:
             run.decision = ""  # Going back to STARTING shows a restart.
-        if run.row.has("presumed") and changed:
-            run.decision = ""
         run.away = run.kept = False
         self.register_again(run, "break")

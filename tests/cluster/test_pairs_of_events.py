@@ -302,7 +302,7 @@ class Play(AsyncExitStack):
         """A new run gets no calls until it has passed its check, or else has said that it is ready."""
         checked = self.cell.check in CHECKS
         state = "passing" if ready and checked else "starting"
-        run = Run(name, ROWS[kind], state, "" if checked else "passing")
+        run = Run(name, ROWS[kind], state, "" if checked else "passing", self.cell.check == "http")
         self.model.begin(run, alone=alone)
         self.show(run, "")
         self.programs[run] = await self.launch(kind, name, state)
