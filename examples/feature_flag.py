@@ -20,28 +20,33 @@ USERS = [f"user-{number}" for number in range(1000)]
 
 
 def main() -> None:
-    with coordinator_client.connect(ENDPOINTS) as client, client.flags() as flags:
-        changes = flags.changes()
+    with coordinator_client.connect(ENDPOINTS) as client:
+        client.delete("/flags/new-checkout")  # An earlier run has left it switched off.
+        with client.flags() as flags:
+            changes = flags.changes()
 
-        def show(**fields: object) -> set[str]:
-            """Changes the flag, and returns the users who have the new checkout then."""
-            definition = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
-            client.put_flag("new-checkout", definition | fields)
-            changes.next(timeout_s=5)
-            # In a web application, this is where a request is handled.
-            having = {user for user in USERS if flags.get("new-checkout", False, user)}
-            if having:
-                print(len(having), "of 1000 users have the new checkout")
-            else:
-                print("everybody has the old checkout")
-            return having
+            def show() -> set[str]:
+                """Waits for the change of the flag, and returns the users who have the new checkout then."""
+                changes.next(timeout_s=5)
+                # In a web application, this is where a request is handled.
+                having = {user for user in USERS if flags.get("new-checkout", False, user)}
+                if having:
+                    print(len(having), "of 1000 users have the new checkout")
+                else:
+                    print("everybody has the old checkout")
+                return having
 
-        show()
-        tenth = show(rollout={"variant": "on", "percent": 10})
-        half = show(rollout={"variant": "on", "percent": 50})
-        if tenth <= half:
-            print("none of those who had it has lost it")
-        show(state="DISABLED")
+            def roll_out(percent: int) -> set[str]:
+                definition = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+                rollout = {"variant": "on", "percent": percent}
+                client.put_flag("new-checkout", definition | {"rollout": rollout})
+                return show()
+
+            roll_out(0)
+            if roll_out(10) <= roll_out(50):
+                print("none of those who had it has lost it")
+            client.switch_flag("new-checkout", on=False)
+            show()
 
 
 if __name__ == "__main__":

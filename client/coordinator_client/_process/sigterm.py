@@ -138,9 +138,10 @@ class _Shutdown:
 
     def restart_in_child(self) -> None:
         """See `forks`: a child has not asked for this handler."""
+        earlier = self.earlier or signal.SIG_DFL
         if signal.getsignal(signal.SIGTERM) is self:
             with contextlib.suppress(ValueError):  # Another thread has noticed a fork in C.
-                signal.signal(signal.SIGTERM, self.earlier or signal.SIG_DFL)
+                signal.signal(signal.SIGTERM, earlier)
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
         if self._process_id != os.getpid():

@@ -73,9 +73,7 @@ def read_definition(
     """
     tags, metadata = fields.get("tags"), fields.get("metadata")
     if isinstance(full := fields.get("full"), dict):
-        name = full.get("service", "")
-        if not rules.service_fault(name) and rules.portable_service(name) == service:
-            service = name
+        service = rules.registered_name(service, full.get("service"))
         if not rules.id_fault(full.get("id")) and rules.portable_id(full["id"]) == id:
             id = full["id"]
         if not rules.full_tags_fault(full.get("tags")):
