@@ -208,7 +208,7 @@ class HeldInstance:
         if self._listing is Listing.REMOVED or (run is not None and self._was_deregistered(run)):
             return Listing.REMOVED
         if found is None:
-            return None if self._listing is None or self._successor_left() else Listing.REMOVED
+            return None if self._listing is None or self._successor_left(run) else Listing.REMOVED
         # Only a newer run takes the id from another program. Otherwise, two programs would take turns.
         other, guarded = runs.rank_of(found), self._is_orphan(found)
         if self._rank in (0, other) and not self._begun and other <= session.open_revision:
@@ -227,13 +227,13 @@ class HeldInstance:
         others = (event.key for event in events if not event.key.startswith(self._results))
         return tuple(islice(others, 3)) == self.keys
 
-    def _successor_left(self) -> bool:
+    def _successor_left(self, run: runs.Memory | None) -> bool:
         """Returns whether the instance is missing because one that had replaced it has ended."""
         deletions = self._node.state.deletions(Selector(self.keys[0]), 1)
         cause = deletions[0][1] if deletions else Cause.DELETED
-        if cause in (Cause.DELETED, Cause.CHECK_FAILED):
-            return self._listing is Listing.REPLACED
-        return cause is not Cause.DEREGISTERED
+        if cause in (Cause.DELETED, Cause.CHECK_FAILED, Cause.DEREGISTERED):
+            return self._listing is Listing.REPLACED or (run is not None and run.was_replaced)
+        return True
 
     def _is_orphan(self, found: KeyValue) -> bool:
         """Returns whether the cluster keeps an instance whose session has ended, as the guard does."""

@@ -148,7 +148,7 @@ async def register(
             before = None if lost else before
             merged = _merged(node, before, report)
             # Unlike an override, a drain is for one run of a program.
-            drained = found[0] if before and before.state.status == "draining" else None
+            drained = found[0] if before and standing_of(before.state).drain is not None else None
             if drained and is_successor(drained.value, _puts(node, merged, checks)[0].value):
                 before, merged = None, _merged(node, None, report)
             definition, state = _puts(node, merged, checks)

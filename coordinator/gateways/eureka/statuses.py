@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from coordinator.catalog.instances import InstanceState
-from coordinator_client._shared.service_rules import OPERATORS_STATUSES
+from coordinator_client._shared.service_rules import NOTE_SIZE_MAX, OPERATORS_STATUSES
 
 UP = "UP"
 DOWN = "DOWN"
@@ -33,6 +33,8 @@ _STATUSES = {state: status for status, state in STATES.items()} | {
 _NOTES = {status: f"overridden to {status} through Eureka's API" for status in STATES}
 _OVERRIDES = {note: status for status, note in _NOTES.items()}
 _NO_OVERRIDE = "out of service in Eureka's API"
+_DRAINED = "drained: "
+"""Begins the note while an instance that an operator has drained says that it can't serve."""
 
 
 class Standing(NamedTuple):
@@ -41,19 +43,30 @@ class Standing(NamedTuple):
     status: str
     override: str = ""
     """Empty: there is none."""
+    drain: str | None = None
+    """The note of a drain, which acts as the override OUT_OF_SERVICE; None: the instance is not drained."""
 
     @property
     def state(self) -> InstanceState:
         """The state that holds it."""
+        if self.drain is not None:
+            if self.status == OUT_OF_SERVICE:
+                return InstanceState("draining", self.drain)
+            return InstanceState(STATES[self.status], (_DRAINED + self.drain)[:NOTE_SIZE_MAX])
         plain = _NO_OVERRIDE if self.status == OUT_OF_SERVICE else ""
         return InstanceState(STATES[self.status], _NOTES.get(self.override, plain))
 
 
 def standing_of(state: InstanceState) -> Standing:
     """Returns what a state means to Eureka's clients."""
+    status = _STATUSES[state.status]
+    if state.status == "draining":
+        return Standing(status, OUT_OF_SERVICE, state.note)
+    if status not in (UP, OUT_OF_SERVICE) and state.note.startswith(_DRAINED):
+        return Standing(status, OUT_OF_SERVICE, state.note.removeprefix(_DRAINED))
     by_operator = state.status in OPERATORS_STATUSES and state.note != _NO_OVERRIDE
     override = _OVERRIDES.get(state.note, OUT_OF_SERVICE if by_operator else "")
-    return Standing(_STATUSES[state.status], override)
+    return Standing(status, override)
 
 
 def after_registration(before: Standing | None, sent: Standing) -> Standing:
@@ -62,11 +75,14 @@ def after_registration(before: Standing | None, sent: Standing) -> Standing:
     An instance that says that it can't serve is believed. Otherwise an override applies, and else the instance stays
     in or out of service as it was.
     """
-    override = (before and before.override) or sent.override
+    override, drain = (
+        (before and before.override) or sent.override,
+        before.drain if before else None,
+    )
     if sent.status not in (UP, OUT_OF_SERVICE):
-        return Standing(sent.status, override)
+        return Standing(sent.status, override, drain)
     if override:
-        return Standing(override, override)
+        return Standing(override, override, drain)
     if before is not None and before.status in (UP, OUT_OF_SERVICE):
         return Standing(before.status)
     return Standing(sent.status)

@@ -99,6 +99,17 @@ async def test_a_client_of_eureka_that_starts_after_an_expiry_is_a_new_run() -> 
         assert await statuses(teams) == ["passing"]
 
 
+@pytest.mark.parametrize(("port", "status"), [(80, "draining"), (81, "passing")])
+async def test_a_drain_stays_one_while_a_client_of_eureka_is_down(port, status) -> None:
+    async with sharing() as teams:
+        await over_eureka(teams, 80)
+        await set_state(teams, "draining")
+        await over_eureka(teams, 80, status="DOWN")
+        assert await statuses(teams) == ["critical"]
+        await over_eureka(teams, port)
+        assert await statuses(teams) == [status]
+
+
 @pytest.mark.parametrize("guard", ["no", "yes", "without history"])
 async def test_a_drain_outlasts_an_expiry_only_if_the_program_has_not_restarted(guard) -> None:
     first, second = (partial(over_eureka, lastDirtyTimestamp=each) for each in (1, 2))

@@ -366,13 +366,13 @@ async def test_a_new_run_is_listed_if_the_old_one_is_removed_while_it_begins(
     assert (await stage.call(2, "new")).told[0].listing is Listing.REGISTERED
 
 
-async def test_an_operator_who_removes_the_successor_brings_nobody_back(stage) -> None:
-    old = await stage.call(1, "old")
-    await stage.call(1, "new")
+async def test_a_deregistration_applies_only_to_the_listed_run(stage) -> None:
+    old = await stage.call(1, "old", port=1)
+    new = await stage.call(1, "new", port=2)
     await registration.deregister(stage.node, "pay", "a", soon())
-    await old.is_told(Listing.REMOVED)
-    assert stage.status is None
-    assert (await stage.call(2, "old")).told[0].listing is Listing.REGISTERED
+    await new.is_told(Listing.REMOVED)
+    await until(lambda: stage.status and b'"port":1' in stage.node.state.get(KEY).value)
+    await old.is_told(Listing.REGISTERED, "passing")
 
 
 @pytest.mark.ci
