@@ -32,6 +32,8 @@ BYTES_PER_WORK = 1_000
 """Parsing so much of a definition takes as long as looking at a session."""
 CHECK_WORK = 3
 """Looking at a check takes as long as looking at so many sessions."""
+VERSIONS_MAX = 5
+"""How many versions of a key are searched for the beginning of a failure, or of a run."""
 
 
 class Fitness(enum.IntEnum):
@@ -83,7 +85,14 @@ def _by_probes(
         return Fitness.SERVED
     if result is None or status(result) != "critical":
         return Fitness.UNFIT
-    if result.version == 1 and status(None) not in HEALTHY:
+    # A node writes a critical result again when its note changes, so the failure may be older.
+    before = None
+    for earlier in _versions(state, key, VERSIONS_MAX):
+        if not earlier.version or status(earlier) != "critical":
+            before = earlier if earlier.version else None
+            break
+        result = earlier
+    if (before is not None or result.version == 1) and status(before) not in HEALTHY:
         return Fitness.UNFIT  # The check has never passed.
     return _by_time_of(result, silence)
 
@@ -94,16 +103,23 @@ def _by_reports(
     """Judges by a TTL check. The program writes its result, which is deleted when the reports stop."""
     if (result := state.get(key)) is not None:
         return Fitness.SERVED if parse_result(result).state.status in HEALTHY else Fitness.UNFIT
-    changes = state.changes(Selector(key))
-    last = [] if isinstance(changes, Failure) else [kv for kv, _ in islice(changes, 2)]
+    last = _versions(state, key, 2)
     if len(last) < 2:
         forgotten = state.compacted_revision > definition.create_revision
         return Fitness.DOUBTFUL if forgotten else Fitness.UNFIT
     deletion, report = last
-    if deletion.mod_revision < definition.create_revision:
-        return Fitness.UNFIT  # The reports were those of an earlier instance.
+    # A run that replaces another one deletes its reports in the write of the definition.
+    registrations = (kv.mod_revision for kv in _versions(state, definition.key, VERSIONS_MAX))
+    if deletion.mod_revision < definition.create_revision or deletion.mod_revision in registrations:
+        return Fitness.UNFIT  # The reports were those of an earlier run.
     healthy = parse_result(report).state.status in HEALTHY
     return _by_time_of(deletion, silence) if healthy else Fitness.UNFIT
+
+
+def _versions(state: StateMachine, key: bytes, count: int) -> list[KeyValue]:
+    """Returns the last writes and deletes of a key, the newest first."""
+    changes = state.changes(Selector(key))
+    return [] if isinstance(changes, Failure) else [kv for kv, _ in islice(changes, count)]
 
 
 def _by_time_of(failure: KeyValue, silence: Silence) -> Fitness:

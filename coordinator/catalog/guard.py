@@ -40,7 +40,7 @@ from coordinator.node.sessions.expiry import Inheritance, Overdue
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Heir, Keep, Range, Selector
 from coordinator.state.machine import StateMachine
-from coordinator.state.model import SYSTEM_PREFIX, Cause, KeyValue, is_system
+from coordinator.state.model import SYSTEM_PREFIX, Cause, KeyValue, Session, is_system
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.work.jobs import PART_SESSIONS, Job, parts
@@ -341,7 +341,7 @@ class Guard:
                     if not outlook.any_served:
                         fitness, work = fitness_of(state, name, id, silence)
                         outlook.any_served = fitness is Fitness.SERVED
-            elif id in kept or _is_heir(state, definition.session):
+            elif id in kept or is_guards(state.session(definition.session)):
                 first_ms = min(first_ms, written_ms)
                 outlook.missing += weight * (id not in kept)
             elif definition.version == 1:
@@ -473,9 +473,8 @@ def _definitions(service: str) -> Selector:
     return with_prefix(ROOT + f"{service}/{DEFINITIONS}/".encode())
 
 
-def _is_heir(state: StateMachine, session_id: int) -> bool:
+def is_guards(session: Session | None) -> bool:
     """Whether a session is one of the guard's. Those that a restore has made belong to the cluster, too."""
-    session = state.session(session_id)
     return session is not None and is_system(session) and _HEIR_OF in dict(session.metadata)
 
 

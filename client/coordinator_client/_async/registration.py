@@ -508,7 +508,9 @@ class Registration(Opening):
         if session is None:
             return None
         await self._use_session(session)
-        if self._status is _Status.LISTED and not self._state_unwritten:
+        if self._status is _Status.LISTED and self._state_unwritten:
+            self._status = _Status.MISSING
+        elif self._status is _Status.LISTED:
             self._note_listed(session, self._seen_revision)
         return session
 

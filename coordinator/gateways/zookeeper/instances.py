@@ -15,6 +15,7 @@ import structlog
 from coordinator.catalog import past, registration, writes
 from coordinator.catalog.conventions import HTTPS, weight_in, word_in
 from coordinator.catalog.encoding import definition_key, is_successor, state_kept, state_key
+from coordinator.catalog.guard import is_guards
 from coordinator.catalog.instances import ROOT, parse_object, portable_id, portable_service
 from coordinator.catalog.ownership import author_at
 from coordinator.errors import OutcomeUnknown, RequestError, Status
@@ -24,7 +25,7 @@ from coordinator.node.interface import Node
 from coordinator.node.reads.watches import Snapshot
 from coordinator.node.serving.feed import Reload, follow_prefix
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn
-from coordinator.state.model import Cause, KeyValue, is_system
+from coordinator.state.model import Cause, KeyValue
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
 from coordinator_client._shared import runs
@@ -222,11 +223,7 @@ class Instances:
             return _object(parse_object(definition)).get("own") == f"{service}/{id}"
 
         znode, old, state = found
-        session = old and self._node.state.session(old.session)
-        # The cluster owns the session of a guarded instance, and that of a restored one, which its znode then shares.
-        guarded = bool(
-            session and is_system(session) and not (znode and znode.session == session.id)
-        )
+        guarded = old is not None and is_guards(self._node.state.session(old.session))
         deregistered = state if old is None and state and state.value == _DEREGISTERED else None
         if old is not None and not guarded:
             if not is_own(old.value):

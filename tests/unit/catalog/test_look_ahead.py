@@ -198,6 +198,8 @@ async def test_only_instances_that_served_are_kept(fleet: Fleet, closed: bool) -
         "probe-pending": (PROBE, "", "", ""),
         "probe-never-passed": (PROBE, "", "", "critical"),
         "probe-failed": (PROBE | {"initial": "passing"}, "critical", "", ""),
+        "probe-failed-anew": (PROBE | {"initial": "passing"}, "critical", "", "critical"),
+        "probe-never-passed-twice": (PROBE, "", "critical", "critical"),
         "report-pending": (REPORT, "", "", ""),
         "report-failed": (REPORT, "passing", "critical", ""),
         "report-failed-and-cut-off": (REPORT, "passing", "critical", None),
@@ -221,6 +223,18 @@ async def test_only_instances_that_served_are_kept(fleet: Fleet, closed: bool) -
     await write_results(3, 0)
     assert await fleet.guarded() == sorted([*served, "passing", "warning", "maintenance"])
     assert len(fleet.states()) == len(served) + 3
+
+
+async def test_the_reports_of_a_replaced_run_do_not_count(fleet: Fleet) -> None:
+    await fleet.start(TEN, check=REPORT)
+    for id in TEN:
+        await fleet.result(id, "passing")
+    await fleet.cut(TEN, closed=False)
+    definition = fleet.node.state.get(f"{ROOT}/instances/i0".encode())
+    deletion = DeleteRange(Selector(f"{ROOT}/checks/i0/c".encode()))
+    successor = Put(definition.key, definition.value, definition.session)
+    await fleet.node.propose(Write(Txn((), (successor, deletion))), soon())
+    assert await fleet.guarded() == TEN[1:]
 
 
 @pytest.mark.parametrize(("earlier_s", "kept"), [(0.5, TEN), (TTL_S + 0.5, [])])

@@ -152,6 +152,16 @@ async def test_an_instance_returns_in_its_place_when_its_successor_ends(members,
     assert listed(members, STATE)["state"] == "maintenance"
 
 
+async def test_a_restore_gives_no_znode_the_id_of_another_program(members) -> None:
+    await register(members, 1, spring())
+    await members.propose(SessionOpen(2, 60_000))
+    successor = registration.Registration(service="web", id="a", address="10.0.0.8", port=1)
+    await registration.register(members.bus.nodes[0], successor, soon(), session=2)
+    await members.bus.restore()
+    await followed(members)
+    assert listed(members)["port"] == 1
+
+
 async def test_a_deregistration_outlasts_history_and_the_leader(members) -> None:
     node = members.bus.nodes[0]
     await register(members, 1, spring())
