@@ -26,9 +26,9 @@ def both(value: bytes) -> list[str]:
     there = layout.read_proxies("pay", ClientKeyValue(KEY, value, 5, 7, 2, 0))
     there = tuple(sorted(there, key=lambda proxy: proxy.id))
     assert all(proxy.proxy and proxy.healthy for proxy in here)
-    assert all(proxy.proxy and proxy.healthy for proxy in there)
+    assert all(proxy.proxy and proxy.healthy and not proxy.generated_id for proxy in there)
     for ours, theirs in zip(here, there, strict=True):
-        for name in set(ClientInstance.__dataclass_fields__) - {"state"}:
+        for name in set(ClientInstance.__dataclass_fields__) - {"state", "generated_id"}:
             assert getattr(ours, name) == getattr(theirs, name), name
     return [proxy.id for proxy in here]
 

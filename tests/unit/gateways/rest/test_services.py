@@ -246,9 +246,9 @@ async def test_a_service_without_instances_is_listed_until_compaction(rest: Rest
 async def test_an_instance_with_its_checks_and_changes(rest: Rest) -> None:
     checks = {"db": {"kind": "ttl", "ttl_ms": 5000}, "web": {"kind": "http", "url": "/health"}}
     await rest.put("/services/web/1", WEB | {"checks": checks})
+    await rest.put("/services/web/1", WEB | {"checks": checks, "port": 81, "tags": ["new"]})
     for _ in range(2):
         await rest.put("/keys/services/web/checks/1/db", {"state": "warning", "note": "slow"})
-    await rest.put("/services/web/1", WEB | {"checks": checks, "port": 81, "tags": ["new"]})
     await rest.ask("POST", "/services/web/1/state", {"state": "draining", "reason": "update"})
     found = (await rest.get("/services/web/1")).json
     assert (found["interface"], found["key"]) == ("http", "/services/web/instances/1")
@@ -274,8 +274,8 @@ async def test_an_instance_with_its_checks_and_changes(rest: Rest) -> None:
             "note": "nothing is reported",
         },
         {"kind": "state", "state": "draining", "note": "update"},
-        {"kind": "changed", "fields": ["port", "tags", "session"]},
         {"kind": "check", "check": "db", "check_id": "db", "state": "warning", "note": "slow"},
+        {"kind": "changed", "fields": ["port", "tags", "session"]},
         {"kind": "registered"},
     ]
 
