@@ -21,7 +21,7 @@ USERS = [f"user-{number}" for number in range(1000)]
 
 def main() -> None:
     with coordinator_client.connect(ENDPOINTS) as client:
-        client.delete("/flags/new-checkout")  # An earlier run has left it switched off.
+        client.delete("/flags/example-checkout")  # An earlier run has left it switched off.
         with client.flags() as flags:
             changes = flags.changes()
 
@@ -29,7 +29,7 @@ def main() -> None:
                 """Waits for the change of the flag, and returns the users who have the new checkout then."""
                 changes.next(timeout_s=5)
                 # In a web application, this is where a request is handled.
-                having = {user for user in USERS if flags.get("new-checkout", False, user)}
+                having = {user for user in USERS if flags.get("example-checkout", False, user)}
                 if having:
                     print(len(having), "of 1000 users have the new checkout")
                 else:
@@ -39,13 +39,13 @@ def main() -> None:
             def roll_out(percent: int) -> set[str]:
                 definition = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
                 rollout = {"variant": "on", "percent": percent}
-                client.put_flag("new-checkout", definition | {"rollout": rollout})
+                client.put_flag("example-checkout", definition | {"rollout": rollout})
                 return show()
 
             roll_out(0)
             if roll_out(10) <= roll_out(50):
                 print("none of those who had it has lost it")
-            client.switch_flag("new-checkout", on=False)
+            client.switch_flag("example-checkout", on=False)
             show()
 
 

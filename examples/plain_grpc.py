@@ -18,7 +18,9 @@ from pathlib import Path
 import grpc
 
 PROTO = Path(__file__).resolve().parent.parent / "proto"
-NODE = os.environ.get("COORDINATOR_ENDPOINTS", "127.0.0.1:2379").split(",")[0]
+NODE = (
+    os.environ.get("COORDINATOR_ENDPOINTS", "127.0.0.1:2379").split(",")[0].removeprefix("http://")
+)
 
 
 def generate_stubs(folder: str) -> None:

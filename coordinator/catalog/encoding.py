@@ -62,14 +62,18 @@ def encode_definition(service: str, id: str, fields: Mapping[str, object]) -> by
     return _encode(rules.portable_fields(service, id, present))
 
 
-def encode_state(status: str, note: str, *, guarded: bool = False) -> bytes:
+def encode_state(
+    status: str, note: str, *, guarded: bool = False, by_program: bool = False
+) -> bytes:
     """Returns the value of a state key. Raises FieldError.
 
     A `guarded` instance has lost its session, so a healthy status only takes effect when its run returns.
+    `by_program`: see `runs.BY_PROGRAM`.
     """
     fields: dict[str, object] = {"state": status}
     fields |= {"note": note} if note else {}
     fields |= {"guarded": True} if guarded else {}
+    fields |= {runs.BY_PROGRAM: True} if by_program else {}
     if guarded and status in rules.HEALTHY:
         fields |= {"state": "critical", runs.RESUMES: status}
     if status not in rules.STATUSES:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from coordinator.catalog.encoding import encode_state
-from coordinator.catalog.instances import parse_state
+from coordinator.catalog.instances import PASSING, parse_state
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
@@ -25,6 +25,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import Cause, KeyValue, signed_id
 from coordinator.state.results import Failure, RangeResult, TxnResult
+from coordinator_client._shared.service_rules import OPERATORS_STATUSES
 
 ATTEMPTS_MAX = 10
 """Attempts of an optimistic write."""
@@ -115,14 +116,16 @@ def change_of_state(
         session = 0 if instance is None else instance.session
         if owner and instance is not None and session != owner:
             raise session_mismatch(session, owner)
-        guarded = before is not None and parse_state(before.value).guarded
+        former = PASSING if before is None else parse_state(before.value)
+        ends = former.status in OPERATORS_STATUSES and status not in OPERATORS_STATUSES
+        value = encode_state(status, note, guarded=former.guarded, by_program=ends and owner != 0)
         return Txn(
             (
                 _equal(definition, Target.EXISTS, 1),
                 _equal(definition, Target.SESSION, session),
                 as_found(state, before),
             ),
-            (Put(state, encode_state(status, note, guarded=guarded), session),),
+            (Put(state, value, session),),
             (Range(Selector(definition)), Range(Selector(state))),
         )
 

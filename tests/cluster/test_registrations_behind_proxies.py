@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
 
 MANUAL = (DEPLOY.parent / "docs/operate/networks.md").read_text()
-TTL_S, GRACE_S = map(int, re.search(r"ttl=(\d+), disconnect_grace=(\d+)", MANUAL).groups())
+TTL_S, GRACE_S = map(int, re.search(r"ttl_s=(\d+), disconnect_grace_s=(\d+)", MANUAL).groups())
 DOWN_S = int(re.search(r"down for up to (\d+) s", MANUAL)[1])
 SILENCE_S, PAUSE_S = 5, 0.1
 STATES = ("passing", "maintenance", "draining") * 2

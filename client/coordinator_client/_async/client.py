@@ -27,7 +27,7 @@ from coordinator_client._async.quotas import Quotas
 from coordinator_client._async.session import Session, open_request
 from coordinator_client._async.webhooks import Webhooks
 from coordinator_client._async.writes import Writes
-from coordinator_client._model import calls
+from coordinator_client._model import calls, reminders
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import selector
 from coordinator_client._model.durations import FORMER, with_former_names
@@ -274,9 +274,13 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         )
         if instance.generated_id:
             self._generated[instance.id] = registration
-        return self._connection.reminders.add(
+        self._connection.reminders.add(
             registration, f"register({service!r})", "the instance is not registered"
         )
+        if (reminder := registration._reminder) is not None:
+            # A server never reads its registration, so nothing else would tell it before it ends.
+            reminder.cancel_timer = io.call_later(reminders.UNOPENED_S_MAX, reminder.give)
+        return registration
 
     def discover(
         self,

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import logging
 import weakref
+from collections.abc import Callable
 from typing import Protocol, TypeVar
 
 _log = logging.getLogger("coordinator_client")
+
+UNOPENED_S_MAX = 2.0
+"""After this time, the warning is given about an object that programs keep without reading it."""
 
 
 class Reminder:
@@ -20,10 +24,13 @@ class Reminder:
         pending[self] = message
         # This also runs at the end of the program.
         self._finalizer = weakref.finalize(thing, self.give)
+        self.cancel_timer: Callable[[], None] = lambda: None
+        """Set if a timer gives the warning, too."""
 
     def cancel(self) -> str | None:
         """Prevents the warning; returns its message unless it was given or cancelled before."""
         self._finalizer.detach()
+        self.cancel_timer()
         return self._pending.pop(self, None)
 
     def give(self) -> None:

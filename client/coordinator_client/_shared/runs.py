@@ -30,6 +30,8 @@ STOPPING_STATUSES = ("draining", "critical")
 """Programs often stop with these statuses. A restarted program that inherited one would never get calls."""
 RESUMES = "resumes"
 """The field of a guarded state with the healthy status that an operator has set for the time when the run returns."""
+BY_PROGRAM = "by_program"
+"""The field of a state with which a program has ended its own drain or maintenance, and so not that of an older run."""
 
 _RANK = re.compile(rb',"first_revision":\d+\}\Z')
 
@@ -148,12 +150,14 @@ def _state_set(value: bytes) -> InstanceState:
 
 
 def _was_lifted(status: str, states: Sequence[Version], definitions: Sequence[Version]) -> bool:
-    """Returns whether a drain or maintenance was ended while later runs had the id; these are their versions."""
+    """Returns whether an operator ended a drain or maintenance while later runs had the id, by their versions."""
     if status not in OPERATORS_STATUSES:
         return False
     registrations = {each.kv.mod_revision for each in definitions}
     for new, old in pairwise(states):
         if new.cause or new.kv.mod_revision in registrations:
+            continue
+        if BY_PROGRAM in (parse_object(new.kv.value) or {}):
             continue
         after = _state_set(new.kv.value)
         # A new drain does not count, because the later run may have drained itself in order to stop.

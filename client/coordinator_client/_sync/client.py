@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 import coordinator_client as api
 from coordinator_client import errors
-from coordinator_client._model import calls
+from coordinator_client._model import calls, reminders
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import selector
 from coordinator_client._model.durations import FORMER, with_former_names
@@ -275,9 +275,13 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         )
         if instance.generated_id:
             self._generated[instance.id] = registration
-        return self._connection.reminders.add(
+        self._connection.reminders.add(
             registration, f"register({service!r})", "the instance is not registered"
         )
+        if (reminder := registration._reminder) is not None:
+            # A server never reads its registration, so nothing else would tell it before it ends.
+            reminder.cancel_timer = io.call_later(reminders.UNOPENED_S_MAX, reminder.give)
+        return registration
 
     def discover(
         self,

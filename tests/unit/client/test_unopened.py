@@ -9,7 +9,9 @@ import pytest
 
 import coordinator_client
 from coordinator_client import aio, errors
+from coordinator_client._model import reminders
 from tests.support.ports import NOWHERE
+from tests.support.waiting import until
 
 MUST_BE_OPENED = {
     "Cache": (
@@ -107,6 +109,13 @@ async def test_dropping_it_warns(unconnected, warned, name):
     finally:
         gc.enable()
     assert warned() == 1
+
+
+async def test_a_registration_that_is_only_kept_warns_soon(unconnected, warned, monkeypatch):
+    monkeypatch.setattr(reminders, "UNOPENED_S_MAX", 0.01)
+    kept = unconnected.register("a", "127.0.0.1", 80)
+    await until(warned)
+    assert not kept.registered and warned() == 0
 
 
 async def test_closing_the_client_warns(unconnected, warned):
