@@ -106,6 +106,15 @@ async def tried_lock(g):
 
 
 @row()
+async def tried_semaphore(g):
+    semaphore = g.client.semaphore(g.name, 2, ttl_s=TTL_S)
+    try:
+        await semaphore.try_acquire()
+    finally:
+        await semaphore.release()
+
+
+@row()
 async def reentrant_lock(g):
     lock = g.client.lock(g.name, ttl=TTL_S, reentrant=True)
     async with lock, lock:
