@@ -51,8 +51,10 @@ async def test_the_events_of_a_call(rest: Rest) -> None:
         assert await events.next() == ("state", drained.json | {"state": "draining", "note": "why"})
         await rest.put(PATH, BODY)
         assert (await events.next())[0] == "replaced"
-        await rest.ask("DELETE", PATH)
-        assert (await events.next())[0] == "removed"
+        # The first request removes the successor, and the second one this run.
+        for kind in ("registered", "removed"):
+            await rest.ask("DELETE", PATH)
+            assert (await events.next())[0] == kind
 
 
 async def test_a_program_that_stops_leaves_its_successor_alone(rest: Rest) -> None:
