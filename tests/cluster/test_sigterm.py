@@ -30,6 +30,11 @@ usual_timeout_s, sigterm.ANSWER_TIMEOUT_S = sigterm.ANSWER_TIMEOUT_S, 20  # for 
 def register(client, **options):
     return client.register(sys.argv[1], "127.0.0.1", 8080, **options)
 
+def idle():
+    # Python runs the handler of a signal that arrives just before a sleep only when that sleep is over.
+    for _ in range(1200):
+        time.sleep(0.5)
+
 def ready():
     print(os.readlink("/proc/self") if os.getpid() == 1 else os.getpid())
 """
@@ -38,7 +43,7 @@ drain_on_sigterm({})
 try:
     with connect() as client, register(client):
         ready()
-        time.sleep(600)
+        idle()
 finally:
     print("cleaned up")
 """
@@ -145,7 +150,7 @@ def test_it_ends_the_first_process_of_a_container(shared_cluster):
     unshare = ("unshare", "--user", "--map-root-user", "--pid", "--fork")
     if subprocess.run(" ".join([*unshare, "true"]), shell=True, capture_output=True).returncode:
         pytest.skip("this machine can't make a namespace for processes")
-    source = BLOCKING.format(0.1) + "    time.sleep(600)"
+    source = BLOCKING.format(0.1) + "    idle()"
     with running(shared_cluster, source, under=unshare) as program:
         program.terminate()
         assert program.process.stdout.readline() == "cleaned up\n"
@@ -171,7 +176,7 @@ def test_all_registrations_drain_together_until_a_second_signal(shared_cluster):
             sys.stdin.readline()
             late = register(client).open()
             print("one more")
-            time.sleep(600)
+            idle()
     """
     with running(shared_cluster, source) as program:
         program.terminate()
@@ -219,7 +224,7 @@ def test_children_and_programs_that_did_not_ask_die_of_the_signal(shared_cluster
             ready()
             for _ in range(10):
                 if not (child := os.fork()):
-                    time.sleep(600)
+                    idle()
                 os.kill(child, signal.SIGTERM)
                 assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == -signal.SIGTERM
             print(registration.instance.state.status, signal.pthread_sigmask(signal.SIG_BLOCK, []))
