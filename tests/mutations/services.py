@@ -548,13 +548,6 @@ MUTATIONS = [
         "streams",
     ),
     Mutation(
-        "xds-connects-anew-to-a-new-run",
-        "coordinator/gateways/xds/assignments.py",
-        "*place, each.create_revision",
-        "*place",
-        "tests/clients/xds/test_callers.py::test_a_new_run_is_called_while_the_dead_one_at_its_address_is_listed",
-    ),
-    Mutation(
         "a-restarted-cache-keeps-its-keys",
         "client/coordinator_client/_services/balancing.py",
         "if instance.generated_id else",

@@ -476,9 +476,10 @@ class Registration(Opening):
             session = await self._resume_session(session)
         if session is None:
             session = await self._open_session(timeout_s)
-        self._state_failed = False
-        if self._status is _Status.LISTED and self._state_unwritten:
-            self._status = _Status.MISSING
+        if self._state_failed:
+            self._state_failed = False
+            if self._status is _Status.LISTED and self._state_unwritten:
+                self._status = _Status.MISSING
         if self._status is not _Status.MISSING:
             return
         for _ in range(REGISTER_ATTEMPTS_MAX):

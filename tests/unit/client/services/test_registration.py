@@ -298,6 +298,7 @@ async def test_runs_return_with_their_states_and_to_their_places(client, other) 
             await end(client, session)
             new = await other.register("pay", "127.0.0.1", 80, id="i-1").open()
         assert await listed() == [(new.session.id, "passing")]
+        assert (await client.get(DEFINITION)).version == 1, "the older run has not taken the id"
         await client.set_instance_state("pay", "i-1", "maintenance")
         async with away(new) as session:
             await end(client, session)
