@@ -242,6 +242,7 @@ class MemberNode:
         self.ages = ages = Ages(consensus, state, self._disk)
         self.clock = clock = ClusterClock(consensus, state, me, ages.take_question)
         self._time_correction = TimeCorrection(consensus, state, clock)
+        clock_wait = restored_start.ClockWait(state, clock)
         self._barriers = Barriers(consensus, state, self.measures, self._refusal)
         self._space = Space(consensus, state, me, limits, self._disk_free, self.freshness.update)
         self._proposals = Proposals(
@@ -257,7 +258,7 @@ class MemberNode:
             self.shares,
             self._gate.needs_space,
             clock.now_s,
-            restored_start.ClockWait(state, clock).lasts,
+            lambda: clock.awaits_answers() or clock_wait.lasts(),
         )
         self._roll_call = RollCall(consensus, me, self.load)
         self._expirer = SessionExpirer(
@@ -338,6 +339,7 @@ class MemberNode:
         self._progress.answered(member, message)
         self._roll_call.answered(member, message)
         self.clock.answered(member, message)
+        self._proposals.ready()  # A new leader may have waited for this clock.
         if message.ages is not None:
             self.ages.learn(message.ages)
         if message.vitals is not None:
@@ -455,7 +457,7 @@ class MemberNode:
         self.ages.check(now)
         self._time_correction.check(now)
         self._proposals.expire(now)
-        if not self.state.cluster_id:
+        if not self.state.cluster_id or not self.clock.known:
             self._proposals.ready()
         self._expirer.check()
         self._compaction.check(now)

@@ -34,6 +34,13 @@ MUTATIONS = [
         JUMPS,
     ),
     Mutation(
+        "a-new-leader-waits-for-the-clocks-of-a-majority",
+        "coordinator/node/health/clock.py",
+        "return now < self._awaited_until",
+        "return False",
+        JUMPS,
+    ),
+    Mutation(
         "ages-belong-to-one-log",
         AGES,
         "index <= self._consensus.status.last_index",

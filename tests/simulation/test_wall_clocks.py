@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from coordinator.consensus.codec import Payload
 from coordinator.node.upkeep.restored_start import CLOCKS_WAIT_S
 from coordinator.state.commands import CreateZnode, MountZnodes, Put, Write, WriteZnodes
 from coordinator.state.model import Acl
@@ -62,7 +63,10 @@ def test_the_leaders_clock_is_outvoted_from_the_moment_it_jumps(members, error_s
 
 
 @WRONG
-def test_a_member_that_starts_with_a_wrong_clock_while_another_is_down(error_s):
+@pytest.mark.parametrize("lost", [None, "question", "answer"])
+def test_a_member_that_starts_with_a_wrong_clock_while_another_is_down(error_s, lost, monkeypatch):
+    """A connection whose window is full refuses messages, also those that compare the clocks."""
+
     async def work(world: World) -> None:
         leader = await world.start()
         await error_of_stamp_s(world, leader)
@@ -71,8 +75,19 @@ def test_a_member_that_starts_with_a_wrong_clock_while_another_is_down(error_s):
             world.hosts.kill(host, power=False)
         set_clocks(world, error_s, wrong)
         await asyncio.sleep(0.1)
-        world.hosts.boot(wrong)
-        await world.until(lambda: wrong.up and wrong.node.state.get(b"k") is not None)
+        way = (wrong.peer.id, leader.peer.id)[:: -1 if lost == "answer" else 1]
+        send = world.network.send
+        with monkeypatch.context() as patch:
+            patch.setattr(
+                world.network,
+                "send",
+                lambda end, to, message: (
+                    not (lost and (end.member, to) == way and isinstance(message, Payload))
+                    and send(end, to, message)
+                ),
+            )
+            world.hosts.boot(wrong)
+            await world.until(lambda: wrong.up and wrong.node.state.get(b"k") is not None)
         assert await leader.life.spawn(leader.node.hand_over(5))
         await world.until(lambda: world.hosts.leader() is wrong)
         assert abs(await error_of_stamp_s(world, wrong)) < 0.1

@@ -24,6 +24,8 @@ RETRY_S = 0.5
 TOLERANCE_S = 1.0
 """Clocks that differ by less agree. An answer that takes longer is too vague to replace an earlier one."""
 WARN_S = 2 * TOLERANCE_S
+FIRST_ANSWERS_WAIT_S = 1.0
+"""How long a leader that has not heard the clocks of a majority waits for them, before it trusts its own."""
 JUMP_S_MIN = 60.0
 """A step of the cluster's time that is at least this long is logged."""
 
@@ -59,6 +61,7 @@ class ClusterClock:
         self._by_state = False
         """Whether two clocks differ and only the time of the state, which changes, decides between them."""
         self._known = False
+        self._awaited_until: float | None = None
         self._warned = False
 
     # --- reading ----------------------------------------------------------------------------------
@@ -124,6 +127,22 @@ class ClusterClock:
         question = encode_message(ProgressQuestion(self._number, ages=ages))
         if member != self._member_id and self._consensus.send(member, question):
             self._asked[member] = self._number, self._loop.time()
+
+    def awaits_answers(self) -> bool:
+        """Returns whether a new leader must wait for the clocks of a majority, and asks for them again.
+
+        A connection whose window is full drops a question or its answer, but may carry a vote a moment later.
+        """
+        if self.known:
+            return False
+        now = self._loop.time()
+        if self._awaited_until is None:
+            self._awaited_until = now + FIRST_ANSWERS_WAIT_S
+            self._asked.clear()
+        for peer in self._consensus.members:
+            if peer.voter and peer.id not in self._bases.keys() | self._asked.keys():
+                self.ask(peer.id)
+        return now < self._awaited_until
 
     def answered(self, member: int, message: Progress) -> None:
         """Takes the reply of another member."""
