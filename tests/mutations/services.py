@@ -548,6 +548,27 @@ MUTATIONS = [
         "streams",
     ),
     Mutation(
+        "xds-connects-anew-to-a-new-run",
+        "coordinator/gateways/xds/assignments.py",
+        "*place, each.create_revision",
+        "*place",
+        "tests/unit/gateways/xds/test_streams.py::test_a_new_run_at_the_same_address_is_another_endpoint",
+    ),
+    Mutation(
+        "sigterm-drains-open-registrations",
+        "client/coordinator_client/_process/sigterm.py",
+        "found = _open_registrations()",
+        "found = []",
+        "tests/unit/client/process/test_sigterm.py",
+    ),
+    Mutation(
+        "sigterm-cancels-only-the-main-task",
+        "client/coordinator_client/_process/sigterm.py",
+        "task = self._task",
+        "task = None",
+        "tests/unit/client/process/test_sigterm.py",
+    ),
+    Mutation(
         "a-restarted-cache-keeps-its-keys",
         "client/coordinator_client/_services/balancing.py",
         "if instance.generated_id else",

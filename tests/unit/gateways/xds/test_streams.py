@@ -151,6 +151,20 @@ async def test_zones_and_weights(stage, zone, expected):
     assert localities((await stream.next())["a"]) == expected
 
 
+async def test_a_new_run_at_the_same_address_is_another_endpoint(stage):
+    """Otherwise grpcio goes on waiting before it connects again, as it did for the dead run."""
+    await stage.add("a", 1)
+    stream = stage.stream()
+    await stream.ask("a")
+    before = (await stream.next())["a"]
+    await stage.put("a/instances/new", {"address": "192.0.2.1", "port": 1})
+    await stage.put("a/state/1", {"state": "critical"})
+    await stage.add("a", 2)
+    while localities(after := (await stream.next())["a"])[0][2] == [1]:
+        pass
+    assert fields(before, 2, 2)[0] not in fields(after, 2, 2)
+
+
 async def test_ejection_needs_several_instances_that_all_ask_for_it(stage):
     asking = {"xds-ejection": "on"}
     await stage.add("a", 1, metadata=asking)
