@@ -101,12 +101,12 @@ class Rule(msgspec.Struct, frozen=True):
 
 @dataclass
 class _Outlook:
-    """The instances of a service that were not recorded as lost, but are, or are likely to be next."""
+    """An estimate of how many further instances of a service are about to be lost."""
 
     until_s: float = -math.inf
-    """Until when it is used."""
+    """The estimate is reused until this time, because making one reads many instances."""
     lost: int = 0
-    """The losses within the window when it was made. Some of `missing` may have been added to them since."""
+    """The number of losses in the window when the estimate was made. Later losses were counted in `missing`."""
     missing: float = 0
     """Instances that are overdue, or that an earlier leader has kept."""
     draining: float = 0

@@ -43,7 +43,7 @@ class Drainable(Protocol):
 
     @property
     def _stop(self) -> Any:
-        """The flag that is set once it is closed, or belongs to a parent process."""
+        """This flag is set when the registration is closed, and in a child process that has inherited it."""
 
     def set_state(self, status: str) -> Any: ...
     def _deregister(self, timeout_s: float | None) -> Any: ...

@@ -150,7 +150,10 @@ def _state_set(value: bytes) -> InstanceState:
 
 
 def _was_lifted(status: str, states: Sequence[Version], definitions: Sequence[Version]) -> bool:
-    """Returns whether an operator ended a drain or maintenance while later runs had the id, by their versions."""
+    """Returns whether an operator ended the drain or maintenance `status` while later runs had the instance's id.
+
+    `states` and `definitions` are the versions of the instance's keys from that time, the newest first.
+    """
     if status not in OPERATORS_STATUSES:
         return False
     registrations = {each.kv.mod_revision for each in definitions}

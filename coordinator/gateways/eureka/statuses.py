@@ -34,7 +34,7 @@ _NOTES = {status: f"overridden to {status} through Eureka's API" for status in S
 _OVERRIDES = {note: status for status, note in _NOTES.items()}
 _NO_OVERRIDE = "out of service in Eureka's API"
 _DRAINED = "drained: "
-"""Begins the note while an instance that an operator has drained says that it can't serve."""
+"""A state's note has this prefix while the client reports a failure, so that an operator's drain is remembered."""
 
 
 class Standing(NamedTuple):
