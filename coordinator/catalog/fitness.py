@@ -31,7 +31,7 @@ from coordinator_client._shared.service_rules import definition_fault
 BYTES_PER_WORK = 1_000
 """Parsing so much of a definition takes as long as looking at a session."""
 CHECK_WORK = 3
-"""Looking at a check takes as long as looking at so many sessions."""
+"""Judging one check costs as much work as looking at this many sessions."""
 VERSIONS_MAX = 5
 """How many versions of a key are searched for the beginning of a failure, or of a run."""
 

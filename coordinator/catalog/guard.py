@@ -192,7 +192,7 @@ class _Decision:
     kept: set[tuple[str, str]] = field(default_factory=set)
     """Service and id of the instances that are kept."""
     open: dict[str, dict[tuple[int, str], None]] = field(default_factory=dict)
-    """Session and id of the instances, by the services that are not judged yet. An instance may change its session."""
+    """For each service that is not judged yet, this has the session and the id of its expiring instances."""
 
 
 class _ExpiringSession(msgspec.Struct, frozen=True, gc=False):

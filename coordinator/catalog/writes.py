@@ -118,7 +118,8 @@ def change_of_state(
             raise session_mismatch(session, owner)
         former = PASSING if before is None else parse_state(before.value)
         ends = former.status in OPERATORS_STATUSES and status not in OPERATORS_STATUSES
-        value = encode_state(status, note, guarded=former.guarded, by_program=ends and owner != 0)
+        by_program = owner != 0 and (ends or status == "maintenance")
+        value = encode_state(status, note, guarded=former.guarded, by_program=by_program)
         return Txn(
             (
                 _equal(definition, Target.EXISTS, 1),

@@ -438,7 +438,9 @@ class Registration(Opening):
         level = logging.DEBUG if self._logged_error is type(error) else logging.WARNING
         self._logged_error = type(error)
         if self._registered.is_set():
-            _log.log(level, "can't watch whether %s stays registered: %s", self._name, error)
+            _log.log(
+                level, "can't keep the registration of %s up to date now: %s", self._name, error
+            )
         else:
             _log.log(
                 level,
@@ -603,7 +605,7 @@ class Registration(Opening):
         return True
 
     def _new_txn(self) -> Txn:
-        # It has no number, as repeating it does no harm. So a program that only registers needs no session for writes.
+        # The transaction needs no write number, because repeating it is harmless. That saves a session for writes.
         return Txn(self._connection, Writes(self._connection))
 
     async def _read(self) -> tuple[dict[str, KeyValue | None], int]:
@@ -629,7 +631,7 @@ class Registration(Opening):
         last: service_reader.InstanceState | None,
         same_run: Registration | None,
     ) -> InstanceState:
-        """Returns the program's state `wanted`, or the `last` one of `same_run`, which is this or the updated one."""
+        """Chooses between the program's state, `wanted`, and the stored one, `last`, which `same_run` had."""
         if last is None or same_run is None:
             return wanted
         if same_run is self:

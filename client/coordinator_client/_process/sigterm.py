@@ -90,7 +90,7 @@ def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> N
 
 @functools.cache
 def _block_during_forks() -> None:
-    """Makes SIGTERM wait until a new child has its handler back, because Python drops what a child catches before."""
+    """Blocks SIGTERM during a fork until the child has the earlier handler. Python would drop an earlier signal."""
     masks = threading.local()
 
     def block() -> None:

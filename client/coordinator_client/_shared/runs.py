@@ -31,7 +31,7 @@ STOPPING_STATUSES = ("draining", "critical")
 RESUMES = "resumes"
 """The field of a guarded state with the healthy status that an operator has set for the time when the run returns."""
 BY_PROGRAM = "by_program"
-"""The field of a state with which a program has ended its own drain or maintenance, and so not that of an older run."""
+"""This field marks a state that the program itself has set. Unlike an operator's, it has no effect on older runs."""
 
 _RANK = re.compile(rb',"first_revision":\d+\}\Z')
 
@@ -102,7 +102,7 @@ def recall(
     definitions: Sequence[Version], states: Sequence[Version], is_own: Callable[[Version], bool]
 ) -> Memory | None:
     """Finds a run in the versions of an instance's keys, the newest first. `is_own` recognises its definitions."""
-    # The guard writes the definition again. That version stands for its run only if history has no older one.
+    # The guard rewrites the definitions that it keeps. Such a version is skipped, unless it is the oldest in history.
     guarded = {each.kv.mod_revision for each in states if parse_state(each.kv.value).guarded}
     later: list[Version] = []
     for version in definitions:
@@ -131,7 +131,7 @@ def _last_state(states: Sequence[Version], defined_revision: int) -> InstanceSta
             # The guard adds its note to an operator's state that has none.
             return state if state == InstanceState(kept.status) else kept
         if state.guarded and state.status == "critical":
-            # The guard does not replace an operator's state, so one before this was lifted.
+            # The guard never overwrites a drain or maintenance, so any earlier one had already been lifted.
             by_guard = True
         elif not (by_guard and state.status in OPERATORS_STATUSES):
             kept = InstanceState(state.status, state.note)

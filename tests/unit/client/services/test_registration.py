@@ -335,15 +335,18 @@ async def test_a_lifted_maintenance_stays_lifted(client, other, meanwhile, expec
         assert await status_of(client) == expected
 
 
-async def test_a_program_does_not_end_the_maintenance_of_an_older_run(client, other) -> None:
+@pytest.mark.parametrize("lifted", [False, True])
+async def test_a_program_does_not_change_the_maintenance_of_an_older_run(client, other, lifted):
     async with client.register("pay", "127.0.0.1", 80, id="i-1") as old:
         await client.set_instance_state("pay", "i-1", "maintenance")
         async with other.register("pay", "127.0.0.1", 80, id="i-1") as new:
             await until(lambda: not old.registered)
+            for status in ("maintenance", "passing") * lifted:
+                await client.set_instance_state("pay", "i-1", status)
             for status in ("maintenance", "passing"):
                 await new.set_state(status)
         assert await old.wait_registered(WAIT_S)
-        assert await status_of(client) == "maintenance"
+        assert await status_of(client) == ("passing" if lifted else "maintenance")
 
 
 @pytest.mark.parametrize("error", [Unavailable("no node"), asyncio.CancelledError()])
