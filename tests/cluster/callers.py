@@ -99,7 +99,8 @@ class Probes(AsyncExitStack):
         (self._known[path].set if result else self._known[path].clear)()
 
     async def _answer(self, request: web.BaseRequest) -> web.Response:
-        await self._known[request.path].wait()
+        while not self._results.get(request.path):
+            await self._known[request.path].wait()
         return web.Response(status=503 if self._results[request.path] == "critical" else 200)
 
 

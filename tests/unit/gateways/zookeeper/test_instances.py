@@ -178,6 +178,15 @@ async def test_a_deregistration_outlasts_history_and_the_leader(members) -> None
     assert listed(members)
 
 
+async def test_a_deregistered_instance_returns_with_its_own_status(members) -> None:
+    await register(members, 1, spring(status="STARTING"))
+    await registration.deregister(members.bus.nodes[0], "web", "a", soon())
+    await until(lambda: listed(members, STATE))
+    await members.propose(Write(Put(ZNODE, spring(status="STARTING"), keep_session=True)))
+    await until(lambda: listed(members))
+    assert listed(members, STATE) == {"state": "starting"}
+
+
 @pytest.mark.parametrize("status", ["UP", "up", "", " ", None, "STARTING", "down", "UP ", "ok", 1])
 def test_only_what_spring_calls_is_healthy(status) -> None:
     healthy = registration_of("web", "a", spring(status=status)).status == "passing"
