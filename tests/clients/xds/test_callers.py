@@ -184,7 +184,8 @@ def test_a_new_run_is_called_while_the_dead_one_at_its_address_is_listed(program
     caller = programs.caller(file, CHANNEL_OPTIONS=PATIENT)
     caller.reaches("old")
     server.stop(0).wait()
-    wait_until(lambda: "refused" in caller.call(), WAIT_S)
+    # The first call may fail on the old connection. A later one shows that the only attempt to reconnect has failed.
+    assert all(outcome.startswith(UNAVAILABLE) for outcome in caller.calls(5))
     programs.serve("new", port)
     programs.list("new", port)
     caller.reaches("new")
