@@ -192,7 +192,10 @@ class _Decision:
     kept: set[tuple[str, str]] = field(default_factory=set)
     """Service and id of the instances that are kept."""
     open: dict[str, dict[tuple[int, str], None]] = field(default_factory=dict)
-    """For each service that is not judged yet, this has the session and the id of its expiring instances."""
+    """For each service that is not judged yet, this has the session and the id of its expiring instances.
+
+    The session is part of the entry, because an instance may move to another session before the decision.
+    """
 
 
 class _ExpiringSession(msgspec.Struct, frozen=True, gc=False):

@@ -605,7 +605,7 @@ class Registration(Opening):
         return True
 
     def _new_txn(self) -> Txn:
-        # The transaction needs no write number, because repeating it is harmless. That saves a session for writes.
+        # Repeating the transaction is harmless, so it needs no write number, nor the session that issues those.
         return Txn(self._connection, Writes(self._connection))
 
     async def _read(self) -> tuple[dict[str, KeyValue | None], int]:
@@ -631,7 +631,10 @@ class Registration(Opening):
         last: service_reader.InstanceState | None,
         same_run: Registration | None,
     ) -> InstanceState:
-        """Chooses between the program's state, `wanted`, and the stored one, `last`, which `same_run` had."""
+        """Chooses between the program's state, `wanted`, and the stored one, `last`.
+
+        `same_run` is the registration that had `last`: this one, or the one that it updates. None: it was another run.
+        """
         if last is None or same_run is None:
             return wanted
         if same_run is self:

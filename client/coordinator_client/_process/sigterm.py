@@ -90,7 +90,7 @@ def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> N
 
 @functools.cache
 def _block_during_forks() -> None:
-    """Blocks SIGTERM during a fork until the child has the earlier handler. Python would drop an earlier signal."""
+    """Blocks SIGTERM until a forked child has the program's own handler again. Python drops signals until then."""
     masks = threading.local()
 
     def block() -> None:

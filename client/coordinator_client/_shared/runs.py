@@ -31,7 +31,10 @@ STOPPING_STATUSES = ("draining", "critical")
 RESUMES = "resumes"
 """The field of a guarded state with the healthy status that an operator has set for the time when the run returns."""
 BY_PROGRAM = "by_program"
-"""This field marks a state that the program itself has set. Unlike an operator's, it has no effect on older runs."""
+"""This field marks a state with which a program begins a maintenance, or ends a maintenance or a drain.
+
+Unlike the same change by an operator, such a state has no effect on older runs.
+"""
 
 _RANK = re.compile(rb',"first_revision":\d+\}\Z')
 

@@ -243,6 +243,7 @@ class Instances:
             return () if old else (Put(keys[1], _DEREGISTERED, znode.session),)
         definition, own = registration.puts(node, wanted)
         same = run is not None and self._is_same_run(run, znode, wanted, node.user)
+        # A deregistration ends the run's state. What history has after it is only `_DEREGISTERED`.
         value = state_kept(None, own.value, run if same and removal is None else None)
         # A run that was listed before keeps its place, so that a newer program can take the id back.
         listed_before = run and (same or run.definition.kv.mod_revision > znode.create_revision)
