@@ -123,6 +123,20 @@ MUTATIONS = [
         "not self._may_run()",
         "tests/unit/cli/test_child.py::test_a_command_stays_cut_short",
     ),
+    of_client(
+        "a-daemon-started-after-a-signal-is-spared",
+        "cli/child",
+        "each.started_by_s <= sent_after_s",
+        "True",
+        "tests/unit/cli/test_daemons.py::test_what_runs_when_the_next_holder_starts[earlier_INT_seen_late-False]",
+    ),
+    of_client(
+        "kill-daemons-spares-nothing",
+        "cli/child",
+        "self._kill_daemons or self.cut_short",
+        "self.cut_short",
+        "tests/unit/cli/test_daemons.py::test_what_runs_when_the_next_holder_starts[exit_0-True]",
+    ),
     Mutation(
         "a-write-of-a-copy-is-no-retry",
         "coordinator/state/sessions.py",
@@ -168,19 +182,33 @@ MUTATIONS = [
     of_client(
         "no-guarded-write-while-in-doubt", "_async/writes", "elif needed:", "elif False:", COPIES
     ),
-    Mutation(
+    of_client(
         "a-handlers-exception-is-passed-on",
-        "client/coordinator_client/_process/signals.py",
-        "    if raised_by_handler():",
-        "    if False:",
-        SIGNALS,
+        "_process/signals",
+        "        vars(error)[_MARK] = True\n",
+        "",
+        f"{SIGNALS}::test_an_exception_from_a_wait_is_not_caught_whatever_its_class",
     ),
-    Mutation(
-        "a-handler-avoids-the-interrupted-connection",
-        "client/coordinator_client/_transport/link_sync.py",
-        " and self._in_call is None:",
-        ":",
-        f"{SIGNALS}::test_a_call_within_a_call_uses_the_shared_connection",
+    of_client(
+        "the-caller-emits-log-records",
+        "_process/handover",
+        "        if not self._awaited:\n",
+        "        if True:\n",
+        f"{SIGNALS}::test_the_caller_emits_the_log_records_of_work_that_it_has_handed_over",
+    ),
+    of_client(
+        "a-finalizer-works-in-another-thread",
+        "_process/handover",
+        "if running and (collection",
+        "if False and (collection",
+        "tests/unit/client/process/test_finalizers.py::test_other_threads_call_as_usual_during_a_collection",
+    ),
+    of_client(
+        "a-leader-that-was-told-otherwise-campaigns-again",
+        "_async/election",
+        "if not self._denied and ",
+        "if ",
+        COPIES,
     ),
     of_client(
         "a-view-is-stale-after-a-long-pause",

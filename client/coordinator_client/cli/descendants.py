@@ -24,6 +24,10 @@ class Process(NamedTuple):
     group: int
     session: int
     running: bool
+    ended: bool
+    started_by_s: float
+    """The process had started by this time of `clock.now_s`. The kernel only tells the clock tick."""
+    name: str
 
 
 def adopt_orphans(enabled: bool) -> None:
@@ -37,13 +41,26 @@ def visible() -> bool:
     return os.path.realpath("/proc/self") == f"/proc/{os.getpid()}"
 
 
+def _parse(stat: bytes) -> Process:
+    head, _, rest = stat.rpartition(b")")
+    pid, _, name = head.partition(b"(")
+    state, parent, group, session, *more = rest.split()
+    threads, start_tick = int(more[13]), int(more[15])
+    return Process(
+        *(int(pid), int(parent), int(group), int(session)),
+        running=state == b"R",
+        ended=state == b"Z" and threads <= 1,
+        started_by_s=(start_tick + 1) / os.sysconf("SC_CLK_TCK"),
+        name=os.fsdecode(name),
+    )
+
+
 def find(root: int, skip: Callable[[Process], bool] = lambda _: False) -> list[Process]:
     """Returns the descendants of a process, parents first. `skip` leaves out a child of it with its descendants."""
     children: dict[int, list[Process]] = {}
     for name in filter(str.isdigit, os.listdir("/proc") if visible() else ()):
         with contextlib.suppress(OSError, ValueError), open(f"/proc/{name}/stat", "rb") as file:
-            state, parent, group, session, *_ = file.read().rpartition(b")")[2].split()
-            process = Process(int(name), int(parent), int(group), int(session), state == b"R")
+            process = _parse(file.read())
             children.setdefault(process.parent, []).append(process)
     found = [each for each in children.pop(root, ()) if not skip(each)]
     for each in found:

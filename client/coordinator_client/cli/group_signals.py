@@ -13,6 +13,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from coordinator_client._process import clock
 from coordinator_client.cli import descendants
 from coordinator_client.cli.signals import all_blocked
 
@@ -36,6 +37,8 @@ class GroupSignals:
         self._cat: subprocess.Popen[bytes] | None = None
         self._seen = 0
         """One bit for each signal."""
+        self.quiet_s = 0.0
+        """Each signal that is still to be taken was sent after this time of `clock.now_s`."""
 
     def start(self) -> None:
         """Starts a new process, as that is the only way to clear its pending signals."""
@@ -54,9 +57,12 @@ class GroupSignals:
                 self._cat.kill()
 
     def _update(self) -> None:
+        now_s = clock.now_s()
         if self._cat is not None and _pending(self._cat.pid):
             with contextlib.suppress(OSError):
                 self.start()
+        elif not self._seen:
+            self.quiet_s = now_s
 
     def take(self, number: int) -> bool:
         """Returns whether the group has got a signal, and forgets that."""

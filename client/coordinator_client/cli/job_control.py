@@ -32,8 +32,6 @@ class JobControl:
         self._wanted = started_alone()
         """Whether the command gets the terminal whenever the job is in the foreground."""
         self._suspending = False
-        self.interrupted = False
-        """Whether a key has ended the command, after `finish`."""
 
     def _in_foreground(self, group: int) -> bool:
         try:
@@ -82,13 +80,16 @@ class JobControl:
         _signal_own(signal.SIGTSTP, signal.SIG_DFL, whole_group=not suspending)
         return True
 
+    def was_interrupted(self) -> bool:
+        """Before `finish`, returns whether the command has died of a key's signal while it had the terminal."""
+        return -(self._job.code or 0) in FROM_KEYBOARD and self._in_foreground(self._job.id)
+
     def finish(self) -> None:
         """Takes the terminal back. If its Ctrl-C has ended the command, the script or the pipeline gets that too."""
-        if self._pass_terminal(self._job.id, os.getpgrp()):
-            for number in FROM_KEYBOARD:
-                if self._job.code == -number:
-                    self.interrupted = True
-                    _signal_own(number, signal.SIG_IGN, whole_group=True)
+        interrupted = self.was_interrupted()
+        self._pass_terminal(self._job.id, os.getpgrp())
+        if interrupted and self._job.code:
+            _signal_own(-self._job.code, signal.SIG_IGN, whole_group=True)
 
 
 def _signal_own(number: int, action: signal.Handlers, *, whole_group: bool) -> None:

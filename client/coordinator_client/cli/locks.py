@@ -45,10 +45,21 @@ NOTICE_SHARE = 0.2
     help="Seconds from SIGTERM to SIGKILL when the lock is lost, or COMMAND leaves processes behind. "
     "At most a fifth of --ttl if the lock is about to expire.",
 )
+@click.option(
+    "--kill-daemons",
+    is_flag=True,
+    help="End all descendants of COMMAND before the lock is released, even those in another session, as after setsid "
+    "or su. Without this option, those run on and are named in a warning. It needs Linux.",
+)
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND…")
 @shared_options
 def lock(
-    name: str, wait_s: float | None, ttl: float, kill_after: float, command: tuple[str, ...]
+    name: str,
+    wait_s: float | None,
+    ttl: float,
+    kill_after: float,
+    kill_daemons: bool,
+    command: tuple[str, ...],
 ) -> None:
     """Waits for lock NAME, and holds it while COMMAND runs. Exits with the exit code of COMMAND.
 
@@ -76,6 +87,8 @@ def lock(
                 kill_after_s=kill_after,
                 remaining_s=lambda: session.remaining_s,
                 notice_s=min(kill_after, session.ttl_s * NOTICE_SHARE),
+                kill_daemons=kill_daemons,
+                daemon_warning=f"these processes run on without lock {name} (--kill-daemons would end them)",
             )
             held = still_held(wanted)
             code = child.run() if held else EXIT_FAILED

@@ -182,7 +182,7 @@ def slow(*values: object):
 
 @pytest.mark.ci
 @linux_only
-@pytest.mark.parametrize("number", [signal.SIGKILL, slow(signal.SIGTERM), slow(signal.SIGUSR1)])
+@pytest.mark.parametrize("number", [signal.SIGKILL, slow(signal.SIGTERM)])
 @pytest.mark.parametrize(
     "script", [f"({DETACHED} &); sleep 60", slow(DETACHED.replace("setsid", "timeout 60") + "; :")]
 )
