@@ -23,6 +23,7 @@ SEPARATE = {
     "celery": (),
     "etcd3": (),
     "etcd3-py": ("setuptools",),
+    "eventlet": (),
     "openfeature-flagd-core": (),
     "openfeature-provider-ofrep": (),
     "py-consul": (),

@@ -39,6 +39,8 @@ REPLACEMENTS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
         (r"\bAwaitable, ", ""),
         (r"\bAwaitable\[(\w+)\]", r"\1"),
         (r"\bio_async\b", "io_sync"),
+        # A signal handler may raise TimeoutError at any point, so the client's own timeouts have a class of their own.
+        (r"\bTimeoutError\b", "io.Expired"),
         (r"\b_async\b", "_sync"),
         (r"\bcoordinator_client\.aio\b", "coordinator_client"),
         (r"\baio_channel\b", "blocking_channel"),

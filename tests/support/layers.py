@@ -367,11 +367,11 @@ CLIENT_CORE = {
     "": "_blocking _moved _names _process _transport _version aio errors",
     "_async.": "blocks callbacks check_reporter cleanup cluster_identity connection deadline discovery expiring "
     "keepalive keys live_view login numbered_writes pacing proxies registration session single_flight txn watch "
-    "watch_stream writes",
+    "watch_stream watchdog writes",
     "_model.": "calls compares durations keepalive_schedule operations reminders values watch_cursor",
     "_services.": "ejection instances service_settings service_table",
-    "_shared.": "grpc_options lazy mixed_clusters prefixes printing runs schemes service_reader service_rules sizes "
-    "statuses tls validation",
+    "_shared.": "grpc_options lazy logs mixed_clusters prefixes printing runs schemes service_reader service_rules "
+    "sizes statuses tls validation",
     "_shared.http2.": "client connection errors events flow_control frames header_compression headers limits messages",
     "pb.": "auth_pb2 channel_pb2 cluster_pb2 common_pb2 kv_pb2 pipeline_pb2 registry_pb2 session_pb2 watch_pb2",
 }

@@ -7,7 +7,6 @@ in `Cleanup.run`. client/DESIGN.md has the reasons.
 
 from __future__ import annotations
 
-import logging
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
@@ -16,10 +15,9 @@ from typing import TypeVar
 from coordinator_client import errors
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._process import forks
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import Backoff
-
-_log = logging.getLogger("coordinator_client")
 
 Result = TypeVar("Result")
 Step = Callable[[], Awaitable[object]]

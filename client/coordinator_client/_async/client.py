@@ -165,7 +165,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """
         request = open_request(ttl_s, disconnect_grace_s, metadata, owner_id(id, "id"))
         callbacks.check(on_lost=on_lost)
-        session = Session(self._connection, request, on_lost, self._writes)
+        session = Session(self._connection, request, on_lost, self._writes, by_clock=True)
         return self._connection.reminders.add(session, "session()", "the cluster does not have it")
 
     async def sessions(self, *, local: bool = False) -> tuple[model.SessionRecord, ...]:
@@ -253,14 +253,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         )
 
         def make_session(on_lost: Callable[[Session], None]) -> Session:
-            return self.session(
-                ttl_s=ttl_s,
-                disconnect_grace_s=None
-                if disconnect_grace_s is None
-                else min(disconnect_grace_s, ttl_s),
-                on_lost=on_lost,
-                metadata={"service": service, "instance": instance.id},
-            )
+            grace_s = None if disconnect_grace_s is None else min(disconnect_grace_s, ttl_s)
+            request = open_request(ttl_s, grace_s, {"service": service, "instance": instance.id})
+            return Session(self._connection, request, on_lost, self._writes)
 
         # Raises InvalidArgument for a wrong TTL now, before anything is sent.
         calls.milliseconds(ttl_s, "ttl_s")

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import logging
 from collections.abc import Sequence
 from typing import Protocol
 
 from coordinator_client import errors
 from coordinator_client._async.single_flight import SingleFlight
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._shared.mixed_clusters import mixed_clusters
 from coordinator_client._transport import io_async as io
-
-_log = logging.getLogger("coordinator_client")
 
 FOREIGN_S = 5.0
 """After an endpoint was found to belong to another cluster, it is not checked again for this time."""

@@ -24,6 +24,7 @@ from coordinator_client._async.watch_stream import (
     Subscription,
     WatchStream,
 )
+from coordinator_client._async.watchdog import Watchdog
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._model.keepalive_schedule import Lifetime
@@ -144,6 +145,7 @@ class Connection:
         self.new_registrations = Pacing()
         self.reminders = Reminders()
         self.cleanup = Cleanup()
+        self.watchdog = Watchdog()
         self._mutex = io.Mutex()
         self._closed = io.Flag()
         self._affinity = io.Affinity()
@@ -729,5 +731,6 @@ class Connection:
             keep_alives = list(self._keep_alives)
         for keep_alive in keep_alives:
             await keep_alive.join(CLOSE_TIMEOUT_S)
+        await self.watchdog.close(CLOSE_TIMEOUT_S)
         for link in links:
             await link.close()

@@ -172,7 +172,7 @@ class Coordination(KeySpace):
         request = open_request(ttl_s, disconnect_grace_s, {"purpose": prefix.decode().rstrip("/")})
 
         def make_session(on_lost: Callable[[Session], None]) -> Session:
-            return Session(self._connection, request, on_lost, self._writes)
+            return Session(self._connection, request, on_lost, self._writes, by_clock=True)
 
         return locks.ContenderQueue(
             self, prefix, rule, make_session, self._connection.timeout_s, owner, timeout_s

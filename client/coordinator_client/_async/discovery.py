@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Self
@@ -24,14 +23,13 @@ from coordinator_client._services.service_table import (
     ServiceTables,
 )
 from coordinator_client._shared import service_rules, validation
+from coordinator_client._shared.logs import log as _log
 
 if TYPE_CHECKING:
     from coordinator_client._async.view_saver import ViewSaver
     from coordinator_client._services.stored_views import StoredView
 
 FILL_TIMEOUT_S = 10.0
-
-_log = logging.getLogger("coordinator_client")
 
 
 class Changes(Reader[Change]):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import logging
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
@@ -30,10 +29,9 @@ from coordinator_client._shared.flags.switch import (
     switch_on,
 )
 from coordinator_client._shared.flags.table import FlagTable
+from coordinator_client._shared.logs import log as _log
 
 ATTEMPTS_MAX = 30
-
-_log = logging.getLogger("coordinator_client")
 
 
 class Edited(NamedTuple):

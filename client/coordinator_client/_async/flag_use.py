@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import time
 
 from coordinator_client import errors
@@ -12,6 +11,7 @@ from coordinator_client._model.values import KeyValue
 from coordinator_client._process import forks
 from coordinator_client._shared.flags import use
 from coordinator_client._shared.flags.table import FlagTable, encode_name
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
 
 FIRST_S = 30.0
@@ -23,8 +23,6 @@ PART_FLAGS = 100
 JOIN_TIMEOUT_S = 10.0
 REFUSALS_MAX = 3
 """After so many flags, the user is taken to be one who may only read. Each refusal is in the audit log."""
-
-_log = logging.getLogger("coordinator_client")
 
 
 class UseReporter:

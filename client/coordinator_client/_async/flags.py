@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Self, TypeVar, cast
 from uuid import UUID
@@ -19,12 +18,12 @@ from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._services.stored_views import StoredView
 from coordinator_client._shared.flags.evaluation import SCALARS, Evaluation, fit
 from coordinator_client._shared.flags.table import PREFIX, FlagTable, encode_name, name_of
+from coordinator_client._shared.logs import log as _log
 
 FILL_TIMEOUT_S = 10.0
 STORED_AS = "feature flags"
 """What the file calls its content."""
 
-_log = logging.getLogger("coordinator_client")
 
 ValueT = TypeVar("ValueT")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import weakref
 from collections.abc import Callable, Iterable, Sequence
@@ -16,12 +15,12 @@ from coordinator_client._async.watch import Watch, cleanup_of, defer_progress
 from coordinator_client._model.values import EventBatch
 from coordinator_client._process import forks, uwsgi
 from coordinator_client._shared import lazy
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
 
 if TYPE_CHECKING:
     from coordinator_client._async.view_saver import ViewSaver
 
-_log = logging.getLogger("coordinator_client")
 
 JOIN_TIMEOUT_S = 10.0
 KEEP_WAIT_S = 1.0

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import secrets
 from dataclasses import dataclass, replace
 from types import TracebackType
@@ -20,9 +19,8 @@ from coordinator_client._model.operations import Delete, Get, Operation, Put, Ra
 from coordinator_client._model.values import DeleteResult, KeyValue, RangeResult, TxnResult
 from coordinator_client._recipes.queue_items import Layout, QueueItem, Spread, item, priority_prefix
 from coordinator_client._shared import validation
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
-
-_log = logging.getLogger("coordinator_client")
 
 PAGE_SIZE = 64
 """Items that are read with one call."""

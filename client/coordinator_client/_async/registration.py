@@ -39,12 +39,11 @@ from coordinator_client._services.instances import (
     validate_service,
 )
 from coordinator_client._shared import runs, service_reader, validation
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._shared.service_rules import OPERATORS_STATUSES, definition_fault
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import Backoff
 from coordinator_client.pb import kv_pb2, registry_pb2
-
-_log = logging.getLogger("coordinator_client")
 
 SessionMaker = Callable[[Callable[[Session], None]], Session]
 REGISTER_ATTEMPTS_MAX = 5

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import random
 import secrets
 from collections.abc import Callable
@@ -10,6 +9,7 @@ from collections.abc import Callable
 from coordinator_client import errors
 from coordinator_client._async.session import Session
 from coordinator_client._process import forks
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
 
 RETRY_S = 10.0
@@ -17,8 +17,6 @@ JOIN_TIMEOUT_S = 10.0
 ROUTINE_DELAY_S = 3.0
 """The longest wait before a routine report, so that programs don't all write while a change reaches them."""
 ROUTINE_JOIN_TIMEOUT_S = 1.0
-
-_log = logging.getLogger("coordinator_client")
 
 
 class Reporter:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import logging
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -11,6 +10,7 @@ from coordinator_client._model.values import EventBatch
 from coordinator_client._process import forks
 from coordinator_client._services import stored_views
 from coordinator_client._services.stored_views import KeyCopy, StoredView
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
 
 SAVE_PAUSE_S = 1.0
@@ -18,8 +18,6 @@ SAVE_PAUSE_S = 1.0
 SAVE_SHARE_MAX = 0.05
 """The largest share of the time that is spent on writing: a large view is written less often."""
 JOIN_TIMEOUT_S = 10.0
-
-_log = logging.getLogger("coordinator_client")
 
 
 class ViewSaver:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import logging
 import weakref
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 
-_log = logging.getLogger("coordinator_client")
+from coordinator_client._shared.logs import log as _log
 
 UNOPENED_S_MAX = 2.0
 """After this time, the warning is given about an object that programs keep without reading it."""

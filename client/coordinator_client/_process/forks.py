@@ -56,12 +56,25 @@ def _make_mark() -> mmap.mmap | _ProcessId:
     return _ProcessId()
 
 
-_mark = _make_mark()
-_mark[0] = 1
+mark = _make_mark()
+"""Its first item is false in a child that has not yet restarted its objects."""
+mark[0] = 1
+
+
+def _checked(method: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(method)
+    def call(*arguments: Any, **named: Any) -> Any:
+        if not mark[0]:
+            _restart()
+        return method(*arguments, **named)
+
+    return call
 
 
 class Checked:
     """Makes the public methods and properties of a subclass call `check` first. For coroutines, see `io_async`."""
+
+    _wrap_method = staticmethod(_checked)
 
     def __init_subclass__(cls) -> None:
         super().__init_subclass__()
@@ -71,7 +84,7 @@ class Checked:
             if isinstance(member, property) and member.fget is not None:
                 setattr(cls, name, member.getter(_checked_getter(member.fget)))
             elif isfunction(member) and not iscoroutinefunction(member):
-                setattr(cls, name, uwsgi.resting(_checked(member)))
+                setattr(cls, name, uwsgi.resting(cls._wrap_method(member)))
 
 
 _OPERATORS = frozenset(
@@ -80,20 +93,10 @@ _OPERATORS = frozenset(
 )
 
 
-def _checked(method: Callable[..., Any]) -> Callable[..., Any]:
-    @functools.wraps(method)
-    def call(*arguments: Any, **named: Any) -> Any:
-        if not _mark[0]:
-            _restart()
-        return method(*arguments, **named)
-
-    return call
-
-
 def _checked_getter(getter: Callable[[Any], Any]) -> Callable[[Any], Any]:
     @functools.wraps(getter)
     def get(self: Any) -> Any:
-        if not _mark[0]:
+        if not mark[0]:
             _restart()
         return getter(self)
 
@@ -102,13 +105,13 @@ def _checked_getter(getter: Callable[[Any], Any]) -> Callable[[Any], Any]:
 
 def check() -> None:
     """Restarts all objects if this process is a child in which that has not happened yet."""
-    if not _mark[0]:
+    if not mark[0]:
         _restart()
 
 
 def unnoticed() -> bool:
     """Returns whether `check` has something to do. For finalizers, which must not wait."""
-    return not _mark[0]
+    return not mark[0]
 
 
 class Forkable(Protocol):
@@ -159,7 +162,7 @@ def _add(registered: dict[int, _Reference], owner: Forkable) -> None:
 
 def generation() -> int:
     """Returns a number that is different in a child and in its parent."""
-    if not _mark[0]:
+    if not mark[0]:
         _restart()
     return _generation
 
@@ -204,14 +207,14 @@ def _restart() -> None:
     global _generation, _process_id
     restart = _restarts.setdefault(os.getpid(), _Restart())
     with restart.lock:
-        if restart.begun or _mark[0]:
+        if restart.begun or mark[0]:
             return
         restart.begun = True
         _generation, _process_id = _generation + 1, os.getpid()
         try:
             _restart_objects()
         finally:
-            _mark[0] = 1
+            mark[0] = 1
             _restarts.clear()
 
 
@@ -229,7 +232,7 @@ def _restart_objects() -> None:
 
 def _after_fork() -> None:
     if _process_id != os.getpid():  # Some emulators accept MADV_WIPEONFORK, and ignore it.
-        _mark[0] = 0
+        mark[0] = 0
     check()
 
 

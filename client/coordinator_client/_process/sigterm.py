@@ -21,7 +21,7 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, Protocol
 
 from coordinator_client import errors
-from coordinator_client._process import forks, signals
+from coordinator_client._process import forks, handover
 from coordinator_client._shared import validation
 
 if TYPE_CHECKING:
@@ -149,7 +149,7 @@ class _Shutdown:
             signal.raise_signal(number)
         elif not self._begun:
             self._begun = True
-            if not signals.detach(self._run):
+            if not handover.detach(self._run):
                 self._deregistered = True
                 self(number, frame)
         elif not self._deregistered:
@@ -226,7 +226,7 @@ def _start(registration: Drainable, call: Callable[[], Any]) -> Callable[[], boo
             await call()
 
     if loop is None:
-        signals.detach(reporting()(call))
+        handover.detach(reporting()(call))
     elif loop.is_closed():
         ended.set()
     else:

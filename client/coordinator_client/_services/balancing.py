@@ -271,7 +271,8 @@ class Balancer(forks.Checked):
         self._accepts = accepting(tag, zone)
         self._ejection = ejection
         self._clock = clock
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
+        """It is reentrant, because a finalizer may end a `Call` while its thread holds this lock."""
         self._records: dict[tuple[object, ...], _Record] = {}
         self._seen: Sequence[Instance] | None = None
         self._healthy: tuple[Instance, ...] = ()
@@ -283,7 +284,7 @@ class Balancer(forks.Checked):
 
     def restart_in_child(self) -> None:
         """See `forks`: calls that are under way belong to the parent."""
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
         self._records = {}
         self._seen = None
 

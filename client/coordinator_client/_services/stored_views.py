@@ -10,7 +10,6 @@ from __future__ import annotations
 import contextlib
 import glob
 import json
-import logging
 import os
 import stat
 import time
@@ -23,6 +22,7 @@ from coordinator_client._model.values import EventBatch, KeyValue, apply_batch
 from coordinator_client._services.instances import service_prefix
 from coordinator_client._shared import validation
 from coordinator_client._shared.files import private
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._shared.sizes import over_limit, size_text
 from coordinator_client.errors import InvalidArgument
 
@@ -32,7 +32,6 @@ FILE_SIZE_BYTES_MAX = 64 * 1024 * 1024
 LEFT_AFTER_S = 600.0
 """A temporary file that is older was left by a program that was killed."""
 
-_log = logging.getLogger("coordinator_client")
 _NUMBERS = ("create_revision", "mod_revision", "version", "session")
 
 

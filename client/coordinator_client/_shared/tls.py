@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import codecs
 import importlib.util
-import logging
 import os
 import re
 import ssl
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING, Self
 
 from coordinator_client._shared import validation
 from coordinator_client._shared.grpc_options import CHANNEL_OPTIONS
+from coordinator_client._shared.logs import log as _log
 from coordinator_client.errors import InvalidArgument
 
 if TYPE_CHECKING:
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 
 __all__ = ["VARIABLES", "Secured", "Tls", "explain", "is_distrust", "is_unclear", "secured"]
 
-_log = logging.getLogger("coordinator_client")
 
 File = str | os.PathLike[str]
 VARIABLES = {

@@ -4,16 +4,14 @@
 from __future__ import annotations
 
 import inspect
-import logging
 from collections.abc import Callable
 from typing import Any
 
 from coordinator_client import errors
 from coordinator_client._process import signals
 from coordinator_client._shared import validation
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_sync as io
-
-_log = logging.getLogger("coordinator_client")
 
 _BLOCKING = not inspect.iscoroutinefunction(io.run_blocking)
 

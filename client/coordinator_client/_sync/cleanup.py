@@ -8,7 +8,6 @@ in `Cleanup.run`. client/DESIGN.md has the reasons.
 
 from __future__ import annotations
 
-import logging
 from collections import deque
 from collections.abc import Callable
 from contextvars import ContextVar
@@ -16,11 +15,10 @@ from typing import TypeVar
 
 from coordinator_client import errors
 from coordinator_client._process import forks, signals
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
-
-_log = logging.getLogger("coordinator_client")
 
 Result = TypeVar("Result")
 Step = Callable[[], object]

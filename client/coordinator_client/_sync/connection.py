@@ -36,6 +36,7 @@ from coordinator_client._sync.watch_stream import (
     Subscription,
     WatchStream,
 )
+from coordinator_client._sync.watchdog import Watchdog
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.choice import choose
 from coordinator_client._transport.credentials import Credentials
@@ -145,6 +146,7 @@ class Connection:
         self.new_registrations = Pacing()
         self.reminders = Reminders()
         self.cleanup = Cleanup()
+        self.watchdog = Watchdog()
         self._mutex = io.Mutex()
         self._closed = io.Flag()
         self._affinity = io.Affinity()
@@ -732,5 +734,6 @@ class Connection:
             keep_alives = list(self._keep_alives)
         for keep_alive in keep_alives:
             keep_alive.join(CLOSE_TIMEOUT_S)
+        self.watchdog.close(CLOSE_TIMEOUT_S)
         for link in links:
             link.close()

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Mapping
 from itertools import chain
 from typing import TYPE_CHECKING, Self
@@ -22,6 +21,7 @@ from coordinator_client._services.service_table import (
     ServiceTables,
 )
 from coordinator_client._shared import service_rules, validation
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.live_view import KEEP_WAIT_S, LiveView, OnError, Reader
@@ -32,8 +32,6 @@ if TYPE_CHECKING:
     from coordinator_client._sync.view_saver import ViewSaver
 
 FILL_TIMEOUT_S = 10.0
-
-_log = logging.getLogger("coordinator_client")
 
 
 class Changes(Reader[Change]):

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
@@ -29,12 +28,11 @@ from coordinator_client._shared.flags.switch import (
     switch_on,
 )
 from coordinator_client._shared.flags.table import FlagTable
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._sync.flag_schedules import why_stopped
 from coordinator_client._sync.keys import KeySpace
 
 ATTEMPTS_MAX = 30
-
-_log = logging.getLogger("coordinator_client")
 
 
 class Edited(NamedTuple):

@@ -142,6 +142,7 @@ class KeySpace(io.LoopBound):
             first.cluster_id,
         )
 
+    @io.public
     def _page(
         self, request: kv_pb2.RangeRequest, timeout_s: float | None = None, cluster_id: int = 0
     ) -> model.RangeResult:

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import weakref
 from collections.abc import Callable, Iterable, Sequence
@@ -13,6 +12,7 @@ from coordinator_client import errors
 from coordinator_client._model.values import EventBatch
 from coordinator_client._process import forks, uwsgi
 from coordinator_client._shared import lazy
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._sync import callbacks
 from coordinator_client._sync.blocks import Iterating, Opening
 from coordinator_client._sync.deadline import Deadline
@@ -22,7 +22,6 @@ from coordinator_client._transport import io_sync as io
 if TYPE_CHECKING:
     from coordinator_client._sync.view_saver import ViewSaver
 
-_log = logging.getLogger("coordinator_client")
 
 JOIN_TIMEOUT_S = 10.0
 KEEP_WAIT_S = 1.0

@@ -66,6 +66,7 @@ class Login:
             self._credentials = replace(self._credentials, password=password)
         self._next_password = ""
 
+    @io.shielded
     def may_help(self, failure: Failure, number: int) -> bool:
         """Returns whether a call or stream that failed may succeed after another log-in, which `ensure` then makes.
 
@@ -88,7 +89,6 @@ class Login:
             self.number += self.token != before
             return self.token != before
 
-    @io.shielded
     def _read_stored_token(self) -> str:
         """Returns the token that `coordctl login` has stored by now; empty if there is none to try.
 

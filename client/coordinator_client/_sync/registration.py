@@ -30,6 +30,7 @@ from coordinator_client._services.instances import (
     validate_service,
 )
 from coordinator_client._shared import runs, service_reader, validation
+from coordinator_client._shared.logs import log as _log
 from coordinator_client._shared.service_rules import OPERATORS_STATUSES, definition_fault
 from coordinator_client._sync.blocks import Opening
 from coordinator_client._sync.check_reporter import CheckReporter
@@ -43,8 +44,6 @@ from coordinator_client._sync.writes import Writes
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
 from coordinator_client.pb import kv_pb2, registry_pb2
-
-_log = logging.getLogger("coordinator_client")
 
 SessionMaker = Callable[[Callable[[Session], None]], Session]
 REGISTER_ATTEMPTS_MAX = 5
@@ -611,7 +610,7 @@ class Registration(Opening):
         return True
 
     def _new_txn(self) -> Txn:
-        # The transaction needs no write number, because repeating it is harmless. That saves a session for writes.
+        # Repeating the transaction is harmless, so it needs no write number, nor the session that issues those.
         return Txn(self._connection, Writes(self._connection))
 
     def _read(self) -> tuple[dict[str, KeyValue | None], int]:
@@ -638,7 +637,10 @@ class Registration(Opening):
         last: service_reader.InstanceState | None,
         same_run: Registration | None,
     ) -> InstanceState:
-        """Chooses between the program's state, `wanted`, and the stored one, `last`, which `same_run` had."""
+        """Chooses between the program's state, `wanted`, and the stored one, `last`.
+
+        `same_run` is the registration that had `last`: this one, or the one that it updates. None: it was another run.
+        """
         if last is None or same_run is None:
             return wanted
         if same_run is self:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 import json
+import signal
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -214,3 +216,33 @@ async def test_commas_separate_profiles(client: aio.Client) -> None:
     for wrong in {"profile": "prod,"}, {"label": "next,main"}, {"application": "a,b"}:
         with pytest.raises(InvalidArgument, match=next(iter(wrong))):
             client.config(**{"application": "orders"} | wrong)
+
+
+def test_a_validator_runs_in_the_thread_that_opens_the_settings(blocking: Client) -> None:
+    threads = []
+
+    @dataclasses.dataclass
+    class Checked:
+        port: int
+
+        def __post_init__(self) -> None:
+            threads.append(threading.get_ident())
+
+    blocking.put("/config/orders/default.yaml", "port: 1")
+    with blocking.config("orders", into=Checked):
+        assert threads[0] == threading.get_ident()
+
+
+def test_a_callback_that_is_also_a_signal_handler_may_raise(blocking: Client) -> None:
+    def fail(*arguments: object) -> None:
+        raise ValueError("a fault of the program")
+
+    before = signal.signal(signal.SIGUSR1, fail)
+    try:
+        blocking.put("/config/orders/default.yaml", "port: 1")
+        with blocking.config("orders", into=Settings, on_change=fail) as config:
+            for port in (2, 3):
+                blocking.put("/config/orders/default.yaml", f"port: {port}")
+                wait_until(lambda port=port: config.current.port == port)
+    finally:
+        signal.signal(signal.SIGUSR1, before)

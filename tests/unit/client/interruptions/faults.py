@@ -6,11 +6,12 @@ import asyncio
 import contextvars
 import inspect
 import threading
+import traceback
 import types
 from dataclasses import dataclass
 
 from coordinator_client import aio
-from coordinator_client._process import signals
+from coordinator_client._process import handover, signals
 from coordinator_client._transport import io_async, io_sync
 from coordinator_client._transport.failures import CallFailed, Code, Failure
 
@@ -138,10 +139,11 @@ def hit(*errors) -> Fault | None:
     return fault if applies and fault.hits() else None
 
 
-def install(patch, *, main_thread: bool) -> None:
+def install(patch, *, main_thread: bool) -> list[str]:
     """Lets faults hit the calls of both clients, and the waits of the blocking one.
 
-    `main_thread`: the client takes the program's thread for the main one, in which it shields some work.
+    `main_thread`: the client takes the program's thread for the main one, in which it shields some work. The result
+    then gets the stack of each wait with a mutex, which `signals.wait` would lend although no handler runs.
     """
     call = io_async.Link.call
 
@@ -175,10 +177,19 @@ def install(patch, *, main_thread: bool) -> None:
     disturb(io_sync.Flag, "wait")
     disturb(io_sync.Worker, "join")
     disturb(io_sync, "run_blocking")
+    waits_with_mutex, wait, main = [], signals.wait, threading.main_thread().ident
+
+    def checked_wait(*arguments):
+        if any(each._is_owned() for each in signals._entered):
+            waits_with_mutex.append("".join(traceback.format_stack()))
+        return wait(*arguments)
+
     if main_thread:
         patch.setattr(
-            signals, "interruptible", lambda: threading.get_ident() in (CURRENT.get() or ())
+            signals, "get_ident", lambda: main * (threading.get_ident() in (CURRENT.get() or ()))
         )
-        patch.setattr(signals, "FINISH_S_MAX", 10)
-        disturb(signals._Job, "complete")
+        patch.setattr(signals, "wait", checked_wait)
+        patch.setattr(handover, "FINISH_S_MAX", 10)
+        disturb(handover, "_complete")
         disturb(io_sync.Worker, "__init__")
+    return waits_with_mutex

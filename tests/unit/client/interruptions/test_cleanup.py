@@ -175,3 +175,21 @@ async def test_a_connection_whose_task_was_cancelled_is_not_used(stage):
         with pytest.raises(CallFailed):
             await stream.next(1)
         assert await client.get("/missing") is None
+
+
+def test_a_worker_does_not_start_again_while_its_loop_is_being_closed(monkeypatch):
+    async def main():
+        workers.append(io_async.LastingWorker(asyncio.Event().wait, "worker"))
+        generators.append(slow_to_close())
+        await anext(generators[0])
+
+    async def slow_to_close():
+        try:
+            yield
+        finally:
+            await idle(0.05)
+
+    workers, generators = [], []
+    monkeypatch.setattr(io_async, "RESTART_PAUSE_S", 0.001)
+    asyncio.run(main())
+    assert workers[0]._task.done()

@@ -129,7 +129,7 @@ class Bench:
 def bench(stage, client, tmp_path, monkeypatch):
     monkeypatch.setattr(Backoff, "FIRST_S", 0.001)
     monkeypatch.setattr(waiting, "POLL_S", 0.001)
-    opened = set()
+    opened, waits_with_mutex = set(), []
     for kind in (AsyncSession, BlockingSession):
 
         def start(session, *arguments, original=kind._start_keep_alive, **named):
@@ -139,10 +139,11 @@ def bench(stage, client, tmp_path, monkeypatch):
         monkeypatch.setattr(kind, "_start_keep_alive", start)
 
     def make(blocking, transport=None, *, main_thread=False):
-        faults.install(monkeypatch, main_thread=main_thread)
+        waits_with_mutex.append(faults.install(monkeypatch, main_thread=main_thread))
         return Bench(stage, client, tmp_path, opened, blocking, transport)
 
-    return make
+    yield make
+    assert not any(waits_with_mutex), waits_with_mutex[0][0]
 
 
 KINDS = [

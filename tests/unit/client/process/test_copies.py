@@ -151,7 +151,7 @@ def test_forks_that_notice_nothing_lose_no_write_and_share_no_lock(stage_thread,
     start, starter = os.pipe()
 
     def work():
-        forks._mark[0] = 1
+        forks.mark[0] = 1
         # The answers to an earlier child wake the parent's thread, and a fork would copy the locks that it holds.
         os.read(start, 1)
         written, tenures = [], []
@@ -250,6 +250,19 @@ async def test_a_step_of_the_clock_takes_nothing_from_a_healthy_holder(step_cloc
             assert lock.held and election.held and mine.registered
         assert {each.id for each in await client.sessions()} == before
     assert await election.resign()
+
+
+async def test_a_leader_that_works_while_it_holds_goes_on_after_a_step(step_clock, client):
+    fences = []
+
+    async def lead(election):
+        fences.append(election.fence)
+        if len(fences) == 1:
+            step_clock(12)
+        return "done" if election.held else "interrupted"
+
+    assert await client.election("boss").run(lead) == "done"
+    assert len(fences) == 2
 
 
 async def test_a_lock_changes_hands_right_after_a_step(step_clock, client):

@@ -345,3 +345,13 @@ def test_a_client_that_a_child_drops_stays_connected_in_the_parent(
         in_child(lambda: link._transport.__del__())
         client.get("/a")
         assert wire.usable
+
+
+def test_a_child_numbers_its_writes_although_the_parent_was_in_one(blocking) -> None:
+    def numbers() -> bool:
+        blocking.put("/child")
+        return blocking._writes._numbering is not None
+
+    blocking.put("/parent")
+    blocking._writes._main_thread_writes = True  # Another thread forks at such a moment.
+    assert in_child(numbers)

@@ -1,0 +1,74 @@
+# Generated from coordinator_client/_async/watchdog.py by scripts/unasync.py; edit that file instead.
+"""Looks at the clock for the sessions of a program, so that their loss is reported even if the keep-alives hang."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+
+from coordinator_client._process import forks, signals
+from coordinator_client._transport import io_sync as io
+
+Look = Callable[[], float]
+"""A look returns how many seconds a session certainly lives. At 0, the session has reported its loss, or is closed."""
+
+
+class Watchdog:
+    """Repeats each look when its time is over. It shares no lock with other work, and runs no code of the program."""
+
+    def __init__(self) -> None:
+        self._mutex = io.Mutex()
+        self._changed = io.Flag()
+        self.restart_in_child()
+        forks.register(self)
+
+    def restart_in_child(self) -> None:
+        """See `forks`: the sessions stay with the parent."""
+        self._looks: dict[Look, None] = {}
+        self._worker: io.Worker | None = None
+        self._wakes_at_s = math.inf
+
+    def add(self, look: Look) -> None:
+        """Begins to watch a session."""
+        with self._mutex:
+            self._looks[look] = None
+            if self._worker is None:
+                # Python 3.12 refuses new threads once the main thread has ended. `lost` still reads the clock then.
+                with signals.suppress(RuntimeError):
+                    self._worker = io.LastingWorker(self._run, "coordinator-watchdog")
+        if io.now_s() + look() < self._wakes_at_s:
+            self._changed.set()
+
+    def remove(self, look: Look) -> None:
+        """Stops to watch a session."""
+        self._looks.pop(look, None)
+
+    def close(self, timeout_s: float) -> None:
+        """Ends the background work, after all sessions have ended."""
+        if (worker := self._worker) is not None:
+            self._changed.set()
+            worker.join(timeout_s)
+
+    def _run(self) -> None:
+        while True:
+            self._changed.clear()
+            self._wakes_at_s = math.inf
+            now_s, wait_s = io.now_s(), self._look_at_all()
+            if wait_s < math.inf:
+                self._wakes_at_s = now_s + wait_s
+                self._changed.wait(wait_s)
+                continue
+            with self._mutex:
+                if not self._looks:
+                    self._worker = None
+                    return
+
+    def _look_at_all(self) -> float:
+        """Returns the time until the next look. A variable of `_run` would keep a closed session in memory."""
+        wait_s = math.inf
+        for look in list(self._looks):
+            if left_s := look():
+                wait_s = min(wait_s, left_s)
+            else:
+                self.remove(look)
+        return wait_s
