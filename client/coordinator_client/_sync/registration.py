@@ -668,7 +668,9 @@ class Registration(Opening):
         session: Session,
     ) -> None:
         """Adds to a transaction what `runs.result_changes` decides. This registration's own reports always stay."""
-        keys, own = self._result_keys(), {each.session for each in self._reporters.values()} - {0}
+        if not (keys := self._result_keys()):
+            return
+        own = {each.session for each in self._reporters.values()} - {0}
         results = {n: kv for n, key in keys.items() if (kv := found[key]) and kv.session not in own}
         moved, deleted = runs.result_changes(previous, self._definition, session.id, results)
         txn.when(*(_unchanged(key, found[key]) for key in keys.values()))
