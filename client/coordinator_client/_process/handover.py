@@ -19,7 +19,6 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from operator import methodcaller
-from queue import Empty, SimpleQueue
 from typing import Any, Generic, ParamSpec, TypeVar
 
 from coordinator_client._process import collector, forks, signals, uwsgi
@@ -198,25 +197,35 @@ class _Helper:
 
     def __init__(self) -> None:
         self.generation = forks.generation()
-        self.jobs: SimpleQueue[_Job[Any] | None] = SimpleQueue()
-        """None ends the thread."""
+        self._jobs: deque[_Job[Any] | None] = deque()
+        self._wake = _locked()
+
+    def put(self, job: _Job[Any] | None) -> None:
+        """Adds a job. None ends the thread."""
+        self._jobs.append(job)
+        signals.release(self._wake)
+
+    def _next(self) -> _Job[Any] | None:
+        while not self._jobs:
+            if not self._wake.acquire(timeout=IDLE_S_MAX):
+                return None
+        return self._jobs.popleft()
 
     def serve(self) -> None:
         """Does jobs until it is dismissed, or has been idle for long."""
         _helpers.add(self)
-        with contextlib.suppress(Empty):
-            while job := self.jobs.get(timeout=IDLE_S_MAX):
-                # The caller must hold the last reference to the job, so that the program's objects end in its thread.
-                ended, job = job.run(), None
-                if self.jobs.empty():
-                    _idle.append(self)
-                if ended is not None:
-                    ended.release()
+        while job := self._next():
+            # The caller must hold the last reference to the job, so that the program's objects end in its thread.
+            ended, job = job.run(), None
+            if not self._jobs:
+                _idle.append(self)
+            if ended is not None:
+                ended.release()
         _helpers.discard(self)
         with contextlib.suppress(ValueError):
             _idle.remove(self)
-        while not self.jobs.empty():
-            if job := self.jobs.get():
+        while self._jobs:
+            if job := self._jobs.popleft():
                 job.run_and_end()
 
 
@@ -230,10 +239,10 @@ def _hand_over(job: _Job[Any]) -> bool:
     for helper in _idle[-1:]:
         del _idle[-1:]
         if helper.generation == forks.generation() and not sys.is_finalizing():
-            helper.jobs.put(job)
+            helper.put(job)
             return True
     helper = _Helper()
-    helper.jobs.put(job)
+    helper.put(job)
     return _start_thread(helper.serve)
 
 
@@ -241,7 +250,7 @@ def dismiss_helpers() -> None:
     """Ends the helpers after their present jobs, so that a program which has closed its client can fork safely."""
     for helper in _helpers.copy():
         if helper.generation == forks.generation():
-            helper.jobs.put(None)
+            helper.put(None)
 
 
 # --- for finalizers ---------------------------------------------------------------------------------
