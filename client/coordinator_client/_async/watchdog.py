@@ -10,11 +10,11 @@ from coordinator_client._process import forks
 from coordinator_client._transport import io_async as io
 
 Look = Callable[[], float]
-"""A look returns how many seconds a session certainly lives. At 0, the session has reported its loss, or is closed."""
+"""This function checks a session against the clock. It returns the seconds left, or 0 if that is lost or closed."""
 
 
 class Watchdog:
-    """Repeats each look when its time is over. It shares no lock with other work, and runs no code of the program."""
+    """Checks each session at the end of its TTL. It shares no lock with other work, and runs no code of the program."""
 
     def __init__(self) -> None:
         self._mutex = io.Mutex()
@@ -64,7 +64,10 @@ class Watchdog:
                     return
 
     def _look_at_all(self) -> float:
-        """Returns the time until the next look. A variable of `_run` would keep a closed session in memory."""
+        """Checks all sessions, and returns the seconds until the first of them can expire.
+
+        This loop is not in `_run`, where its variable would keep a closed session in memory during the wait.
+        """
         wait_s = math.inf
         for look in list(self._looks):
             if left_s := look():

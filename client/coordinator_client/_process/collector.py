@@ -3,7 +3,7 @@
 The collector starts at almost any allocation, so a finalizer may interrupt the client while that holds any lock.
 
 The callbacks for `gc` are made of functions written in C. In one written in Python, a signal handler could run, and the
-collector would drop its exception. Each callback gets the phase, `start` or `stop`, and a dictionary.
+collector would drop its exception. Each callback gets the phase, `start` or `stop`, and a new dictionary, `info`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from coordinator_client._process import greenlets
 
 
 class _Running(set[str]):
-    """Setting `start` fills this set with the keys of a dictionary, and setting `stop` empties it again."""
+    """A set that is not empty during a collection. A callback assigns its `info` to `start` and `stop`."""
 
     start = property(fset=set.update)
     stop = property(fset=set.difference_update)
@@ -27,9 +27,9 @@ class _Running(set[str]):
 running = _Running()
 """This is true while any thread collects. Testing it costs almost nothing."""
 _latest: dict[str, dict[str, Any]] = {}
-"""This has the dictionary of the latest collection in any thread, by phase."""
+"""For each phase, this has the `info` that `gc` last passed to its callbacks, in whichever thread."""
 _local: Any = None
-"""This has the same as attributes, for the current thread."""
+"""Its attributes `start` and `stop` have the `info` of the last collection that ran in the current thread."""
 
 
 def current() -> dict[str, Any] | None:

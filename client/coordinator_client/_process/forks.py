@@ -57,7 +57,7 @@ def _make_mark() -> mmap.mmap | _ProcessId:
 
 
 mark = _make_mark()
-"""Its first item is false in a child that has not yet restarted its objects."""
+"""`mark[0]` is false after a fork, until the child has called `restart_in_child` of all registered objects."""
 mark[0] = 1
 
 

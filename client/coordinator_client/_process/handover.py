@@ -3,8 +3,8 @@
 There are two such callers. The main thread may be stopped or aborted by a signal handler at any point (`signals`). A
 finalizer may have interrupted code that holds a lock which the work needs (`collector`).
 
-The program's own code never runs in that other thread, because the caller may hold a lock that the code needs, such as
-that of an import or of a log handler. So the caller emits the work's log records, and calls validators itself.
+Work for the main thread never calls the program's own code, because the caller may hold a lock that the code needs,
+such as that of an import or a log handler. So the caller emits the work's log records, and calls validators itself.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ class _Job(Generic[Result]):
         return self.ended
 
     def run_and_end(self) -> None:
-        """Does the work, and wakes its caller."""
+        """Runs the job in this thread, and then wakes the thread that waits for its result."""
         if ended := self.run():
             ended.release()
 
@@ -215,7 +215,7 @@ class _Helper:
         """Does jobs until it is dismissed, or has been idle for long."""
         _helpers.add(self)
         while job := self._next():
-            # The caller must hold the last reference to the job, so that the program's objects end in its thread.
+            # The job is dropped before the caller wakes, so that its arguments are freed in the caller's thread.
             ended, job = job.run(), None
             if not self._jobs:
                 _idle.append(self)
@@ -276,7 +276,7 @@ _finalizing: dict[int, int] = {}
 
 
 def caller() -> int:
-    """Returns the id of the thread for which this one calls a public method: its own, or that of a finalizer."""
+    """Returns this thread's id, or the id of a finalizer's thread while this thread makes that finalizer's call."""
     ident = threading.get_ident()
     return _finalizing.get(ident, ident)
 
