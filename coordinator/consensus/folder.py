@@ -26,6 +26,11 @@ from coordinator.errors import ConfigError, CoordinatorError, DamageError, Fatal
 from coordinator.settings.core import MIB
 
 LOCK = "lock"
+FOUNDED = "journal.founded"
+"""An empty file in the folders of a cluster's first members. Earlier releases don't write it, and ignore it.
+
+Because of its prefix, a restore removes it; see `staging`.
+"""
 _PASSING = (errno.EIO, errno.ENOSPC, errno.EDQUOT)
 """Errors of the disk that may not occur at the next start."""
 FORMAT_VERSION = 2
@@ -117,7 +122,9 @@ class MemberFolder:
         return found
 
     def claim(self, identity: Identity) -> None:
-        """Stores the owner of the folder. Raises OSError."""
+        """Stores the owner of a new folder, and whether it is one of the first members. Raises OSError."""
+        if identity.member_id in identity.member_set.voters:
+            replace_file(self.disk, FOUNDED, b"")
         write_identity(self.disk, identity)
 
 

@@ -41,6 +41,7 @@ from coordinator.node.health.troubles import Troubles
 from coordinator.node.interface import Alarm, MemberStatus
 from coordinator.node.messages import (
     NOT_ATTACHED,
+    OLDER,
     ONLY_LOOK,
     AdministrationReply,
     ChangeMembers,
@@ -149,7 +150,7 @@ class MemberNode:
         measures: Measures | None = None,
         prove: Callable[[Write, schemas.Get, Rights], Awaitable[Write]] | None = None,
         hold_format: bool = False,
-        founder: bool = False,
+        origin: str = OLDER,
         processor_s: Callable[[], float] | None = None,
         probe_disk: Callable[[], None] | None = None,
         disk: Disk | None = None,
@@ -158,12 +159,12 @@ class MemberNode:
 
         `data_dir`: for files that exist while a client downloads them; None: the default folder for these.
         `prove`: see `proposals.Prove`; it also gets a function that returns a key, and the author's rights.
-        `hold_format`: the setting. `founder`: this process starts a new cluster.
+        `hold_format`: the setting. `origin`: that of the data; see `Progress`.
         `processor_s` returns the processor time of this process; None: it is never found to be starved.
         `probe_disk`: see `DiskWatch`. `disk`: see `Ages`.
         """
         self._hold_format = hold_format
-        self._founder = founder
+        self._origin = origin
         self._prove = prove
         self.member = member
         self.cluster_key = cluster_key
@@ -284,7 +285,13 @@ class MemberNode:
         self._attachments = Attachments(consensus, state, me, self._expirer, self._session_jobs)
         self._administration = Administration(consensus, me, timing)
         self._progress = MemberPolls(
-            consensus, me, self._figures, self.vitals, self.load, hold_format=self._hold_format
+            consensus,
+            me,
+            self._figures,
+            self.vitals,
+            self.load,
+            hold_format=self._hold_format,
+            origin=self._origin,
         )
         self._troubles = Troubles(
             consensus,
@@ -297,9 +304,7 @@ class MemberNode:
             timing,
         )
         self.freshness.on_change(self._freshness_changed)
-        self._state_version = StateVersion(
-            consensus, state, me, self._progress, founder=self._founder
-        )
+        self._state_version = StateVersion(consensus, state, me, self._progress)
         self._snapshot_downloads = SnapshotDownloads(
             consensus, state, limits, self._data_dir, lambda: self.disk_free_bytes
         )

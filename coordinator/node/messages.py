@@ -260,6 +260,11 @@ class AgeReport(msgspec.Struct, frozen=True, array_like=True):
     ages_ms: list[tuple[int, Annotated[int, msgspec.Meta(ge=0, le=2**48)]]]
 
 
+FOUNDER, JOINED, OLDER = "founder", "joined", "older"
+"""The origins of a member's data: it has started a new cluster; it has joined a running one, and so can't tell how old
+that is; its data comes from an earlier release or a backup."""
+
+
 class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     """Replies to a `ProgressQuestion`."""
 
@@ -283,6 +288,8 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     time_s: Seconds | None = None
     """The sender's wall clock; None from earlier releases."""
     ages: AgeReport | None = None
+    origin: str = ""
+    """FOUNDER, JOINED or OLDER; empty from earlier releases."""
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 import structlog
 
-from coordinator.consensus.folder import Identity, read_identity
+from coordinator.consensus.folder import FOUNDED, Identity, read_identity
 from coordinator.consensus.interface import Peer
 from coordinator.errors import ConfigError, NotYet
 from coordinator.settings.core import Member, Settings, cluster_text
@@ -49,7 +49,7 @@ class InitialCluster:
     peers: tuple[Peer, ...]
     """All members, including this one."""
     founded: bool = field(default=False, compare=False)
-    """Whether this start is the first one of one of the first members."""
+    """Whether this is one of the first members, and its data folder records that or is still empty."""
 
     @property
     def this(self) -> Peer:
@@ -126,7 +126,10 @@ def initial_cluster_of(identity: Identity, settings: Settings) -> InitialCluster
             f"the data folder {folder} belongs to member {identity.name!r}, not {settings.name!r}: "
             "name the folder of this member"
         )
-    initial = InitialCluster(identity.cluster_key, identity.name, identity.member_set.peers)
+    founded = (Path(folder) / FOUNDED).exists()
+    initial = InitialCluster(
+        identity.cluster_key, identity.name, identity.member_set.peers, founded
+    )
     names = tuple(peer.name for peer in initial.peers)
     # The key of a cluster that was made from the last survivor of another one does not follow from the configuration.
     derived_key = not initial.joined and not identity.reborn

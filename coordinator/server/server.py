@@ -40,6 +40,7 @@ from coordinator.net.grpc.front.server import FrontServer
 from coordinator.net.grpc.front.users import Users
 from coordinator.net.naming import split_address
 from coordinator.node.member import MemberNode
+from coordinator.node.messages import FOUNDER, JOINED, OLDER
 from coordinator.schemas.prover import Prover
 from coordinator.server import readiness
 from coordinator.server.agreed_settings import agreed_settings
@@ -196,7 +197,7 @@ class Server:
             measures=self._measures,
             prove=Prover(self._workers).prove,
             hold_format=settings.hold_format,
-            founder=initial.founded,
+            origin=JOINED if initial.joined else FOUNDER if initial.founded else OLDER,
             processor_s=time.process_time,
             probe_disk=partial(flush_disk, settings.data_dir),
             disk=LocalDisk(Path(settings.data_dir)),

@@ -15,8 +15,15 @@ PROPOSALS = [
     of_node(
         "a-state-before-its-replay-is-not-new",
         "upkeep/state_version",
-        "if state.version > 1 or not self._caught_up():",
-        "if state.version > 1:",
+        "return self.founding and self._caught_up()",
+        "return self.founding",
+        "state_version",
+    ),
+    of_node(
+        "a-late-founder-does-not-make-a-cluster-new",
+        "upkeep/state_version",
+        " and OLDER not in self._origins",
+        "",
         "state_version",
     ),
     of_node(

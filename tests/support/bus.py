@@ -31,6 +31,7 @@ from coordinator.consensus.member_set import (
 )
 from coordinator.errors import FatalError, RequestError, Status
 from coordinator.node.member import MemberNode
+from coordinator.node.messages import FOUNDER
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import UseVersion, encode_bundle, encode_proposal
 from coordinator.state.machine import StateMachine
@@ -220,10 +221,11 @@ class Bus:
         version: int = VERSION,
         prove: Any = None,
         holding: str = "",
+        origins: dict[str, str] | None = None,
     ) -> None:
         """`version` is the initial version of the state; members raise it automatically after a while.
 
-        `holding`: the members with the setting `hold_format`.
+        `holding`: the members with the setting `hold_format`. `origins`: by name, unless they are founders.
         """
         self._version = version
         self.log: list[tuple[int, bytes]] = []
@@ -264,6 +266,7 @@ class Bus:
                 disk_free=partial(self.disk_free_bytes.__getitem__, number),
                 prove=prove,
                 hold_format=name in holding,
+                origin=(origins or {}).get(name, FOUNDER),
             )
             consensus = BusConsensus(self, peer)
             consensus.application = node

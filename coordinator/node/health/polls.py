@@ -52,8 +52,10 @@ class MemberPolls:
         load: Load,
         *,
         hold_format: bool = False,
+        origin: str = "",
     ) -> None:
-        """`figures`, `vitals`: return those of this member. `hold_format`: the setting."""
+        """`figures`, `vitals`: return those of this member. `hold_format`, `origin`: see `Progress`."""
+        self.origin = origin
         self._hold_format = hold_format
         self._figures = figures
         self._vitals = vitals
@@ -179,6 +181,7 @@ class MemberPolls:
             self._hold_format,
             self._vitals() if question.vitals else None,
             time_s=time.time(),
+            origin=self.origin,
         )
         return (
             with_load(progress, self._load, self._loop.time()) if question.overloads else progress

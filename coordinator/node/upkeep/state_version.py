@@ -13,7 +13,14 @@ import structlog
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.node.health.polls import MemberPolls
-from coordinator.node.messages import Finalize, Progress, ProgressQuestion, encode_message
+from coordinator.node.messages import (
+    FOUNDER,
+    OLDER,
+    Finalize,
+    Progress,
+    ProgressQuestion,
+    encode_message,
+)
 from coordinator.state.commands import UseVersion, encode_bundle, encode_proposal
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import VERSION
@@ -33,20 +40,12 @@ class StateVersion:
     """As leader, asks the members which versions they know, and proposes the newest one that all do."""
 
     def __init__(
-        self,
-        consensus: Consensus,
-        state: StateMachine,
-        member_id: int,
-        progress: MemberPolls,
-        *,
-        founder: bool = False,
+        self, consensus: Consensus, state: StateMachine, member_id: int, progress: MemberPolls
     ) -> None:
-        """`founder`: this process has started a new cluster."""
         self._consensus = consensus
         self._state = state
         self._member_id = member_id
         self._progress = progress
-        self._founder = founder
         self._first_revision = StateMachine().revision
         self._loop = asyncio.get_running_loop()
         self._next_at = 0.0
@@ -55,17 +54,13 @@ class StateVersion:
         """Whether an operator has asked for the switch. Lasts for one question, so no switch comes much later."""
         self._told_of_hold = False
         self._elected = 0
-        self._upgrading = False
-        """Whether a member has shown that the first version may have to stay."""
+        self._origins = {progress.origin}
+        """Those of all members that have replied since this one started."""
 
     @property
     def founding(self) -> bool:
         """Whether this is a new cluster that waits for its first switch, and not an old one during its upgrade."""
-        return self._state.version == 1 and not self._upgrading and (self._founder or self._empty)
-
-    @property
-    def _empty(self) -> bool:
-        return self._state.revision == self._first_revision
+        return self._state.version == 1 and FOUNDER in self._origins and OLDER not in self._origins
 
     def term_opened(self, term: int) -> None:
         """Called when the first command of a term was applied."""
@@ -103,8 +98,11 @@ class StateVersion:
         """Takes the reply of a member; one of the first version does not name its version."""
         if self._state.version < VERSION:
             self._known[member] = message
-            if message.state_version == 1 or (message.holds_format and not self._empty):
-                self._upgrading = True
+            # An earlier release names no origin. If it can't leave the first version, or holds data in it, that
+            # version may have to stay.
+            holds_data = message.holds_format and self._state.revision > self._first_revision
+            stays = message.state_version == 1 or (holds_data and not message.origin)
+            self._origins.add(OLDER if stays else message.origin)
             self._decide()
 
     def _decide(self) -> None:
@@ -131,11 +129,8 @@ class StateVersion:
         self._consensus.propose(entry, version)
 
     def _is_new(self) -> bool:
-        """Whether the cluster has no earlier release to go back to. Any state looks empty before its replay."""
-        state = self._state
-        if state.version > 1 or not self._caught_up():
-            return False
-        return self._founder or self._empty
+        """Whether the cluster has no earlier release to go back to. Before its replay, any state has version 1."""
+        return self.founding and self._caught_up()
 
     async def finalize(self, deadline: float) -> None:
         """Switches to the newest version, held or not; see `node.interface.Node.finalize_upgrade`."""
@@ -161,23 +156,22 @@ class StateVersion:
         """Raises RequestError unless all members say before the deadline that they know the newest version."""
         while True:
             replies = await self._progress.replies(deadline - self._loop.time())
-            members = self._consensus.members
-            for peer in members:
-                if peer.id in replies and replies[peer.id].state_version < VERSION:
-                    raise _not_ready(f"{peer.name} runs an older release: upgrade it")
-            silent = [peer.name for peer in members if peer.id not in replies]
-            if not silent:
+            old, silent = [], []
+            for peer in self._consensus.members:
+                if peer.id not in replies:
+                    silent.append(f"{peer.name} does not answer: start it or remove it")
+                elif replies[peer.id].state_version < VERSION:
+                    old.append(f"{peer.name} runs an older release: upgrade it")
+            if not old and not silent:
                 return
             await asyncio.sleep(POLL_S)
-            if self._loop.time() + POLL_S >= deadline:
-                raise _not_ready(f"{silent[0]} does not answer: start it or remove it")
+            if old or self._loop.time() + POLL_S >= deadline:
+                message = "; ".join((*old, *silent, "then finalize the upgrade"))
+                raise RequestError(
+                    Status.FAILED_PRECONDITION, "OLD_VERSION", message, {"applied": "no"}
+                )
 
     def finalize_asked(self) -> None:
         """As leader, switches if all members still know the version."""
         if self._state.version < VERSION:
             self._ask(finalizing=True)
-
-
-def _not_ready(why: str) -> RequestError:
-    message = f"{why}, then finalize the upgrade"
-    return RequestError(Status.FAILED_PRECONDITION, "OLD_VERSION", message, {"applied": "no"})

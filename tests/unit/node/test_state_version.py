@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 from coordinator.errors import OutcomeUnknown, RequestError
 from coordinator.node import messages
 from coordinator.node.member import MemberNode
-from coordinator.node.messages import Progress
+from coordinator.node.messages import JOINED, OLDER, Progress
 from coordinator.node.upkeep import state_version
 from coordinator.state.commands import Put, Write
 from coordinator.state.model import VERSION
@@ -86,13 +86,45 @@ async def test_one_member_holds_the_format_until_it_is_finalized(holding: str, a
     assert [line["format"] for line in switches] == [VERSION] * 3
 
 
-async def test_a_new_cluster_is_not_held() -> None:
-    async with Bus(version=1, holding="abc") as bus, asyncio.timeout(10):
-        await until(lambda: versions(bus) == {VERSION})
+@pytest.mark.parametrize("written", [False, True])
+@pytest.mark.parametrize(
+    ("origins", "version"),
+    [
+        ({}, VERSION),
+        ({"a": JOINED}, VERSION),
+        ({"c": JOINED}, VERSION),
+        ({"a": OLDER}, 1),
+        ({"c": OLDER}, 1),
+        (dict.fromkeys("abc", OLDER), 1),
+        (dict.fromkeys("abc", JOINED), 1),
+    ],
+)
+async def test_the_origins_of_its_members_decide_whether_a_cluster_is_new(
+    origins: dict[str, str], version: int, written: bool
+) -> None:
+    bus = Bus(version=1, holding="abc", origins=origins)
+    bus.cut.add((1, 3))
+    async with bus:
+        if written:
+            await put(bus.nodes[0])
+        await asyncio.sleep(1)
+        bus.cut.clear()
+        await asyncio.sleep(3)
+        assert versions(bus) == {version} and not bus.nodes[0].founding
+
+
+async def test_an_earlier_release_holds_its_data_in_the_first_format() -> None:
+    bus = Bus(version=1, holding="c", origins={"c": ""})
+    bus.cut.add((1, 3))
+    async with bus:
+        await put(bus.nodes[0])
+        bus.cut.clear()
+        await asyncio.sleep(3)
+        assert versions(bus) == {1} and not bus.nodes[0].founding
 
 
 async def test_a_leader_does_not_take_its_cluster_for_new_before_it_has_replayed_the_log() -> None:
-    bus = Bus(version=1, holding="abc")
+    bus = Bus(version=2, holding="abc")
     bus.behind = {1}
     async with bus:
         await put(bus.nodes[1])
@@ -100,10 +132,10 @@ async def test_a_leader_does_not_take_its_cluster_for_new_before_it_has_replayed
         bus.behind.clear()
         bus.commit()
         await asyncio.sleep(3)
-        assert versions(bus) == {1}
+        assert versions(bus) == {2}
 
 
-async def test_finalizing_names_the_member_that_is_down_or_old() -> None:
+async def test_finalizing_names_each_member_that_is_down_or_old() -> None:
     async with Bus(version=2, holding="a") as bus:
         bus.cut.add((2, 3))
         with pytest.raises(RequestError, match="c does not answer: start it or remove it"):
@@ -114,6 +146,17 @@ async def test_finalizing_names_the_member_that_is_down_or_old() -> None:
             member, messages.encode_message(Progress(question.number, 1, 2))
         )
         with pytest.raises(RequestError, match="c runs an older release: upgrade it"):
+            await bus.nodes[1].finalize_upgrade(soon())
+        bus.cut.add((1, 2))
+        with pytest.raises(RequestError, match=r"c runs an older .*; a does not answer"):
+            await bus.nodes[1].finalize_upgrade(soon())
+        bus.cut.add((2, 3))
+        with pytest.raises(RequestError, match=r"a does not answer.*; c does not answer"):
+            await bus.nodes[1].finalize_upgrade(soon())
+        bus.cut.clear()
+        other = bus.nodes[0]._progress
+        other.own = lambda question=None: Progress(question.number if question else 0, 1, 2)
+        with pytest.raises(RequestError, match=r"a runs an older .*; c runs an older release"):
             await bus.nodes[1].finalize_upgrade(soon())
         assert versions(bus) == {2}
 

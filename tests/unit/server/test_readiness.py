@@ -9,6 +9,7 @@ import grpc
 import httpx
 import pytest
 
+from coordinator.consensus.folder import FOUNDED
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.node.health import polls
 from coordinator.server import readiness
@@ -109,6 +110,26 @@ async def test_a_new_cluster_is_ready_once_its_last_member_has_started(tmp_path,
     await start(every[2])
     await until(lambda: not first._not_ready(), 30)
     assert await write_as_consul(every[0]) == 200 and b"STATUS=" in notices
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("recorded", [True, False])
+async def test_the_folders_record_that_a_cluster_is_new(tmp_path, notices, start, recorded):
+    every = [replace(each, hold_format=True) for each in cluster_of(tmp_path, 3)]
+    servers = [await start(each) for each in every[:2]]
+    await until(lambda: not servers[0].node.freshness.problem and servers[0]._serving, 30)
+    await put(every[0].client_address, b"/a")
+    for server in servers:
+        await server.stop()
+    if not recorded:  # Earlier releases leave their folders like this.
+        for each in tmp_path.glob(f"*/{FOUNDED}"):
+            each.unlink()
+    servers = [await start(each) for each in every[:2]]
+    if recorded:
+        await until(lambda: all(each._not_ready().endswith("for n2") for each in servers), 30)
+    servers.append(await start(every[2]))
+    await until(lambda: not any(each._not_ready() for each in servers), 30)
+    assert {each.node.state.version for each in servers} == {VERSION if recorded else 1}
 
 
 @pytest.mark.ci
