@@ -69,7 +69,8 @@ class NewerFormat(DamageError):
     def __init__(self, name: str, found: int, known: int) -> None:
         super().__init__(
             f"{name} has format {found}; this program reads format {known}: start the version of the program that "
-            "wrote it"
+            "wrote it",
+            name,
         )
 
 

@@ -16,6 +16,7 @@ from coordinator.consensus import staging
 from coordinator.consensus.disk import Disk, LocalDisk, replace_file
 from coordinator.consensus.folder_ids import FolderIds
 from coordinator.consensus.journal import Journal
+from coordinator.consensus.json_format import check_format
 from coordinator.consensus.member_set import MemberSet, member_set_of
 from coordinator.consensus.recovery import FORKED, Recovery, check_not_forked
 from coordinator.consensus.recovery import IDENTITY as IDENTITY
@@ -49,10 +50,6 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     """The members when the folder was created; the log contains the changes since."""
     reborn: Literal["", "restored", "forced"] = ""
     """How the cluster was created from an earlier one: from a snapshot, or by its last survivor. Empty: it was not."""
-
-
-class _Version(msgspec.Struct, frozen=True):
-    format: int
 
 
 class MemberFolder:
@@ -149,7 +146,7 @@ def _make_folder(path: Path) -> None:
 def read_identity(path: Path, disk: Disk | None = None) -> Identity | None:
     """Returns the owner of a data folder, which may be in use; None: it has none, or there is no folder.
 
-    Raises ConfigError if the file can't be read, DamageError if it is damaged.
+    Raises ConfigError if the file can't be read, DamageError if it is damaged or in a newer format.
     """
     disk = disk or LocalDisk(path)
     try:
@@ -160,7 +157,7 @@ def read_identity(path: Path, disk: Disk | None = None) -> Identity | None:
     except OSError as error:
         raise ConfigError(f"can't read {path / IDENTITY}: {error.strerror}") from None
     try:
-        version = msgspec.json.decode(content, type=_Version).format
+        version = check_format(str(path / IDENTITY), content, FORMAT_VERSION)
         if version != FORMAT_VERSION:
             raise ConfigError(
                 f"the data folder {path} has format {version}; this program reads format {FORMAT_VERSION}"

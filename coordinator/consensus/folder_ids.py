@@ -14,6 +14,7 @@ import msgspec
 
 from coordinator.consensus.codec import Id
 from coordinator.consensus.disk import Disk, replace_file
+from coordinator.consensus.json_format import check_format
 from coordinator.errors import DamageError
 
 FOLDERS = "folders.json"
@@ -68,7 +69,8 @@ def read_folder_ids(disk: Disk) -> _Content | None:
     if FOLDERS not in disk.names():
         return None
     try:
-        content = msgspec.json.decode(disk.read(FOLDERS), type=_Content)
+        check_format(FOLDERS, raw := disk.read(FOLDERS), _FORMAT_VERSION)
+        content = msgspec.json.decode(raw, type=_Content)
         if content.format != _FORMAT_VERSION:
             raise ValueError(f"it has format {content.format}")
     except (ValueError, RecursionError) as error:

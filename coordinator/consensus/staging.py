@@ -10,6 +10,7 @@ from __future__ import annotations
 import msgspec
 
 from coordinator.consensus.disk import Disk
+from coordinator.consensus.json_format import check_format
 from coordinator.errors import DamageError
 
 PREFIX = "next."
@@ -92,7 +93,8 @@ def finish(disk: Disk) -> None:
         _remove(disk, [name for name in disk.names() if name.startswith(PREFIX)])
         return
     try:
-        plan = msgspec.json.decode(disk.read(PREFIX + _PLAN), type=_Plan)
+        check_format(PREFIX + _PLAN, raw := disk.read(PREFIX + _PLAN), _FORMAT_VERSION)
+        plan = msgspec.json.decode(raw, type=_Plan)
         if plan.format != _FORMAT_VERSION:
             raise ValueError(f"it has format {plan.format}")
     except (ValueError, RecursionError) as error:

@@ -55,7 +55,7 @@ class StateReport(msgspec.Struct, frozen=True):
 
 
 class SnapshotReport(msgspec.Struct, frozen=True, kw_only=True):
-    """One snapshot file. The fields after `ok` are only set if it is not damaged."""
+    """One snapshot file. The fields after `ok` are only set if it can be read."""
 
     file: str
     size_bytes: int
@@ -115,6 +115,8 @@ class Report(msgspec.Struct, kw_only=True):
 
     path: str
     damage: list[Damage] = msgspec.field(default_factory=list)
+    newer_format: list[str] = msgspec.field(default_factory=list)
+    """The parts that a later release has written. They are not damaged, but this program can't check them."""
     warnings: list[str] = msgspec.field(default_factory=list)
     identity: dict[str, Any] | None = None
     members: tuple[MemberReport, ...] = ()
@@ -125,7 +127,16 @@ class Report(msgspec.Struct, kw_only=True):
 
     @property
     def ok(self) -> bool:
-        return not self.damage
+        return not self.damage and not self.newer_format
+
+    def note(self, error: FatalError) -> None:
+        """Records why a part can't be read."""
+        if isinstance(error, NewerFormat):
+            self.newer_format.append(str(error))
+        elif isinstance(error, DamageError):
+            self.damage.append(Damage(error.file, error.offset, str(error)))
+        else:
+            self.damage.append(Damage("", None, str(error)))
 
 
 def inspect(path: Path) -> Report:
@@ -167,7 +178,11 @@ def compare(paths: Sequence[Path]) -> tuple[list[Damage], Plan]:
                     )
                 found = [Damage("", None, "it holds no data of a member")]
             else:
-                found = inspect(path).damage
+                report = inspect(path)
+                if report.newer_format:
+                    # A plan without this copy could lose the newest writes.
+                    raise FatalError(f"{path}: {report.newer_format[0]}")
+                found = report.damage
                 if path.is_dir() or not found:
                     copies.append(Remains(path))
             damage += [Damage(each.file, each.offset, f"{path}: {each.what}") for each in found]
@@ -187,7 +202,7 @@ def _inspect_file(path: Path) -> Report:
         source = open_snapshot(path)
         one = _snapshot_report(source.store, source.snapshot, with_state=True)
     except DamageError as error:
-        report.damage.append(_damage(damaged(path, error)))
+        report.note(damaged(path, error))
         one = SnapshotReport(file=path.name, size_bytes=size, ok=False)
     report.snapshots.append(one)
     return report
@@ -202,7 +217,7 @@ class _Inspection:
         if running and END in self._disk.names():
             # It may be about a file that is newer than the list of names.
             self._disk.remove(END)
-        self._too_new = False
+        self._other_format = False
         self._store = SnapshotStore(self._disk)
         self._report = Report(path=str(path))
 
@@ -215,11 +230,13 @@ class _Inspection:
                 "and this report shows the new content"
             )
         identity = self._read_identity()
+        if self._report.newer_format:
+            return self._report  # The other files may have another meaning, too.
         self._check_folder_ids()
-        known = not self._report.damage
+        known = self._report.ok
         self._read_snapshots()
         self._read_journal(identity, identity_known=known)
-        if self._report.damage and not self._too_new:
+        if self._report.damage and not (self._other_format or self._report.newer_format):
             self._report.advice = self._report.advice or about_damage(self._path)
         try:
             check_not_forked(self._disk)
@@ -228,19 +245,15 @@ class _Inspection:
             self._report.advice = about_fork(self._path)
         return self._report
 
-    def _note(self, error: FatalError) -> None:
-        self._too_new |= isinstance(error, NewerFormat)
-        self._report.damage.append(_damage(error))
-
     def _read_identity(self) -> Identity | None:
         try:
             staging.finish(self._disk)
             identity = read_identity(self._path, self._disk)
         except DamageError as error:
-            self._report.damage.append(_damage(error))
+            self._report.note(error)
             return None
-        except ConfigError as error:  # another format
-            self._too_new = True
+        except ConfigError as error:  # an older format
+            self._other_format = True
             self._report.damage.append(Damage("identity.json", None, str(error)))
             return None
         if identity is not None:
@@ -257,7 +270,7 @@ class _Inspection:
         try:
             read_folder_ids(self._disk)
         except DamageError as error:
-            self._report.damage.append(_damage(error))
+            self._report.note(error)
 
     def _read_snapshots(self) -> None:
         names = self._store.names()
@@ -266,7 +279,7 @@ class _Inspection:
                 snapshot = self._store.check(name)
                 one = _snapshot_report(self._store, snapshot, with_state=name == names[-1])
             except DamageError as error:
-                self._note(error)
+                self._report.note(error)
                 one = SnapshotReport(file=name, size_bytes=self._disk.size(name), ok=False)
             self._report.snapshots.append(one)
 
@@ -282,9 +295,9 @@ class _Inspection:
         if identity is not None:
             report.members = _members(recovery.member_sets(identity.member_set).newest)
         if (bad := recovery.snapshot_damage) is not None and bad.file not in damaged_files:
-            self._note(bad)
+            self._report.note(bad)
         if recovery.lost is not None:
-            self._note(recovery.loss())
+            self._report.note(recovery.loss())
         elif bad is not None:
             report.advice = (
                 "The journal has all entries, so the node starts all the same. Check its disk"
@@ -296,10 +309,10 @@ class _Inspection:
         segments = tuple(SegmentReport(name, self._disk.size(name)) for name in names)
         try:
             journal = Journal(self._disk, MIB)
-            if identity_known:
+            if identity_known and not report.newer_format:
                 self._check_complete(identity)
         except FatalError as error:
-            self._note(error)
+            self._report.note(error)
             report.journal = JournalReport(segments=segments, ok=False)
             return
         report.journal = JournalReport(
@@ -355,9 +368,3 @@ def _snapshot_report(
 
 def _members(member_set: MemberSet) -> tuple[MemberReport, ...]:
     return tuple(MemberReport(m.id, m.name, m.address, m.voter) for m in member_set.members)
-
-
-def _damage(error: FatalError) -> Damage:
-    if isinstance(error, DamageError):
-        return Damage(error.file, error.offset, str(error))
-    return Damage("", None, str(error))

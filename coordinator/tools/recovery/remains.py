@@ -49,6 +49,17 @@ class FoundSnapshot:
             return None
 
 
+@contextlib.contextmanager
+def unless_damaged() -> Iterator[None]:
+    """Suppresses DamageError, except NewerFormat: what a later release can read must not be given up as lost."""
+    try:
+        yield
+    except NewerFormat:
+        raise
+    except DamageError:
+        pass
+
+
 def in_use(path: Path) -> bool:
     """Returns whether a process uses a data folder now."""
     try:
@@ -194,11 +205,11 @@ class Remains:
 
     def _read_folder(self) -> None:
         disk = self._disk
-        with contextlib.suppress(DamageError):
+        with unless_damaged():
             staging.finish(disk)
-        with contextlib.suppress(DamageError):
+        with unless_damaged():
             self.identity = read_identity(self.path, disk)
-        with contextlib.suppress(DamageError):
+        with unless_damaged():
             if (ids := read_folder_ids(disk)) is not None:
                 self.folder_id, self.met = ids.own, ids.members
         frame = self._read_journal()
@@ -216,12 +227,8 @@ class Remains:
 
     def _snapshot(self, name: str) -> FoundSnapshot:
         store, intact = SnapshotStore(self._disk), None
-        try:
+        with unless_damaged():
             intact = store.check(name)
-        except NewerFormat:
-            raise
-        except DamageError:
-            pass
         index = index_in_name(name) if intact is None else intact.index
         return FoundSnapshot(self.path / name, store, index, intact)
 

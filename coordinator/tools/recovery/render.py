@@ -41,12 +41,18 @@ def report_lines(report: Report) -> Iterator[str]:
     if report.journal is not None:
         yield from _journal_lines(report.journal)
     for snapshot in report.snapshots:
+        if not snapshot.ok:
+            why = "can't be read" if report.newer_format else "damaged"
+            yield f"snapshot  {snapshot.file}, {size_text(snapshot.size_bytes)}, {why}"
+            continue
         yield from _snapshot_lines(snapshot, with_members=report.identity is None)
     for damage in report.damage:
         yield f"damage    {damage.what}"
+    for newer in report.newer_format:
+        yield f"format    {newer}"
     if report.advice:
         yield f"advice    {report.advice}"
-    yield "ok" if report.ok else "DAMAGED"
+    yield "DAMAGED" if report.damage else "NEWER FORMAT" if report.newer_format else "ok"
 
 
 def plan_lines(damage: list[Damage], plan: Plan) -> Iterator[str]:
@@ -129,9 +135,6 @@ def _journal_lines(journal: JournalReport) -> Iterator[str]:
 
 
 def _snapshot_lines(snapshot: SnapshotReport, *, with_members: bool) -> Iterator[str]:
-    if not snapshot.ok:
-        yield f"snapshot  {snapshot.file}, {size_text(snapshot.size_bytes)}, damaged"
-        return
     yield (
         f"snapshot  {snapshot.file}, {size_text(snapshot.size_bytes)}, of entry {snapshot.index}, "
         f"term {snapshot.term}"

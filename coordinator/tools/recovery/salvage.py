@@ -22,7 +22,13 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.results import Failure
 from coordinator.tools.recovery.fragments import Fragment
 from coordinator.tools.recovery.histories import History, conflict
-from coordinator.tools.recovery.remains import FoundSnapshot, Remains, decoded, in_use
+from coordinator.tools.recovery.remains import (
+    FoundSnapshot,
+    Remains,
+    decoded,
+    in_use,
+    unless_damaged,
+)
 from coordinator.tools.recovery.stored_state import load_state
 
 
@@ -107,10 +113,10 @@ def _one_history(copies: list[Remains]) -> History:
 
 
 def _begin(snapshots: list[FoundSnapshot]) -> Salvaged:
-    """Returns the newest intact state."""
+    """Returns the newest intact state. Raises NewerFormat."""
     for each in sorted(snapshots, key=lambda each: each.index, reverse=True):
         if each.intact is not None:
-            with contextlib.suppress(DamageError):
+            with unless_damaged():
                 machine = load_state(each.store.slices(each.intact))
                 return Salvaged(machine, each.path, each.index, each.intact.term)
     return Salvaged()

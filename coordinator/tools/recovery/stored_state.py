@@ -42,7 +42,7 @@ class SnapshotFile:
         except OSError as error:
             raise _unreadable(self.path, error) from error
         except DamageError as error:
-            raise damaged(self.path, error) from error
+            raise damaged(self.path, error) from None
 
 
 def open_snapshot(path: Path) -> SnapshotFile:
@@ -53,12 +53,13 @@ def open_snapshot(path: Path) -> SnapshotFile:
     except OSError as error:
         raise _unreadable(path, error) from error
     except DamageError as error:
-        raise damaged(path, error) from error
+        raise damaged(path, error) from None
 
 
 def damaged(path: Path, error: DamageError) -> DamageError:
     """Returns the error for a file outside of data folders."""
-    return DamageError(str(error), str(path), error.offset)
+    error.file = str(path)
+    return error
 
 
 def _unreadable(path: Path, error: OSError) -> ConfigError:

@@ -137,7 +137,7 @@ def test_ids_belong_to_one_owner_of_the_folder() -> None:
 
 
 @pytest.mark.parametrize(
-    "content", [b"", b"{}", b'{"format":2,"cluster_key":7,"own":1,"members":{}}']
+    "content", [b"", b"{}", b'{"format":0,"cluster_key":7,"own":1,"members":{}}']
 )
 def test_a_damaged_file_is_reported(content: bytes) -> None:
     disk = FaultDisk()

@@ -103,7 +103,7 @@ def test_a_missing_file_is_damage(folder: Path, missing: str) -> None:
 
 
 def test_an_unreadable_identity_is_damage(folder: Path) -> None:
-    for text in ("{", '{"format": 99}'):
+    for text in ("{", '{"format": 1}'):
         (folder / "identity.json").write_text(text)
         report = inspect(folder)
         assert not report.ok and report.identity is None and report.journal is not None
