@@ -129,7 +129,8 @@ def moved(member_set: MemberSet, id: int, address: str) -> MemberSet:
             raise _refused(
                 Status.ALREADY_EXISTS,
                 "MEMBER_EXISTS",
-                f"member {other.name} has the address {address} already",
+                f"member {other.name} has the address {address} already: change its address first; for a swap, "
+                "give it an unused one in between",
             )
     return _replaced(member_set, Member(id, member.name, address, member.voter))
 

@@ -29,6 +29,8 @@ class EngineSettings:
     """Address of this member for clients; sent to the other members."""
     bind_address: str | None = None
     """host:port to listen on; None: this member's own address in `peers`."""
+    advertised_address: str = ""
+    """The address that is forwarded to `bind_address`, if the operator has named one."""
     tls: PeerTls | None = None
     """Encryption of connections between members; None: they are not encrypted."""
 

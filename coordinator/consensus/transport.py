@@ -29,6 +29,7 @@ from coordinator.consensus.connection import Connection
 from coordinator.consensus.dialing import Dialer
 from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.interface import Peer
+from coordinator.consensus.own_address import OwnAddress
 from coordinator.consensus.settings import EngineSettings, split_address
 from coordinator.errors import NotYet, listen_error
 
@@ -101,6 +102,10 @@ class TcpTransport:
     def __init__(self, settings: EngineSettings, listener: PeerListener) -> None:
         self.settings = settings
         self.listener = listener
+        self.own_address = OwnAddress(settings)
+        self._address = settings.this.address
+        """This member's address in the newest member set."""
+        self._checking: asyncio.Task[None] | None = None
         self._peers: dict[int, Peer] = {}
         self._removed: frozenset[int] = frozenset()
         self._dialing: dict[int, Dialer] = {}
@@ -135,9 +140,21 @@ class TcpTransport:
             self._renewing = loop.create_task(self._renew(settings.tls))
         for peer in self._peers.values():
             self._dialing[peer.id] = Dialer(self, peer)
+        self._check_address()
+
+    def _check_address(self) -> None:
+        assert self._server is not None
+        if self._checking is not None:
+            self._checking.cancel()
+        bound = [each.getsockname() for each in self._server.sockets]
+        check = self.own_address.check(self._address, bound, alone=not self._peers)
+        self._checking = asyncio.create_task(check)
 
     def set_peers(self, peers: Iterable[Peer], removed: Collection[int]) -> None:
-        present = {peer.id: peer for peer in peers if peer.id != self.settings.this.id}
+        present = {peer.id: peer for peer in peers}
+        before = (self._address, bool(self._peers))
+        if (own := present.pop(self.settings.this.id, None)) is not None:
+            self._address = own.address
         for id, known in self._peers.items():
             if known != present.get(id) and (dialer := self._dialing.pop(id, None)) is not None:
                 dialer.cancel()
@@ -146,18 +163,17 @@ class TcpTransport:
             for peer in present.values():
                 if peer.id not in self._dialing:
                     self._dialing[peer.id] = Dialer(self, peer)
+            if before != (self._address, bool(present)):
+                self._check_address()
 
     async def stop(self) -> None:
         tasks = [dialer.cancel() for dialer in self._dialing.values()]
         self._dialing.clear()
-        if self._keeping_alive is not None:
-            self._keeping_alive.cancel()
-            tasks.append(self._keeping_alive)
-            self._keeping_alive = None
-        if self._renewing is not None:
-            self._renewing.cancel()
-            tasks.append(self._renewing)
-            self._renewing = None
+        for task in (self._keeping_alive, self._renewing, self._checking):
+            if task is not None:
+                task.cancel()
+                tasks.append(task)
+        self._keeping_alive = self._renewing = self._checking = None
         await asyncio.gather(*tasks, return_exceptions=True)
         if self._server is not None:
             self._server.close()
@@ -243,6 +259,8 @@ class TcpTransport:
 
     def connection_lost(self, connection: Connection) -> None:
         self._unidentified.discard(connection)
+        if connection.dialed is None and not connection.answered:
+            self.own_address.probed.set()
         if self.is_current(connection):
             del self._open[connection.member]
             _log.info("lost the connection to member %s", self.name_of(connection.member))

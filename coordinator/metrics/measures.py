@@ -185,6 +185,8 @@ class Measures:
         """Returns the files of certificates in use; none without TLS."""
         self.revocations_revision: Callable[[], int] = int
         """Returns the revision up to which revoked certificates are refused."""
+        self.listens_elsewhere: Callable[[], str] = str
+        """Returns where this node listens for members, if its stored address does not lead there."""
         self.large_ranges: Callable[[], Sequence[LargeRange]] = tuple
         """Returns those that are close to their limits."""
         self.settings: dict[str, str] = {}

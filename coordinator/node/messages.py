@@ -239,6 +239,7 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     waiting_share: Annotated[float, msgspec.Meta(ge=0, le=1e12)] = 0.0
     settings: dict[str, str] = msgspec.field(default_factory=dict)
     revocations_revision: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
+    listens_elsewhere: str = ""
 
 
 class Figures(msgspec.Struct, frozen=True, array_like=True):

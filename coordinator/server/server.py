@@ -212,6 +212,7 @@ class Server:
                 cluster_key=initial.cluster_key,
                 data_dir=Path(settings.data_dir),
                 bind_address=settings.peer_address,
+                advertised_address=settings.advertised_peer_address,
                 client_address=advertised,
                 tls=peer_tls,
                 heartbeat_ms=timing.heartbeat_ms,
@@ -233,6 +234,9 @@ class Server:
         self._audit = AuditLog(Path(log_file), limits, self.node.clock.now_ms)
         self._encryption = encryption_of(settings, split_address(advertised)[0], revoked)
         self._measures.certificates = partial(certificates_of, self._encryption, peer_tls)
+        self._measures.listens_elsewhere = lambda: (
+            settings.peer_address if self._engine.astray else ""
+        )
         self._measures.settings = agreed_settings(settings)
         self._access = AccessControl(
             self.node,

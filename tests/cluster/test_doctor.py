@@ -141,3 +141,55 @@ def test_certificates_that_expire_or_lack_the_advertised_host(tmp_path: Path) ->
         assert coordctl("doctor", "--timeout", WAIT_S, *options)[0] == 3
     finally:
         launch.kill([node])
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("staying", [max, pytest.param(min, marks=pytest.mark.full)])
+def test_a_member_moves_and_then_two_have_swapped_their_addresses(
+    cluster: Cluster, staying
+) -> None:
+    """Follows "Swap two addresses" of the manual. Of two members, the one with the higher id dials first."""
+    with connect(cluster.endpoints, timeout_s=WAIT_S) as client:
+        client.put("/kept", "yes")
+        before = {int(each.name[1:]): each for each in client.members()}
+    stays = staying(before, key=lambda number: before[number].id)
+    a, b = sorted(before.keys() - {stays})
+    at_a, at_b = before[a].peer_address, before[b].peer_address
+    spare = f"127.0.0.1:{find_free_ports(1)[0]}"
+    options = ["--endpoints", cluster.endpoints[stays - 1]]
+
+    def start_at(number: int, address: str) -> None:
+        cluster.move(number, address)
+        cluster.restart(number)
+
+    def update(number: int, address: str) -> int:
+        return coordctl("member", "update-address", f"n{number}", address, *options)[0]
+
+    cluster.end(a)
+    start_at(a, spare)
+    advice = f"`coordctl member update-address n{a} {spare}`"
+    assert wait_for_findings(options, f"look for it at {at_a}", advice)[0] != 0
+
+    cluster.stop()
+    cluster.move(a, at_b)
+    cluster.move(b, at_a)
+    cluster.start(wait=False)  # There may be no majority.
+    wait_for_findings(["--endpoints", cluster.endpoints[a - 1]], "Swap two addresses")
+
+    cluster.end(a)
+    cluster.end(b)
+    start_at(a, spare)
+    cluster.leader(WAIT_S)
+    assert update(a, at_b) != 0
+    assert [update(a, spare), update(b, at_a), update(a, at_b)] == [0, 0, 0]
+    start_at(b, at_a)
+    cluster.end(a)
+    start_at(a, at_b)
+    cluster.wait_digests_equal(WAIT_S)
+    text = coordctl("doctor", *options)[1]
+    assert "look for it" not in text and "is down" not in text
+    cluster.end(stays)  # The two reach each other.
+    with connect(cluster.endpoints[a - 1], timeout_s=WAIT_S) as client:
+        assert client.get("/kept").value == b"yes"
+        assert {each.id for each in client.members()} == {each.id for each in before.values()}
+    cluster.restart(stays)

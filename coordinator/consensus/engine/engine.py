@@ -228,6 +228,11 @@ class Engine:
     def connected(self, member: int) -> bool:
         return self._running is not None and self._transport.connected(member)
 
+    @property
+    def astray(self) -> bool:
+        """Whether this member's stored address is known not to lead to it."""
+        return isinstance(self._transport, TcpTransport) and self._transport.own_address.astray
+
     def client_address(self, member: int) -> str:
         return self._client_addresses.get(member, "")
 

@@ -46,6 +46,7 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         waiting_share=waiting_share,
         settings=measures.settings,
         revocations_revision=measures.revocations_revision(),
+        listens_elsewhere=measures.listens_elsewhere(),
     )
 
 

@@ -70,6 +70,7 @@ class Vitals(Struct, frozen=True, kw_only=True):
     waiting_share: float = 0.0
     settings: dict[str, str] = field(default_factory=dict)
     revocations_revision: int = 0
+    listens_elsewhere: str = ""
 
     @property
     def complete(self) -> bool:

@@ -567,6 +567,7 @@ def _addresses(case: _Case) -> _Found:
                 f"{name} runs, but can't be reached at its advertised address {running[name].client_address}: {why}.",
                 "Open the port in the firewall, or set its `advertised_client_address` to where clients reach it.",
             )
+    yield from _stored_addresses(case)
     starting = {each.id for each, vitals in case.reporting if vitals.uptime_s < CONNECTING_S}
     broken = {
         frozenset((each.name, other.name))
@@ -590,6 +591,25 @@ def _addresses(case: _Case) -> _Found:
             f"Check the firewall and the certificates at {_listed(addresses)}; the logs say why connections fail. "
             "`coordctl member update-address` corrects an address.",
         )
+
+
+def _stored_addresses(case: _Case) -> _Found:
+    owners = {each.peer_address: each.name for each in case.cluster.members}
+    for each, vitals in case.running:
+        if not (actual := vitals.listens_elsewhere):
+            continue
+        problem = f"{each.name} listens for members at {actual}, but they look for it at {each.peer_address}."
+        target = re.sub(r"^(0\.0\.0\.0|\[::\]):", "HOST:", actual)
+        advice = (
+            f"If it has moved, run `coordctl member update-address {each.name} {target}`. Otherwise, correct its "
+            "`peer_address`; if the stored address is forwarded to it, set `advertised_peer_address` to that."
+        )
+        if (owner := owners.get(actual, each.name)) != each.name:
+            advice = (
+                f"The cluster has {actual} for {owner}. Correct `peer_address` on {each.name}, or follow "
+                '"Swap two addresses" in the manual.'
+            )
+        yield "warning", each.name, problem, advice
 
 
 _POSTPONEMENTS = {

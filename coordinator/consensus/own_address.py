@@ -1,0 +1,89 @@
+"""Finds out whether the address that the cluster has stored for this member leads to its listener.
+
+A member that listens elsewhere still takes part, because it connects to the others. So the mistake shows only when a
+second member has moved, and the two can't reach each other. The settings don't tell it from a forwarded port, as behind
+NAT. Therefore the member connects to the stored address, sends nothing, and looks whether that connection arrives.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import socket
+from collections.abc import Sequence
+from typing import Any
+
+from coordinator.consensus.settings import EngineSettings, split_address
+
+PROBE_S = 2.0
+"""How long a probe may take."""
+PAUSE_S = 3.0
+"""How long the member waits after a probe that has failed."""
+
+_log = logging.getLogger(__name__)
+
+
+class OwnAddress:
+    """Checks this member's stored address, until it has led here once."""
+
+    def __init__(self, settings: EngineSettings) -> None:
+        self.astray = False
+        """Whether the stored address is known not to lead to this member."""
+        self.probed = asyncio.Event()
+        """The transport sets this when an incoming connection ends without having sent anything."""
+        self._settings = settings
+
+    async def check(self, address: str, bound: Sequence[Any], *, alone: bool) -> None:
+        """Returns once the address leads here. `bound`: the addresses of the listening sockets.
+
+        `alone`: the cluster has no other member, so nobody is expected to forward the address yet.
+        """
+        self.astray = False
+        listening = self._settings.bind_address or self._settings.this.address
+        while address != listening and not await self._leads_here(address, bound, alone):
+            if not self.astray:
+                _log.warning(
+                    "this member does not listen at its stored address: other members use %s, and it listens at %s",
+                    address,
+                    listening,
+                )
+            self.astray = True
+            if alone:
+                return
+            await asyncio.sleep(PAUSE_S)
+        self.astray = False
+
+    async def _leads_here(self, address: str, bound: Sequence[Any], alone: bool) -> bool:
+        loop = asyncio.get_running_loop()
+        host, port = split_address(address)
+        # Some networks don't let a machine reach its own outer address. Then the operator's word counts.
+        unanswered = address == self._settings.advertised_address
+        try:
+            async with asyncio.timeout(PROBE_S):
+                found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+                if any(_is_bound(each[0], each[4], bound) for each in found):
+                    return True
+                if not alone:
+                    self.probed.clear()
+                    transport, _ = await loop.create_connection(asyncio.Protocol, host, port)
+                    transport.close()
+                    unanswered = False
+                    return await self.probed.wait()
+        except ConnectionRefusedError:
+            return False
+        except (OSError, UnicodeError):  # This includes TimeoutError.
+            pass
+        return unanswered
+
+
+def _is_bound(family: int, address: Any, bound: Sequence[Any]) -> bool:
+    """Returns whether one of the listening sockets takes the connections to an address."""
+    host, port = address[:2]
+    listening = {each[0] for each in bound if each[1] == port}
+    if ("::" if family == socket.AF_INET6 else "0.0.0.0") in listening:
+        # Only the addresses of this machine can be bound.
+        with contextlib.suppress(OSError), socket.socket(family) as trial:
+            trial.bind((host, 0, *address[2:]))
+            return True
+    return host in listening
