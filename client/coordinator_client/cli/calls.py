@@ -6,6 +6,11 @@ from coordinator_client import Client
 from coordinator_client._model.calls import Method, Reply, Request
 
 
-def ask(client: Client, method: Method[Request, Reply], request: Request) -> Reply:
-    """Makes a call that is safe to repeat. Raises CoordinatorError."""
-    return client._connection.call(method, request, safe=True)
+def ask(
+    client: Client, method: Method[Request, Reply], request: Request, *, safe: bool = True
+) -> Reply:
+    """Makes a call. Raises CoordinatorError.
+
+    `safe`: a repeated call has the same reply. Otherwise, a reply that is lost raises OutcomeUnknown.
+    """
+    return client._connection.call(method, request, safe=safe)

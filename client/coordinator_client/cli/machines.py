@@ -87,7 +87,7 @@ def drain(name: str, note: str, off: bool, visible_only: bool) -> None:
         machine=name, reason=note, off=off, visible_only=visible_only
     )
     with options().connect() as client:
-        reply = ask(client, calls.DRAIN_MACHINE, request)
+        reply = ask(client, calls.DRAIN_MACHINE, request, safe=False)
         names = service_names(client)
     fields: tuple[str, ...] = (*INSTANCE_FIELDS, "outcome", "error")
     as_json = options().printer.as_json

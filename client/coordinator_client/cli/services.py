@@ -489,7 +489,7 @@ def dismiss(service: str) -> None:
     Needs the rights to discover and to register the service.
     """
     with options().connect() as client:
-        reply = ask(client, DISMISS, pb.DismissServiceRequest(service=service))
+        reply = ask(client, DISMISS, pb.DismissServiceRequest(service=service), safe=False)
     if not reply.dismissed:
         fail_not_found(f"service {service} is not dead")
     options().printer.result({"service": service, "dismissed": True}, f"{service}  dismissed")
