@@ -57,13 +57,6 @@ MUTATIONS = [
         "tests/unit/subtrees/test_plans.py",
     ),
     Mutation(
-        "undo-keeps-what-was-moved-from-hidden-keys",
-        "coordinator/gateways/subtrees/revisions.py",
-        "event.kv is None and not readable",
-        "False",
-        "tests/unit/subtrees/test_undo.py",
-    ),
-    Mutation(
         "copy-of-no-key-fails",
         f"{CLI}/subtrees/transfers.py",
         "report.counts.total() and not has_keys",

@@ -53,7 +53,7 @@ MUTATIONS = [
     Mutation(
         "a-part-of-an-export-deletes-nothing",
         f"{REST}/subtrees.py",
-        "reader.check_covers(prefix)",
+        "reader.check_total(required=query.replace)",
         "reader.check_total(required=False)",
         f"{TESTS}/test_subtrees.py",
     ),

@@ -22,6 +22,7 @@ from coordinator_client import (
     RequestRefused,
 )
 from coordinator_client._shared.printing import visible
+from coordinator_client._shared.subtrees.reach import EVERYTHING
 from coordinator_client.cli import arguments, completion, output
 from coordinator_client.cli.edits import commit_with_warnings, put_keeping_session
 from coordinator_client.cli.options import (
@@ -39,7 +40,6 @@ PAGE_KEYS_MIN = 256
 """Size of the first page. Pages grow to PAGE_KEYS_MAX while their values take less than PAGE_SIZE_BYTES."""
 PAGE_KEYS_MAX = 16_384
 PAGE_SIZE_BYTES = 256 * 1024
-EVERYTHING = (b"", b"/")
 """The prefixes of all keys."""
 KV_COLUMNS = ("key", "value", "revision", "version", "session")
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 from collections.abc import AsyncGenerator, Sequence
-from operator import attrgetter
 from typing import Annotated, Literal
 
 import msgspec
@@ -45,6 +44,7 @@ from coordinator_client._shared.configuration.text import InvalidDocument, decod
 from coordinator_client._shared.subtrees.formats import ExportReader, ExportWriter
 from coordinator_client._shared.subtrees.items import Item
 from coordinator_client._shared.subtrees.kinds import TABLE, copy_of
+from coordinator_client._shared.subtrees.reach import Coverage
 
 JSON_LINES, CSV = "application/jsonl", "text/csv"
 
@@ -294,7 +294,7 @@ class SubtreeApi:
         async for items in self._pages(call, with_prefix(prefix), call.node.state.revision):
             yield begin + writer.add(filter(None, map(copy_of, items)))
             begin = b""
-        yield writer.end(prefix or None)
+        yield writer.end(prefix)
 
     async def import_keys(self, call: HttpCall, query: ImportQuery, body: bytes) -> Imported:
         """Writes the keys of an export, JSON lines or CSV, in one revision. Any byte-order mark and line ends work.
@@ -332,7 +332,7 @@ async def _parse(
 ) -> list[Item]:
     """Returns the items of an export, in order. Raises RequestError."""
     prefix = query.prefix or b""
-    items, pace, limit = list[Item](), Pace(node.user), node.limits.import_keys_max
+    items, pace = dict[tuple[bytes, bool], Item](), Pace(node.user)
     try:
         if not (text := decode(content)).strip():
             raise invalid("the body", "is empty")
@@ -345,18 +345,32 @@ async def _parse(
             try:
                 one_key(node.limits, item.key or b"/")
                 if not item.key.startswith(prefix):
-                    shown = item.key.decode(errors="replace")
-                    raise invalid("key", f"does not begin with the prefix: {shown!r:.200}")
+                    raise invalid("key", f"does not begin with the prefix: {_shown(item.key)}")
+                if items.setdefault(item.place, item) is not item:
+                    raise invalid("key", f"is there twice: {_shown(item.key)}")
             except RequestError as error:
                 message = f"line {reader.number}: {error.message}"
                 raise RequestError(error.status, error.reason, message, error.details) from None
-            items.append(item)
-        reader.check_total(required=False)
-        if query.replace:
-            reader.check_covers(prefix)
+        reader.check_total(required=query.replace)
     except InvalidDocument as error:
         field, _, reason = str(error).partition(": ")
         raise invalid(field, reason) from None
-    if (count := max(reader.keys, len(items) - reader.keys)) > limit:
-        raise too_large("the number of keys", count, limit)
-    return sorted(items, key=attrgetter("place"))
+    if query.replace:
+        _check_reach(reader.coverage, prefix)
+    if (count := max(reader.keys, len(items) - reader.keys)) > node.limits.import_keys_max:
+        raise too_large("the number of keys", count, node.limits.import_keys_max)
+    return [items[place] for place in sorted(items)]
+
+
+def _check_reach(coverage: Coverage, prefix: bytes) -> None:
+    """A reply has no warnings. So where `coordctl` would delete less than it was asked to, this refuses."""
+    if (reach := coverage.reach(prefix)) is None:
+        raise invalid("the file", "has no keys, and does not show what was exported")
+    if reach != prefix:
+        raise invalid("the file", f"covers only {_shown(reach)}, so delete only within that")
+    if coverage.common is not None and not coverage.copies_keys:
+        raise invalid("the file", "has only keys that are left out, so it replaces none")
+
+
+def _shown(key: bytes) -> str:
+    return f"{key.decode(errors='replace')!r:.200}"

@@ -34,7 +34,6 @@ async def list_changes(
     events, page = _events_of(store, request.revision), pb.ListChangesResponse()
     may_use_session = cache(user.may_use_session)
     size, end, pace = 0, request.start, Pace(user.user)
-    deletes_hidden = False
     for event in events[end : end + PAGE_EVENTS]:
         if size >= PAGE_SIZE_BYTES:
             break
@@ -42,11 +41,9 @@ async def list_changes(
             await pace.pause()
         end += 1
         key, state, rights = event.key, store.state, user.rights
-        readable = rights.allow(Need(Access.READ, key, key + b"\0"))
-        deletes_hidden |= event.kv is None and not readable
         if not key.startswith(request.prefix):
             continue
-        if not readable:
+        if not rights.allow(Need(Access.READ, key, key + b"\0")):
             page.partial = True
             continue
         session = 0 if event.prev is None else store.session_of(event.prev, request.revision - 1)
@@ -61,8 +58,6 @@ async def list_changes(
             writable=rights.allow(Need(Access.WRITE, key, key + b"\0"))
             and may_use_session(session),
         )
-    # A written key may have the only copy of a hidden one. To compare them would reveal its value.
-    page.partial |= deletes_hidden and any(not each.deleted for each in page.keys)
     page.next = end if end < len(events) else 0
     # Memory may have been freed during a pause, and with it the last changes of keys.
     _events_of(store, request.revision)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+from types import SimpleNamespace
 
 import aiohttp
 import pytest
@@ -14,6 +15,8 @@ from coordinator.access import tokens
 from coordinator.api.services import native_services_for_users
 from coordinator.consensus.member_set import MemberSet
 from coordinator.consensus.snapshots import Description, _Encoder
+from coordinator.errors import RequestError
+from coordinator.gateways.subtrees.gateway import SubtreeService
 from coordinator.settings.core import Limits
 from coordinator.state import commands as c
 from coordinator.state.model import SYSTEM, VERSION, Access, Acl, Identity, Permission
@@ -164,6 +167,24 @@ async def serving(limits=None, version=VERSION):
                 yield place
             finally:
                 await server.stop(0)
+
+
+@pytest.fixture(autouse=True)
+def losses(monkeypatch):
+    """Set `pattern` to what a client gets in place of the reply to each page that was written; None: that reply.
+
+    UNAVAILABLE is how a client sees a broken connection, and DEADLINE_EXCEEDED a reply that is late.
+    """
+    found, write = SimpleNamespace(pattern=iter(())), SubtreeService.write
+
+    async def losing(self, call, request):
+        reply = await write(self, call, request)
+        if not request.dry_run and (status := next(found.pattern, None)):
+            raise RequestError(status, "", "the reply did not arrive")
+        return reply
+
+    monkeypatch.setattr(SubtreeService, "write", losing)
+    return found
 
 
 @pytest.fixture

@@ -390,7 +390,7 @@ async def test_an_import_tells_nothing_to_a_user_who_may_only_write(here):
 
 @pytest.mark.parametrize(
     ("text", "advice"),
-    [(b'[\n\t{"key": "a"}\n]', "consul kv export"), (b"My keys\nkey,value\n", "CSV must begin")],
+    [(b'[\n\t{"name": "a"}\n]', "consul kv export"), (b"My keys\nkey,value\n", "CSV must begin")],
 )
 async def test_files_of_other_forms_get_advice(here, text, advice):
     assert advice in (await here.ctl("import", "-", stdin=text, code=2)).stderr

@@ -62,25 +62,43 @@ def test_an_export_is_read_after_jq_has_indented_it():
     assert read(text)[0] == ITEMS["consul"]
 
 
+def test_all_that_consul_imports_is_read():
+    item = Item(b"/consul/a", b"hello", Details(0))
+    for text, items in (
+        ('[{"key":"a","value":"aGVsbG8="}]', [item]),
+        ('[{"Key":"a","Value":"aGVsbG8=","Flags":0,"ModifyIndex":7,"Session":"s"}]', [item]),
+        ('[{"key":"a","value":"aGVs\\r\\nbG8=\\n","flags":null,"namespace":null}]', [item]),
+        ('[{"key":"a","flags":1},{"key":"a","value":"aGVsbG8="}]', [item]),
+        ('\n [{"key":"a","tags":[]\n,"more":[\n],"value":"aGVsbG8="}\n ]', [item]),
+        ('[{"key":"a","value":null}]', [Item(b"/consul/a", b"", Details(0))]),
+        ("null\n", []),
+    ):
+        assert read(text)[0] == items
+
+
 def test_nothing_is_dropped_silently():
     for text, told in (
         (FILES["etcd_limit"], "1 of 4 keys"),
         (FILES["etcd_keys_only"], "--keys-only"),
         ('{"header":{},"count":4}', "--count-only"),
         (ETCD + ETCD, "line 2: a second document"),
-        (CONSUL + CONSUL, "line 23: a second document"),
+        (CONSUL + CONSUL, "a second document"),
         (ETCD.replace('"kvs"', '"prev_kvs"'), "`prev_kvs`"),
         (ETCD.replace('"lease"', '"ttl"'), "entry 3 .*`ttl`"),
-        (CONSUL.replace("42,", '42, "session": "a",'), "entry 2 .*`session`"),
         (CONSUL.replace("42,", '42, "namespace": "a",'), "namespace"),
         (CONSUL.replace("551615", "552000"), "below 2"),
         (CONSUL.replace("aGVsbG8=", "hello"), "base64"),
-        ('[{"key":"a","value":"blue"}]', "`flags`"),
+        ('[{"key":"a"},{"name":"b"}]', "entry 2 .*`key`"),
+        ('[{"key":"/a"}]', "entry 1 .*key"),
         (json.dumps(json.loads(CONSUL)[1]), "`flags`"),
         (json.dumps(json.loads(ETCD)["kvs"][0]), "`create_revision`"),
         ('{"key":"/a","value":"","total":0}', "line of its own"),
         ('{"key":"/a","value":"","prefix":"/b"}', "line of its own"),
         ("key,value,flags\n", "the columns"),
+        *(
+            (f"{title}\nkey,value\n/a,1\n", "line 1: .*title row")
+            for title in ("Settings", "Settings,", "[prod] settings", "Key,", "Name,Value")
+        ),
     ):
         with pytest.raises(InvalidDocument, match=told):
             read(text)
@@ -122,10 +140,11 @@ def test_a_file_shows_what_it_covers():
         (ETCD, b"/shop/"),
         (exported([Item(b"/a/b/c", b"")], b"/a/"), b"/a/"),
         (exported([], b"/\xff"), b"/\xff"),
-        (exported([Item(b"/renamed", b"")], b"/a/"), None),
+        (exported([Item(b"/renamed/k", b"")], b"/a/"), b"/renamed/"),
+        ('{"key":"/config/shop/k","value":""}\n{"total":1}', b"/config/shop/"),
         ('{"total":0}', None),
     ):
-        assert read(text)[1].covers == covers
+        assert read(text)[1].coverage.reach(b"") == covers
 
 
 @pytest.mark.parametrize("way", ["http", "coordctl"])
@@ -152,6 +171,7 @@ async def test_prefixes_may_be_written_as_in_consul(here):
         (("import", "-", "--prefix", "/consul/shop/", "--to", "/c/"), b"/c/db"),
         (("cp", "shop/db", "d", "--from-file", "-"), b"/consul/d"),
         (("diff", "shop/", "--from-file", "-"), b"/consul/shop/db"),
+        (("diff", "shop/", "--to-file", "-"), b"/consul/shop/db"),
     ):
         await here.ctl(*words, stdin=CONSUL.encode())
         assert here.state.get(key).flags == 42
@@ -160,8 +180,18 @@ async def test_prefixes_may_be_written_as_in_consul(here):
 async def test_http_deletes_only_within_what_the_file_covers(here):
     await here.put("/shop/old", "/shop/owner", "/shop2/color")
     own = await here.http("/export?prefix=/shop/")
-    for file in (own, ETCD.encode(), FILES["etcd_empty"].encode(), FILES["consul_empty"].encode()):
+    earlier = own.replace(b',"prefix":"/shop/"', b"")
+    for file in (
+        own,
+        earlier,
+        ETCD.encode(),
+        FILES["etcd_empty"].encode(),
+        FILES["consul_empty"].encode(),
+    ):
         for prefix in ("", "/", "/shop"):
             await here.http(f"/import?replace=1&prefix={prefix}", file, status=400)
+    leased = b'{"header":{},"kvs":[{"key":"L3Nob3AvYQ==","value":"","lease":1}],"count":1}'
+    await here.http("/import?replace=1&prefix=/shop/", leased, status=400)
+    await here.http("/import?replace=1", b'{"total":0}', status=400)
     reply = json.loads(await here.http("/import?replace=1&prefix=/shop/", ETCD.encode()))
     assert reply["deleted"] == 1 and here.state.get(b"/shop/old") is None

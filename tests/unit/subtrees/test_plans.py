@@ -3,9 +3,11 @@
 import json
 import shlex
 from functools import partial
+from itertools import cycle
 
 import pytest
 
+from coordinator.errors import Status
 from coordinator.schemas.prover import Prover
 from coordinator.state import commands as c
 from coordinator.state.model import SYSTEM, Access, Permission
@@ -131,14 +133,64 @@ async def test_a_copy_stays_if_its_source_is_refused_after_the_check(here, monke
     assert here.keys(NEW) == moved
 
 
-async def test_a_copy_stays_if_its_source_is_left_out(here):
+@pytest.mark.parametrize("words", [[], ["--prefix", "/shop/"]])
+async def test_undo_takes_no_equal_values_for_a_move(here, words):
     await here.do(c.SessionOpen(1, 600_000))
-    await here.put("old", session=1)
-    revision = await write(here, old=None, new=b"v")
-    await here.ctl("undo", revision, "--prefix", "new", code=1)
+    await here.put("/old", value=b"true", session=1)
+    await here.put("/shop/beta", value=b"false")
+    revision = await write(here, **{"/old": None, "/shop/beta": b"true", "/shop/new": b"true"})
     await here.do(c.SessionClose(1))
-    assert "value of old" in (await here.ctl("undo", revision, code=1)).stderr
-    assert here.keys() == {"new": b"v"}
+    assert "/old" in (await predicted(here, "undo", revision, *words)).stderr
+    assert here.keys() == {"/shop/beta": b"false"}
+
+
+@pytest.mark.parametrize("away", [False, pytest.param(True, marks=pytest.mark.ci)])
+async def test_mv_does_not_begin_if_a_key_has_to_stay(here, there, away):
+    await here.do(c.SessionOpen(1, 600_000))
+    await here.put("/a/k")
+    await here.put("/a/session" if away else "/a/lock/1", session=1)
+    before, options = here.keys(), ["--to-endpoints", there.endpoint] * away
+    assert (
+        "nothing was changed"
+        in (await predicted(here, "mv", "/a/", "/b/", *options, code=1)).stderr
+    )
+    assert (here.keys(), there.keys()) == (before, {})
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("command", ["cp", "mv", "mv away"])
+async def test_a_repeated_page_reports_what_its_first_attempt_did(here, there, losses, command):
+    target = there if command.endswith("away") else here
+    await here.put("/a/changed", "/a/new", "/a/same")
+    await target.put("/b/same")
+    await target.put("/b/changed", value=b"old")
+    before, away = (
+        (here.keys(), there.keys()),
+        ["--to-endpoints", there.endpoint] * (target is there),
+    )
+    losses.pattern = cycle([Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED, None])
+    done = await predicted(here, command[:2], "/a/", "/b/", "--overwrite", *away)
+    for words in undos(done):
+        await predicted(target if there.endpoint in words else here, *words)
+    assert (here.keys(), there.keys()) == before
+
+
+async def test_a_repeated_page_claims_no_revision_with_other_keys(here, losses, monkeypatch):
+    async def meanwhile(number):
+        if number == 1:
+            await write(here, a=b"1", other=b"1")
+
+    before_writes(monkeypatch, meanwhile)
+    losses.pattern = iter([Status.UNAVAILABLE])
+    done = await here.ctl("import", "-", stdin=export("a", "b"))
+    assert done.stdout == "1 created, 1 unchanged\n"
+    assert undos(done)[0][1:3] == [str(here.state.revision), "--endpoints"]
+
+
+@pytest.mark.ci
+async def test_a_run_without_any_reply_says_that_its_undo_is_incomplete(here, losses):
+    losses.pattern = cycle([Status.UNAVAILABLE])
+    assert "no printed `undo`" in (await here.ctl("import", "-", stdin=export("a"), code=5)).stderr
 
 
 @pytest.mark.ci
@@ -207,13 +259,13 @@ async def test_an_interrupted_run_prints_its_undo(here, there, monkeypatch, comm
 @pytest.mark.ci
 @pytest.mark.parametrize("stated", [{}, {"prefix": "/shop/"}])
 async def test_delete_spares_the_neighbours_of_what_a_file_covers(here, stated):
-    file = export("/shop/a/k", **stated)
+    file = export("/shop/a/k", "/shop/k", **stated)
     for prefix in ("/shop/", "/shop", "/", ""):
         await here.put("/shop/extra", "/shop2/k")
         await here.ctl("import", "-", "--prefix", prefix, "--delete", stdin=file)
-        assert [*here.keys()] == ["/shop/a/k", "/shop2/k"]
+        assert [*here.keys()] == ["/shop/a/k", "/shop/k", "/shop2/k"]
     await here.ctl("import", "-", "--prefix", "/shop", "--delete", "--whole-prefix", stdin=file)
-    assert [*here.keys()] == ["/shop/a/k"]
+    assert [*here.keys()] == ["/shop/a/k", "/shop/k"]
 
 
 @pytest.mark.ci
@@ -236,6 +288,20 @@ async def test_an_unset_variable_does_not_empty_the_store(here, to):
     assert here.keys("/b/")
     await here.ctl(*words, "--whole-prefix", stdin=file)
     assert [*here.keys()] == [f"{to}k"]
+
+
+async def test_an_unset_variable_does_not_empty_the_keys_of_consul(here):
+    await here.put("/consul/billing/rate")
+    file = b'[{"key": "shop/db"}]'
+    for words in ("import - --prefix shop/ --to=", "import - --prefix shop/ --to /consul/"):
+        await here.ctl(*words.split(), "--delete", stdin=file, code=2)
+    await here.ctl("cp", "shop/", "", "--from-file", "-", "--delete", stdin=file, code=2)
+    assert [*here.keys()] == ["/consul/billing/rate"]
+
+
+async def test_the_copy_of_an_export_covers_no_more_than_that(here):
+    done = await here.ctl("export", "", "--from-file", "-", stdin=export("/a/k", prefix="/a/"))
+    assert json.loads(done.stdout.splitlines()[-1])["prefix"] == "/a/"
 
 
 @pytest.mark.ci

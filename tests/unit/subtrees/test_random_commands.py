@@ -1,20 +1,24 @@
 """The data tools in random order, as root and as two teams, on every kind of key, while locks are held.
 
 `tests/cluster/test_data_tools.py` interrupts the same tools. Here, nothing else runs during a command, so a model knows
-its exact result. SEED=5 repeats seed 5.
+its exact result, also if replies are late or lost. SEED=5 repeats seed 5.
 """
 
 from __future__ import annotations
 
+import base64
+import json
 import os
 import random
 import re
 from collections import Counter
 from dataclasses import dataclass, field
+from itertools import cycle
 from pathlib import Path
 
 import pytest
 
+from coordinator.errors import Status
 from coordinator_client.cli.subtrees import mover
 from tests.unit.subtrees.shared_store import (
     AREAS,
@@ -37,6 +41,9 @@ from tests.unit.subtrees.shared_store import (
 )
 
 SEED = int(os.environ.get("SEED") or random.randrange(10**6))
+FILES = ("export", "without prefix", "csv", "etcd", "consul", "consul without flags")
+"""Exports of earlier releases don't state their prefix."""
+LOSSES = ([None], [Status.UNAVAILABLE, None], [None, Status.DEADLINE_EXCEEDED])
 
 
 @dataclass
@@ -97,6 +104,7 @@ def check_whole(task: Task, before: View, after: View, code: int) -> None:
         assert not deleted, f"{deleted} were deleted, although {unwritten} were not written"
     if task.words[0] == "mv":
         old, new = task.places
+        assert not (code and changed(before, after)), "a move that was refused has begun"
         for key in before.keys() - after.keys():
             copy = after.get(new + key.removeprefix(old))
             assert content(copy) == content(before[key]), f"the value of {key} has vanished"
@@ -113,10 +121,35 @@ def check_prediction(task: Task, before: View, after: View, dry, done) -> None:
     # The dry run of a command that is refused as a whole also lists the changes that are possible.
     if actual or not done.exit_code:
         assert planned(dry) == actual, "the dry run has another plan"
+    if not done.exit_code:
+        counts = [each.stdout.splitlines()[-1].removeprefix("dry run: ") for each in (dry, done)]
+        assert counts[0] == counts[1], "the dry run has other counts"
 
 
 def planned(dry) -> set[tuple[str, str]]:
     return set(re.findall(r"^(create|change|delete) (\S+)$", dry.stdout, re.MULTILINE))
+
+
+def printed_undo(done) -> list[str]:
+    hint = re.search(r"to undo this: coordctl undo ([\d ]+)", done.output)
+    return hint[1].split() if hint else []
+
+
+def foreign_file(kind: str, source: View) -> str:
+    """Returns keys as etcd or Consul export them, or as a script writes them for Consul."""
+
+    def encoded(content: bytes) -> str:
+        return base64.b64encode(content).decode()
+
+    if kind == "etcd":
+        kvs = [{"key": encoded(kv.key), "value": encoded(kv.value)} for kv in source.values()]
+        return json.dumps({"header": {}, "kvs": kvs, "count": len(kvs)})
+    entries = [
+        {"key": key.removeprefix("/consul/"), "value": encoded(kv.value)}
+        | ({"flags": kv.flags} if kind == "consul" else {})
+        for key, kv in source.items()
+    ]
+    return json.dumps(entries, indent="\t")
 
 
 class Operator:
@@ -153,8 +186,7 @@ class Operator:
         await self.check_locks()
         if revisions:
             self.effective[task.words[0]] += 1
-            hint = re.search(r"coordctl undo ([\d ]+)", done.output)
-            assert hint and {*map(int, hint[1].split())} >= {*revisions}, "undo needs more"
+            assert {*map(int, printed_undo(done))} >= {*revisions}, "undo needs more"
         return revisions
 
     async def check_locks(self) -> None:
@@ -297,6 +329,57 @@ class Operator:
         words = ["import", self.file, "--delete", "--prefix", prefix, "--to", ""]
         await self.perform(Task("root", words, [], may_refuse=True))
 
+    async def file_of(self, kind: str, prefix: str) -> None:
+        """Saves a prefix in one of FILES."""
+        file, source = Path(self.file), lasting(await self.export("root", prefix), prefix)
+        if kind == "csv":
+            await self.store.ctl("root", "export", prefix, self.file, "--csv")
+        elif kind == "without prefix":
+            file.write_text(file.read_text().replace(f',"prefix":"{prefix}"', ""))
+        elif kind != "export":
+            file.write_text(foreign_file(kind, source))
+
+    async def import_and_undo(self, reach: str, *options: str) -> tuple[bool, dict]:
+        """Returns whether the import has done all that it was asked to, and the keys after it."""
+        before, done = self.contents(), await self.store.ctl("root", "import", self.file, *options)
+        after = self.contents()
+        beyond = [key for key in before.keys() - after.keys() if not key.startswith(reach)]
+        assert not beyond, "keys were deleted of which the file knows nothing"
+        if revisions := printed_undo(done):
+            assert not (await self.store.ctl("root", "undo", *revisions)).exit_code
+        assert self.contents() == before, "the printed undo has not restored everything"
+        return not done.exit_code and "covers only" not in done.stderr, after
+
+    def contents(self) -> dict[str, Content | None]:
+        return {key: content(kv) for key, kv in self.store.view().items()}
+
+    async def import_both_ways(self, team: str) -> None:
+        """The prefix may be wider than the file's, or empty. Where `coordctl` does less then, HTTP does nothing."""
+        store, chance = self.store, self.chance
+        for kind in FILES:
+            area = "/consul/{}/" if "consul" in kind else chance.choice(AREAS)
+            folder = area.format(team) + "a/"
+            await store.fill()
+            await self.file_of(kind, folder)
+            await self.mistake(folder)
+            prefix = chance.choice((folder, folder, folder[:-1], "/", ""))
+            delete = chance.random() < 0.8
+            whole, wanted = await self.import_and_undo(
+                folder, "--prefix", prefix, *["--delete"] * delete
+            )
+            assert whole or (delete and (kind == "csv" or prefix != folder)), "it was refused"
+            before, began = self.contents(), store.revision
+            path = f"/api/v1/import?prefix={prefix}&replace={int(delete)}"
+            reply = await store.ask("root", "POST", path, Path(self.file).read_bytes())
+            assert reply.status == (200 if whole else 400), "HTTP has other checks"
+            assert self.contents() == (wanted if whole else before), "HTTP has another result"
+            if revisions := [*map(str, store.changes_after(began))]:
+                await store.ctl("root", "undo", *revisions)
+            name = folder.removeprefix("/consul/") if "consul" in kind else folder
+            await self.import_and_undo(
+                "no key", "--prefix", name, "--to", chance.choice(("", "", "/")), "--delete"
+            )
+
     async def import_elsewhere(self, team: str) -> None:
         old, new = self.two_folders(team)
         source = await self.export(team, old)
@@ -399,6 +482,7 @@ SCENARIOS = (
     Operator.restore,
     Operator.restore_all,
     Operator.restore_too_much,
+    Operator.import_both_ways,
     Operator.import_elsewhere,
     Operator.cp,
     Operator.cp_from_history,
@@ -420,7 +504,7 @@ SCENARIOS = (
         pytest.param(20, marks=[pytest.mark.full, pytest.mark.timeout(900)], id="long"),
     ],
 )
-async def test_tools_keep_locks_values_and_owners(rounds, tmp_path, monkeypatch) -> None:
+async def test_tools_keep_locks_values_and_owners(rounds, tmp_path, monkeypatch, losses) -> None:
     print(f"SEED={SEED}")
     chance, sizes = random.Random(SEED), (3, mover.PAGE_ITEMS)
     async with shared_store() as store:
@@ -429,7 +513,8 @@ async def test_tools_keep_locks_values_and_owners(rounds, tmp_path, monkeypatch)
         for _ in range(rounds):
             for scenario in chance.sample(SCENARIOS, len(SCENARIOS)):
                 monkeypatch.setattr(mover, "PAGE_ITEMS", chance.choice(sizes))
-                print(f"--- {scenario.__name__}, in pages of {mover.PAGE_ITEMS}")
+                losses.pattern = cycle(lost := chance.choice(LOSSES))
+                print(f"--- {scenario.__name__}, in pages of {mover.PAGE_ITEMS}, losing {lost}")
                 await store.fill()
                 await scenario(operator, chance.choice(TEAMS))
     assert len(operator.effective) >= (2 if rounds < 10 else 4), "too much was refused"

@@ -185,11 +185,17 @@ async def test_a_conflict_names_the_revisions_to_add(here):
     assert here.keys() == {"a": b"A", "b": b"B"}
 
 
-async def test_a_team_keeps_a_value_that_was_moved_from_a_hidden_key(here):
-    imported = await write(here, hidden=b"1", mine1=b"1")
-    moved = await write(here, hidden=None, mine2=b"1")
+async def test_a_team_undoes_its_part_of_a_revision_with_hidden_keys(here):
+    await write(here, hidden=b"1", mine1=b"0")
+    revision = await write(here, hidden=None, mine1=b"1", mine2=b"1")
     await here.add_user("ann", "mine")
-    done = await here.ctl("undo", moved, "--prefix", "mine", user="ann", code=1)
-    assert "may have been moved" in done.stderr and "hidden" not in done.output
-    await here.ctl("undo", imported, "--prefix", "mine", user="ann")
-    assert here.keys() == {"mine2": b"1"}
+    done = await here.ctl("undo", revision, "--prefix", "mine", user="ann")
+    assert "if it was a move" in done.stderr and "hidden" not in done.output
+    assert here.keys() == {"mine1": b"0"}
+
+
+async def test_a_long_undo_shows_each_of_its_steps(here, monkeypatch):
+    monkeypatch.setattr("coordinator_client.cli.subtrees.report.LOG_PERIOD_S", 0)
+    await write(here, a=b"1")
+    lines = (await here.ctl("undo", await write(here, a=None, b=b"2"))).stderr.splitlines()
+    assert {"read 2 keys", "planned 2 of 2 keys", "checked 2 of 2 keys", "2 of 2 keys"} <= {*lines}

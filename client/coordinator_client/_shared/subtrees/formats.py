@@ -15,6 +15,7 @@ from msgspec import UNSET, Raw, Struct, UnsetType
 from coordinator_client._shared.configuration.text import InvalidDocument
 from coordinator_client._shared.subtrees import foreign
 from coordinator_client._shared.subtrees.items import Item, decode_details, encode_details
+from coordinator_client._shared.subtrees.reach import Coverage
 
 COLUMNS = ("key", "key_base64", "value", "value_base64", "folder", "folder_base64", "details")
 CELL_LENGTH_MAX = 1 << 27
@@ -25,7 +26,9 @@ _FRAGILE = re.compile("[\r\0]")
 """What does not survive in a text file whose line ends may be converted."""
 _SEPARATOR = re.compile(r"\s*sep=.\n", re.IGNORECASE)
 _HEADER = re.compile(r"""\s*"?(?:key|value)(?:_base64)?"? *([,;\t])""", re.IGNORECASE)
+_CONSUL = re.compile(r"\s*(?:\[\s*(?:[{\]]|$)|null\s*$)")
 _ETCD = re.compile(r'\s*\{\s*"(?:header|kvs|count)"')
+_TITLE = "CSV must begin with the header `key,value`, so delete any title row above that"
 
 _Text = str | UnsetType
 
@@ -41,7 +44,7 @@ class _Line(Struct, kw_only=True, gc=False, forbid_unknown_fields=True):
     total: int | UnsetType = UNSET
     """The number of keys: only in the last line, which has no key. So an export that broke off is noticed."""
     prefix: _Text = UNSET
-    """Beside the total: what was exported. Exports of all keys over HTTP, and those of earlier releases, have none."""
+    """Beside the total: what was exported. Exports of earlier releases may have none."""
     prefix_base64: _Text = UNSET
 
 
@@ -68,10 +71,9 @@ class ExportWriter:
         csv.writer(text).writerows(map(_row, lines))
         return text.getvalue().encode()
 
-    def end(self, prefix: bytes | None) -> bytes:
+    def end(self, prefix: bytes) -> bytes:
         line = _Line(total=self.keys)
-        if prefix is not None:
-            line.prefix, line.prefix_base64 = _text_of(prefix)
+        line.prefix, line.prefix_base64 = _text_of(prefix)
         return b"" if self._as_csv else msgspec.json.encode(line) + b"\n"
 
 
@@ -117,10 +119,7 @@ class ExportReader:
         self._lines = iter(lines)
         self._consul_prefix = consul_prefix
         self._total: int | None = None
-        self._prefix: bytes | None = None
-        self._common: bytes | None = None
-        """What all items begin with."""
-        self._is_foreign = False
+        self.coverage = Coverage()
         self.keys = 0
         self.is_csv = False
         self.ends_in_row = False
@@ -134,10 +133,7 @@ class ExportReader:
             for item in self._read():
                 if item is not None:
                     self.keys += not item.is_folder
-                    common = item.key if self._common is None else self._common
-                    while not item.key.startswith(common):
-                        common = common[:-1]
-                    self._common = common
+                    self.coverage.note(item)
                 yield item
         except InvalidDocument:
             raise
@@ -149,31 +145,13 @@ class ExportReader:
                 reason += "; a file of `consul kv export` or `etcdctl get -w json` must be as that tool wrote it"
             raise InvalidDocument(reason, self.number) from None
 
-    @property
-    def covers(self) -> bytes | None:
-        """After the last item: the prefix of which the file has all keys; None if it does not show that."""
-        common = self._common
-        if self._is_foreign:
-            return common and common[: common.rfind(b"/") + 1]
-        renamed = common is not None and not common.startswith(self._prefix or b"")
-        return None if renamed else self._prefix
-
     def check_total(self, *, required: bool) -> None:
         """To be called after the last item. `required`: an export must have its last line."""
-        required = required and not self._is_foreign
+        required = required and not self.coverage.is_foreign
         if self._total != self.keys and (required or self._total is not None):
             raise InvalidDocument(
                 f'the last line: should be {{"total": {self.keys}}}: is this a part of an export, or CSV?'
             )
-
-    def check_covers(self, prefix: bytes) -> None:
-        """To be called before the keys with a prefix that the file lacks are deleted."""
-        self.check_total(required=True)
-        if self._is_foreign and not self.keys:
-            raise InvalidDocument("the file: has no keys, and does not show what was exported")
-        if not prefix.startswith(covered := self.covers or b""):
-            shown = covered.decode(errors="backslashreplace")
-            raise InvalidDocument(f"the file: covers only {shown!r}, so delete only within that")
 
     def _read(self) -> Iterator[Item | None]:
         first, numbered = True, enumerate(self._lines, 1)
@@ -184,29 +162,33 @@ class ExportReader:
             elif first and (header := _HEADER.match(text)):
                 self.is_csv = True
                 yield from self._read_csv(chain([text], self._lines), header[1])
-            elif bare[0] not in "{[":
-                raise msgspec.DecodeError("CSV must begin with its header, and that with `key`")
+            elif first and _CONSUL.match(text):
+                parts = [text]
+                for more in self._lines:
+                    parts.append(more)
+                    yield None
+                self.coverage.is_foreign = True
+                yield from foreign.of_consul("".join(parts), self._consul_prefix())
+            elif bare[0] != "{":
+                raise ValueError(f"it is neither an object of JSON nor a header: {_TITLE}")
             else:
                 parts = [text]
-                if bare == "{" or (bare[0] == "[" and bare[-1] != "]"):
+                if bare == "{":
                     # An indented document ends with the bracket that is not indented.
                     for _, more in numbered:
                         parts.append(more)
                         yield None
-                        if more[0] == ("}" if bare == "{" else "]"):
+                        if more[0] == "}":
                             break
                 yield from self._read_json("".join(parts).lstrip(), first=first)
                 first = False
 
     def _read_json(self, text: str, *, first: bool) -> Iterable[Item | None]:
-        if first:
-            self._is_foreign = text[0] == "[" or bool(_ETCD.match(text))
-            if text[0] == "[":
-                return foreign.of_consul(text, self._consul_prefix())
-            if self._is_foreign:
-                return foreign.of_etcd(text)
-        if self._is_foreign:
-            raise ValueError("a second document begins here: import each from a file of its own")
+        if first and _ETCD.match(text):
+            self.coverage.is_foreign = True
+            return foreign.of_etcd(text)
+        if self.coverage.is_foreign:
+            raise ValueError(foreign.SECOND_DOCUMENT)
         line = _decoder.decode(text)
         if self._total is not None:
             raise ValueError("total: must be in the last line")
@@ -217,7 +199,7 @@ class ExportReader:
             raise ValueError("total: must have a line of its own, which alone may have a prefix")
         self._total = line.total
         if (line.prefix, line.prefix_base64) != (UNSET, UNSET):
-            self._prefix = _bytes_of("prefix", line.prefix, line.prefix_base64)
+            self.coverage.stated = _bytes_of("prefix", line.prefix, line.prefix_base64)
         return [None]
 
     def _read_csv(self, lines: Iterable[str], delimiter: str) -> Iterator[Item | None]:
@@ -229,7 +211,7 @@ class ExportReader:
         while not names[-1]:
             names.pop()
         if len(set(names) & set(COLUMNS)) < len(names) or "value" not in names:
-            raise csv.Error(f"the columns are not {', '.join(COLUMNS)}")
+            raise csv.Error(f"the columns are not {', '.join(COLUMNS)}: {_TITLE}")
         self.number = first + rows.line_num
         for row in rows:
             blank = not "".join(row).strip()

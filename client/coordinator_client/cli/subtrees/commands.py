@@ -136,10 +136,6 @@ def _words_for(context: str | None, endpoints: str | None) -> list[str]:
     return [word for flag, value in given.items() if value for word in (flag, value)]
 
 
-def _placed(source: Source, target: Selection) -> Selection:
-    return source.placed(target) if isinstance(source, FileKeys) else target
-
-
 def _selections(old: bytes, new: bytes) -> tuple[Selection, Selection]:
     below = old[-1:] in b"/"
     if below != (new[-1:] in b"/"):
@@ -192,7 +188,7 @@ def export(
     with _Places() as places:
         source = places.source(Selection(prefix), revision, from_file)
         require_keys(source, _where(revision, from_file))
-        target = _placed(source, Selection(_renamed(prefix, to))).key
+        target = source.placed(Selection(_renamed(prefix, to))).key
         with _written(file) as stream:
             stream.write(writer.begin())
             for item in lasting(source, target, report):
@@ -202,7 +198,7 @@ def export(
                         "only root can export its whole ACL, so this copy can't be imported",
                     )
                 stream.write(writer.add([item]))
-            stream.write(writer.end(target))
+            stream.write(writer.end(target + _stated_part(source)))
     report.clear()
     left_out = report.summary()
     text = f"{writer.keys} exported" + (f", {left_out}" if left_out else "")
@@ -211,6 +207,13 @@ def export(
     elif left_out:
         report.tell(text)
     report.exit_if_failed()
+
+
+def _stated_part(source: Source) -> bytes:
+    """Returns what a file's own prefix adds to the selected one. A copy of an export covers no more than that did."""
+    if not isinstance(source, FileKeys) or not source.coverage.stated:
+        return b""
+    return source.reach(renamed=False)[len(source.selection.key) :]
 
 
 @contextmanager
@@ -265,7 +268,7 @@ def import_keys(
     target = Selection(_renamed(selection.key, to))
     with _Places() as places:
         source = places.source(selection, file=file)
-        target = _placed(source, target)
+        target = source.placed(target)
         if prefix is None and isinstance(source, FileKeys) and source.is_backup:
             raise click.UsageError(
                 "a backup needs --prefix; `coordinator restore` restores a whole cluster"
@@ -324,7 +327,7 @@ def cp(
             places.source(selection, revision, from_file),
             places.cluster(to_context, to_endpoints),
         )
-        target = _placed(source, target)
+        target = source.placed(target)
         _check_delete(source, delete, whole_prefix)
         if not revision:
             _refuse_overlap(source, cluster, target)
@@ -352,8 +355,9 @@ def mv(
 ) -> None:
     """Moves a key, or all keys below FROM if both end with a slash, with their ACLs, flags and sequence counters.
 
-    It moves some hundred keys at a time, and deletes none before its copy is written. Keys that others write meanwhile
-    stay and are named, and the exit code is 1. Then, or if it is interrupted, run it again.
+    It changes nothing if a key can't be moved. It moves some hundred keys at a time, and deletes none before its copy
+    is written. Keys that others write meanwhile stay and are named, and the exit code is 1. Then, or if it is
+    interrupted, run it again.
     """
     selection, target = _selections(old, new)
     with _Places() as places:
@@ -411,10 +415,14 @@ def diff(
         )
     report, seen, differs = Report(), False, False
     with _Places() as places:
-        left = places.source(selection, revision, from_file)
-        old, target = left.selection.key, _placed(left, target)
         other = places.cluster(to_context, to_endpoints) if elsewhere else None
-        right = places.source(target, to_revision, to_file, other)
+        if from_file is None:
+            right = places.source(target, to_revision, to_file, other)
+            left = places.source(right.placed(selection), revision)
+        else:
+            left = places.source(selection, revision, from_file)
+            right = places.source(left.placed(target), to_revision, to_file, other)
+        old, target = left.selection.key, right.selection
         if other is not None and selection == target and revision == to_revision:
             _refuse_overlap(left, other, target)
         for a, b in paired(lasting(left, target.key, report), lasting(right, target.key)):

@@ -13,17 +13,17 @@ from itertools import islice
 from typing import NamedTuple
 
 from coordinator_client import errors
-from coordinator_client._model.calls import method_of
 from coordinator_client._shared.configuration.rollouts import NEXT
 from coordinator_client._shared.subtrees.items import Item, encode_details
 from coordinator_client._shared.subtrees.kinds import SCHEMAS
 from coordinator_client._shared.subtrees.messages import message_of
-from coordinator_client.cli.subtrees.sources import WRITE, Cluster
+from coordinator_client.cli.subtrees.sources import LIST_CHANGES, WRITE, Cluster
 from coordinator_client.pb import subtree_pb2 as pb
 
-LIST_CHANGES = method_of(pb.ListChangesRequest, pb.ListChangesResponse)
 PAGE_ITEMS = 500
 PAGE_SIZE_BYTES = 512 * 1024
+ATTEMPTS_MAX = 3
+"""How often a page is sent if its replies are lost."""
 REVERSAL_PAGES = 3
 """To take back one page of a move takes a page of writes, one of deletes, and the folders above them."""
 
@@ -76,7 +76,58 @@ class Mover:
         A change that is refused does not stop the others. Raises CoordinatorError.
         """
         for above, page in _pages(changes, scale=self.scale):
-            yield self._write(above, page)
+            since = self.cluster.revision
+            try:
+                results = self._write(above, page)
+            except errors.OutcomeUnknown:
+                results = self._repeat(above, page, since)
+            yield results
+
+    def _repeat(self, above: Sequence[Change], page: Sequence[Change], since: int) -> list[Result]:
+        """Completes a page whose reply was lost, and returns what all attempts have done after the revision `since`."""
+        try:
+            for _ in range(ATTEMPTS_MAX - 2):
+                with suppress(errors.OutcomeUnknown):
+                    return self._with_lost(self._write(above, page), since)
+            return self._with_lost(self._write(above, page), since)
+        except errors.CoordinatorError as error:
+            raise errors.OutcomeUnknown(
+                f"more keys may have been written after revision {since} than are counted, and no printed `undo` "
+                f"includes them: see `coordctl history` ({error})"
+            ) from error
+
+    def _with_lost(self, results: list[Result], since: int) -> list[Result]:
+        """Corrects the results of keys that an earlier attempt has written, and notes the revisions of that attempt.
+
+        Such a revision is the last change of a key that now needs no write, and has changed only keys of the page.
+        """
+
+        def keys_of(change: Change) -> list[bytes]:
+            moved = [change.origin] if self.move and change.origin else []
+            return [] if change.item.is_folder else [change.item.key, *moved]
+
+        own = {key for each in results for key in keys_of(each.change)}
+        outcomes, seen = dict[bytes, Outcome](), set[int]()
+        for key in (k for each in results if each.outcome == SAME for k in keys_of(each.change)):
+            for revision in () if key in outcomes else self.cluster.history(key, 1):
+                if revision <= since or revision in seen:
+                    continue
+                seen.add(revision)
+                pages = [*self.cluster.changes(revision)]
+                found = {
+                    each.key: DELETED if each.deleted else CREATED if each.created else CHANGED
+                    for page in pages
+                    for each in page.keys
+                }
+                if found.keys() <= own and not any(page.partial for page in pages):
+                    outcomes |= found
+                    self.revisions[:] = sorted({*self.revisions, revision})
+        return [
+            each._replace(outcome=outcomes.get(each.change.item.key, SAME))
+            if each.outcome == SAME and not each.change.item.is_folder
+            else each
+            for each in results
+        ]
 
     def _write(self, above: Sequence[Change], page: Sequence[Change]) -> list[Result]:
         """`above`: the folders of earlier pages in which this one begins."""

@@ -17,15 +17,19 @@ from coordinator_client._shared.purposes import LAYOUT
 from coordinator_client._shared.subtrees.formats import CELL_LENGTH_MAX, ExportReader
 from coordinator_client._shared.subtrees.items import Item, decode_details, encode_details
 from coordinator_client._shared.subtrees.messages import item_of
+from coordinator_client._shared.subtrees.reach import Coverage, common_start
 from coordinator_client.cli import output
 from coordinator_client.cli.calls import ask
 from coordinator_client.cli.options import warn
 from coordinator_client.cli.permissions import layout_of
 from coordinator_client.cli.subtrees import backups
+from coordinator_client.pb import kv_pb2
 from coordinator_client.pb import subtree_pb2 as pb
 
 READ = method_of(pb.ReadSubtreeRequest, pb.ReadSubtreeResponse)
 WRITE = method_of(pb.WriteSubtreeRequest, pb.WriteSubtreeResponse)
+LIST_CHANGES = method_of(pb.ListChangesRequest, pb.ListChangesResponse)
+HISTORY = method_of(kv_pb2.HistoryRequest, kv_pb2.HistoryResponse)
 KEYS_AT_ONCE = 100
 
 
@@ -65,6 +69,10 @@ class Source(Protocol):
         """Yields the items in their order. Raises CoordinatorError."""
         ...
 
+    def placed(self, selection: Selection) -> Selection:
+        """Returns the keys that a user means by a name beside this source."""
+        ...
+
 
 class Cluster:
     """A client that stays with one cluster. Methods raise CoordinatorError."""
@@ -72,15 +80,19 @@ class Cluster:
     def __init__(self, client: Client) -> None:
         self._client = client
         self._id = 0
+        self.revision = 0
+        """The newest one that a reply has shown."""
 
     def ask(self, method: Method[Request, Reply], request: Request) -> Reply:
-        reply = ask(self._client, method, request)
-        found = reply.header.cluster_id  # type: ignore[attr-defined]  # every reply has a header
+        writes = isinstance(request, pb.WriteSubtreeRequest) and not request.dry_run
+        reply = ask(self._client, method, request, safe=not writes)
+        header = reply.header  # type: ignore[attr-defined]  # every reply has a header
+        found = header.cluster_id
         if found != (self._id or found):
             raise errors.CoordinatorError(
                 "the endpoints now serve another cluster: check them, and run this again"
             )
-        self._id = found
+        self._id, self.revision = found, max(self.revision, header.revision)
         return reply
 
     def consul_prefix(self) -> bytes:
@@ -104,6 +116,20 @@ class Cluster:
                     if item.place > last:  # Each page has all folders of its keys.
                         last = item.place
                         yield item
+
+    def history(self, key: bytes, limit: int, before: int = 0) -> list[int]:
+        """Returns the revisions of the last changes of a key, in ascending order."""
+        request = kv_pb2.HistoryRequest(key=key, before_revision=before, limit=limit)
+        return sorted(each.kv.mod_revision for each in self.ask(HISTORY, request).versions)
+
+    def changes(self, revision: int, prefix: bytes = b"") -> Iterator[pb.ListChangesResponse]:
+        """Yields the pages of the keys with a prefix that a revision has changed."""
+        request = pb.ListChangesRequest(revision=revision, prefix=prefix)
+        while True:
+            yield (page := self.ask(LIST_CHANGES, request))
+            if not page.next:
+                return
+            request.start = page.next
 
     def pages(self, request: pb.ReadSubtreeRequest) -> Iterator[pb.ReadSubtreeResponse]:
         """Yields the pages for a request, which may be changed between them."""
@@ -150,6 +176,9 @@ class ClusterKeys:
             request.revision = 0 if self._moving else self.revision
             yield from _items_of(page)
 
+    def placed(self, selection: Selection) -> Selection:
+        return selection
+
 
 class FileKeys:
     """Keys of an export or a backup. It is checked to its end, and sorted in a temporary file, before any is used."""
@@ -159,8 +188,7 @@ class FileKeys:
         self.selection = selection
         self._ask_consul_prefix = consul_prefix
         self._consul_prefix = b""
-        self.covers: bytes | None = b""
-        """The prefix of which the file has all keys; None if it does not show that."""
+        self.coverage = Coverage(stated=b"")
         self.is_backup = False
         self.complete = True
         """Whether the file shows that nothing is missing, which CSV does not."""
@@ -225,6 +253,12 @@ class FileKeys:
             return selection
         return Selection(self._consul_prefix + selection.key, selection.prefix)
 
+    def reach(self, *, renamed: bool) -> bytes:
+        """Returns the part of the selection for which the file shows which keys belong there."""
+        bounds = self._spool.execute("SELECT min(key), max(key) FROM items").fetchone()
+        prefix, selected = self.selection.key, common_start(*bounds)
+        return self.coverage.reach(prefix, selected, renamed=renamed) or prefix
+
     def _begin_consul(self) -> bytes:
         self._consul_prefix = self._ask_consul_prefix()
         self.selection = self.placed(self.selection)
@@ -245,7 +279,7 @@ class FileKeys:
                     raise InvalidDocument(
                         f"{output.key(item.key)} is there twice", reader.number
                     ) from None
-        self.complete, self.covers = not reader.is_csv, reader.covers
+        self.complete, self.coverage = not reader.is_csv, reader.coverage
         reader.check_total(required=self.complete)
         if reader.ends_in_row:
             warn("the last row has no line break: if the file was cut, so is its last cell")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 
 import click
@@ -11,8 +11,8 @@ from coordinator_client import errors
 from coordinator_client._shared.purposes import READ, READ_WRITE, WRITE, Keys, grant_for
 from coordinator_client._shared.subtrees.items import Item
 from coordinator_client._shared.subtrees.kinds import Kind, copy_of, kind_of, row_of
+from coordinator_client._shared.subtrees.reach import EVERYTHING
 from coordinator_client.cli import output
-from coordinator_client.cli.keys import EVERYTHING
 from coordinator_client.cli.subtrees import mover
 from coordinator_client.cli.subtrees.comparison import paired
 from coordinator_client.cli.subtrees.mover import Change, Mover, Result
@@ -100,13 +100,17 @@ class Transfer:
         report.finish()
 
     def move(self) -> None:
-        """Moves the keys that are unchanged since it began, and names the others; or none, if a cluster refuses one."""
+        """Moves the keys that are unchanged since it began, and names the others; or none, if one can't be moved."""
         source, report = self.source, self.report
         assert isinstance(source, ClusterKeys)
-        remover = Mover(source.cluster, revisions=report.revisions)
+        remover, refused = Mover(source.cluster, revisions=report.revisions), set[mover.Outcome]()
+
+        def refuse(key: bytes, why: str) -> None:
+            refused.add(mover.REFUSED)
+            report.fail(key, why)
 
         def planned() -> Iterator[Item]:
-            for item in self._movable(source):
+            for item in self._movable(source, refuse):
                 plan.add(self._change(item), _WRITES)
                 yield item
 
@@ -117,7 +121,7 @@ class Transfer:
             # Within a cluster, a page is written and deleted in one revision.
             plan = Plan(spool, replace(self._writer(), move=self._is_local), report, self._judged)
             refusals = self._remove(replace(remover, dry_run=True), planned()) | self._check(plan)
-            if refusals - {mover.STALE}:
+            if (refusals | refused) - {mover.STALE}:
                 report.tell("nothing was changed, as these keys can't be moved")
             else:
                 plan.write(remove_originals)
@@ -173,16 +177,7 @@ class Transfer:
         source, target, prefix = self.source, self.target, self.source.selection.key
         if not isinstance(source, FileKeys) or not target.prefix:
             return target
-        covered = max(prefix, source.covers or b"", key=len)
-        if source.covers is None:
-            vague = covered in EVERYTHING or not covered.endswith(b"/")
-        else:
-            vague = target.key != prefix and covered[-1:] not in b"/"
-        if vague:
-            first = next(source.items()).key
-            folder = first[: first.find(b"/", max(len(covered), 1)) + 1]
-            if folder and all(each.key.startswith(folder) for each in source.items()):
-                covered = folder
+        covered = source.reach(renamed=target.key != prefix)
         scope = Selection(target.key + covered[len(prefix) :])
         if scope != target:
             self.report.tell(
@@ -192,10 +187,13 @@ class Transfer:
         return scope
 
     def _refuse_deleting_everything(self, extra: Item) -> None:
-        """An unset variable of the shell makes '' or / of a destination."""
-        if self.target.key in EVERYTHING and self.target.key != self.source.selection.key:
+        """An unset variable of the shell makes '' or / of a destination, which then is placed like any other."""
+        source, target = self.source, self.target
+        roots = [source.placed(Selection(each)).key for each in EVERYTHING]
+        if target.key in (*roots, *EVERYTHING) and target.key != source.selection.key:
+            whole = "the whole store" if target.key in EVERYTHING else "all of Consul's keys"
             raise click.UsageError(
-                f"the destination is the whole store, so --delete would delete keys such as {output.key(extra.key)}; "
+                f"the destination is {whole}, so --delete would delete keys such as {output.key(extra.key)}; "
                 "add --whole-prefix if you mean that"
             )
 
@@ -210,7 +208,7 @@ class Transfer:
                 else:
                     yield item
 
-    def _movable(self, source: ClusterKeys) -> Iterator[Item]:
+    def _movable(self, source: ClusterKeys, refuse: Callable[[bytes, str], None]) -> Iterator[Item]:
         """Yields items under their new names, and names those that stay."""
         done = 0
         for item in source.items():
@@ -219,11 +217,9 @@ class Transfer:
             if item.revision > source.revision:
                 self.report.fail(item.key, "it was changed meanwhile")
             elif not row_of(item).removed:
-                self.report.fail(item.key, f"it is {kind_of(item).value}, which stays where it is")
+                refuse(item.key, f"it is {kind_of(item).value}, which stays where it is")
             elif item.session and not self._is_local:
-                self.report.fail(
-                    item.key, "it belongs to a session, which the other cluster does not have"
-                )
+                refuse(item.key, "it belongs to a session, which the other cluster does not have")
             else:
                 yield item.renamed(source.selection.key, self.target.key)
 
@@ -236,7 +232,12 @@ class Transfer:
         )
         refusals = set[mover.Outcome]()
         for page in remover.run(deletes):
-            refused = [each for each in page if each.outcome not in mover.DONE]
+            # The cluster answers with SAME and a note if it keeps the znode of a lock.
+            refused = [
+                each._replace(outcome=mover.REFUSED) if each.outcome == mover.SAME else each
+                for each in page
+                if each.outcome not in mover.DONE or (each.outcome == mover.SAME and each.note)
+            ]
             self.report.add(refused)
             refusals |= {each.outcome for each in refused}
         return refusals

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator
 from hashlib import sha256
 from itertools import chain, islice
 
@@ -11,20 +10,17 @@ import click
 import msgspec
 
 from coordinator_client import errors
-from coordinator_client._model.calls import method_of
 from coordinator_client._shared.subtrees.items import Item
 from coordinator_client._shared.subtrees.kinds import TABLE, Kind, kind_of, row_of
 from coordinator_client.cli import arguments, completion, output
 from coordinator_client.cli.options import options, shared_options
 from coordinator_client.cli.subtrees import mover
-from coordinator_client.cli.subtrees.mover import LIST_CHANGES, Change, Mover, Result
+from coordinator_client.cli.subtrees.mover import Change, Mover, Result
 from coordinator_client.cli.subtrees.plan import Plan, spooling
 from coordinator_client.cli.subtrees.report import Report
 from coordinator_client.cli.subtrees.sources import Cluster
-from coordinator_client.pb import kv_pb2
 from coordinator_client.pb import subtree_pb2 as pb
 
-HISTORY = method_of(kv_pb2.HistoryRequest, kv_pb2.HistoryResponse)
 CHANGED_AGAIN = "it was changed again since"
 HINTED_KEYS_MAX = 5
 HINTED_REVISIONS_MAX = 20
@@ -101,7 +97,8 @@ _decode_item = msgspec.msgpack.Decoder(Item).decode
 class _Reversal:
     """Finds the state of each key before the first of several revisions. Methods raise CoordinatorError.
 
-    History does not record moves. A value counts as moved if one key was deleted with it, and another one got it.
+    History does not record moves. So if one key was deleted with a value, and another one got it, the first returns
+    before the other loses the value. That decides only the order of the writes.
     """
 
     def __init__(
@@ -112,7 +109,7 @@ class _Reversal:
         self._report = report
         self._sql = spool.execute
         self._plan = plan
-        self._last = 0
+        self._last = self._keys_read = 0
         self._skipped = 0  # The newest revision before `_last` that is not undone.
         self._partial = self._has_znodes = False
         self._conflicts: list[bytes] = []
@@ -121,8 +118,8 @@ class _Reversal:
             CREATE TABLE keys (key BLOB PRIMARY KEY, state BLOB);
             CREATE TABLE earlier (revision INT, key BLOB, folder INT, item BLOB, PRIMARY KEY (revision, key, folder));
             CREATE TABLE written (key BLOB, digest BLOB, PRIMARY KEY (key, digest));
-            CREATE TABLE deleted (key BLOB, digest BLOB, revision INT, lost INT, PRIMARY KEY (key, revision));
-            CREATE INDEX digests ON deleted (digest, lost, revision);
+            CREATE TABLE deleted (key BLOB, digest BLOB, revision INT, PRIMARY KEY (key, revision));
+            CREATE INDEX digests ON deleted (digest, revision);
             """
         )
 
@@ -132,15 +129,12 @@ class _Reversal:
             self._skipped = revision - 1
         self._last, found, partial, writes = revision, False, False, False
         try:
-            for page in self._pages(revision, self._prefix):
+            for page in self._cluster.changes(revision, self._prefix):
                 found, partial = found or bool(page.keys), partial or page.partial
                 writes = writes or any(not each.deleted for each in page.keys)
                 self._read_page(page, revision)
-            for page in self._pages(revision, b"") if self._prefix and writes else ():
-                gone = {each.key for each in page.keys if each.deleted and not each.exists}
-                outside = sorted(key for key in gone if not key.startswith(self._prefix))
-                for item in self._cluster.read(outside, revision - 1):
-                    self._note_deleted(item, revision, lost=True)
+            if self._prefix and writes and not partial:
+                self._warn_of_deletes_outside(revision)
         except errors.Compacted as error:
             raise errors.CoordinatorError(
                 f"history begins after revision {error.compacted_revision}, so revision {revision} can't be undone, "
@@ -156,13 +150,17 @@ class _Reversal:
             )
         return found or partial
 
-    def _pages(self, revision: int, prefix: bytes) -> Iterator[pb.ListChangesResponse]:
-        request = pb.ListChangesRequest(revision=revision, prefix=prefix)
-        while True:
-            yield (page := self._cluster.ask(LIST_CHANGES, request))
-            if not page.next:
+    def _warn_of_deletes_outside(self, revision: int) -> None:
+        for page in self._cluster.changes(revision):
+            gone = (each.key for each in page.keys if each.deleted and not each.exists)
+            key = next((key for key in gone if not key.startswith(self._prefix)), None)
+            if key or page.partial:
+                what = f"deleted {output.key(key)}" if key else "changed keys that you may not read"
+                self._report.tell(
+                    f"warning: outside of the prefix, revision {revision} has also {what}; "
+                    "if it was a move, only an undo without --prefix brings the old keys back"
+                )
                 return
-            request.start = page.next
 
     def _read_page(self, page: pb.ListChangesResponse, revision: int) -> None:
         keys: dict[bytes, _Key] = {}
@@ -170,7 +168,7 @@ class _Reversal:
             new = _Key(each.key, revision, each.created, each.session_ended, each.writable)
             key = keys[each.key] = keys.get(each.key) or self._get(each.key) or new
             if 0 < key.last < self._skipped and each.created:
-                key.changed_by_others |= self._changes(key.key, 1, revision) != [key.last]
+                key.changed_by_others |= self._cluster.history(key.key, 1, revision) != [key.last]
             key.deleted, key.exists, key.newest = each.deleted, each.exists, each.last_revision
         existed = sorted({each.key for each in page.keys if not each.created})
         for item in self._cluster.read(existed, revision - 1):
@@ -178,8 +176,9 @@ class _Reversal:
             if not item.is_folder:
                 key = keys[item.key]
                 key.changed_by_others |= key.last not in (0, item.revision, revision)
-                if key.deleted and row_of(item).returns:
-                    self._note_deleted(item, revision, lost=key.session_ended)
+                if key.deleted and row_of(item).returns and not key.session_ended:
+                    digest = sha256(item.value or b"").digest()
+                    self._sql("REPLACE INTO deleted VALUES (?, ?, ?)", (item.key, digest, revision))
             if item.is_folder or key.first == revision:
                 row = revision, *item.place, msgspec.msgpack.encode(item)
                 self._sql("REPLACE INTO earlier VALUES (?, ?, ?, ?)", row)
@@ -190,20 +189,17 @@ class _Reversal:
                 self._sql(
                     "REPLACE INTO written VALUES (?, ?)", (item.key, sha256(item.value).digest())
                 )
+        self._keys_read += len(keys)
+        self._report.advance(self._keys_read, 0, "read ")
         for key in keys.values():
             key.last = revision
             self._sql("REPLACE INTO keys VALUES (?, ?)", (key.key, msgspec.msgpack.encode(key)))
-
-    def _changes(self, key: bytes, limit: int, before: int = 0) -> list[int]:
-        """Returns the revisions of the last changes of a key, in ascending order."""
-        request = kv_pb2.HistoryRequest(key=key, before_revision=before, limit=limit)
-        return sorted(each.kv.mod_revision for each in self._cluster.ask(HISTORY, request).versions)
 
     def name_later_revisions(self, undone: tuple[int, ...]) -> None:
         """Says for the first keys that were changed again which revisions did that."""
         names = [*islice(chain(self._conflicts, self._plan.stale_keys()), HINTED_KEYS_MAX)]
         for key in filter(None, map(self._get, names)):
-            changes = self._changes(key.key, HINTED_REVISIONS_MAX)
+            changes = self._cluster.history(key.key, HINTED_REVISIONS_MAX)
             if later := [str(each) for each in changes if each > key.first and each not in undone]:
                 self._report.tell(
                     f"to undo also the later revisions that changed {output.key(key.key)}, "
@@ -214,31 +210,26 @@ class _Reversal:
         row = self._sql("SELECT state FROM keys WHERE key = ?", (key,)).fetchone()
         return _decode_key(row[0]) if row else None
 
-    def _note_deleted(self, item: Item, revision: int, *, lost: bool) -> None:
-        """`lost`: the key is not going to return."""
-        if item.value is not None:
-            row = item.key, sha256(item.value).digest(), revision, lost
-            self._sql("REPLACE INTO deleted VALUES (?, ?, ?, ?)", row)
-
-    def _origin(self, key: _Key, *, lost: bool = False, revision: int = 0) -> bytes | None:
-        """Returns a key from which a value was moved to this one."""
+    def _may_be_moved(self, key: _Key, revision: int = 0) -> bool:
+        """Returns whether a key got a value with which another one was deleted, in a revision or in any."""
         row = self._sql(
-            "SELECT deleted.key FROM written CROSS JOIN deleted USING (digest) "
-            "WHERE written.key = ? AND deleted.key != written.key AND lost = ? AND revision BETWEEN ? AND ? LIMIT 1",
-            (key.key, lost, revision, revision or self._last),
+            "SELECT 1 FROM written CROSS JOIN deleted USING (digest) "
+            "WHERE written.key = ? AND deleted.key != written.key AND revision BETWEEN ? AND ? LIMIT 1",
+            (key.key, revision, revision or self._last),
         ).fetchone()
-        return row[0] if row else None
+        return row is not None
 
     def fill_plan(self) -> None:
         """Plans one change for each key, and reports the keys that are left out."""
         (count,) = self._sql("SELECT count(*) FROM keys").fetchone()
         # The cluster reads the hashes in ACLs at one revision for each page.
         at_once = count < mover.PAGE_ITEMS and not self._has_znodes
-        plan, folders = self._plan, list[tuple[int, Item]]()
+        plan, folders, done = self._plan, list[tuple[int, Item]](), 0
         for revision, encoded in self._sql(
             "SELECT revision, item FROM earlier ORDER BY revision, key, folder"
         ):
             item, stage = _decode_item(encoded), 0 if at_once else revision
+            self._report.advance(done := done + (not item.is_folder), count, "planned ")
             folders = [
                 (at, each)
                 for at, each in folders
@@ -252,14 +243,16 @@ class _Reversal:
                     plan.add(Change(folder, origin=folder.key), stage, revision - 1)
                 if item.details.outlives_session and (key.deleted or key.session != item.session):
                     item = item.without_session() or item
-                removes = not key.deleted and (self._partial or self._origin(key) is not None)
+                removes = not key.deleted and (self._partial or self._may_be_moved(key))
                 change = Change(item, expected=0 if key.deleted else key.last, origin=item.key)
                 plan.add(change, stage + removes * (self._last + 1), revision - 1, removes=removes)
         last_stage = max(plan.stages, default=0)
         for (encoded,) in self._sql("SELECT state FROM keys ORDER BY key"):
-            if (key := _decode_key(encoded)).created and self._can_undo(key):
+            key = _decode_key(encoded)
+            self._report.advance(done := done + key.created, count, "planned ")
+            if key.created and self._can_undo(key):
                 # Each page of a move is taken back in one revision, so the store needs no room for it.
-                early = last_stage <= self._last and self._origin(key, revision=key.last)
+                early = last_stage <= self._last and self._may_be_moved(key, key.last)
                 stage = min(key.last, last_stage) if early else last_stage
                 plan.add(Change(Item(key.key, b""), True, key.last), stage)
 
@@ -285,11 +278,6 @@ class _Reversal:
             fail(key.key, "you may not write it, or not in its session")
         elif key.created and not TABLE[key.kind].removed:
             self._report.fail(key.key, f"it is {key.kind.value}, which stays where it is")
-        elif untouched and key.exists and (origin := self._origin(key, lost=True)):
-            fail(
-                key.key,
-                f"it stays, as it has the value of {output.key(origin)}, which does not return",
-            )
         else:
             return True
         return False

@@ -112,7 +112,7 @@ async def test_an_invalid_import_changes_nothing(small: Rest) -> None:
         (good + b"\n{", 400, "line 3: the body: is not valid JSON"),
         (good + b'{"key": "/b", "value": ""}', 400, "line 2: key: does not begin"),
         (good + b'{"key": "/a/2"}', 400, "line 2: value: is missing"),
-        (good + good, 400, "the transaction changes the key b'/a/1' twice"),
+        (good + good, 400, "line 2: key: is there twice"),
         (b'{"key": "/a/%s", "value": ""}' % (b"a" * 200), 413, "line 1: key: the key's size"),
         (b"", 400, "the body: is empty"),
         (good + b'{"total": 2}', 400, 'the last line: should be {"total": 1}'),
@@ -145,7 +145,7 @@ async def test_keys_of_sessions_are_not_exported_or_replaced(rest: Rest) -> None
     await rest.put("/keys/a?session=7", b"")
     await rest.put("/keys/b", b"")
     exported = await rest.get("/export")
-    assert exported.body == b'{"key":"/b","value":""}\n{"total":1}\n'
+    assert exported.body == b'{"key":"/b","value":""}\n{"total":1,"prefix":""}\n'
     await rest.ask("POST", "/import?replace=1", exported.body)
     assert keys_of(rest) == {b"/a": b"", b"/b": b""}
 
@@ -202,7 +202,7 @@ async def test_every_export_is_imported_however_it_was_saved(rest, format):
     before = (await rest.get("/export")).body
     text = (await rest.get(f"/export?format={format}")).body.decode().replace("\r\n", "\n")
     for encoding, line_end in (("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-16", "\r")):
-        await rest.ask("POST", "/import?replace=1", b'{"total": 0}')
+        await rest.ask("POST", "/import?replace=1", b'{"total": 0, "prefix": ""}')
         saved = text.replace("\n", line_end).encode(encoding)
         assert (await rest.ask("POST", "/import", saved)).json["written"] == len(FRAGILE)
         assert (await rest.get("/export")).body == before
@@ -218,9 +218,11 @@ async def test_tables_of_spreadsheets_are_imported_or_refused_by_line(rest):
         (b"key,value\n/a,\xe9\n", "line 2: the byte 0xe9"),
     ):
         assert (await rest.ask("POST", "/import", body)).json["error"].startswith(error)
-    assert (await rest.get("/export")).body == b'{"total":0}\n'
+    assert (await rest.get("/export")).body == b'{"total":0,"prefix":""}\n'
     await rest.ask("POST", "/import", b"sep=;\r\nValue;Key;\r\n1,5;/a;\r\n;;\r\n")
-    assert (await rest.get("/export")).body == b'{"key":"/a","value":"1,5"}\n{"total":1}\n'
+    assert (
+        await rest.get("/export")
+    ).body == b'{"key":"/a","value":"1,5"}\n{"total":1,"prefix":""}\n'
 
 
 async def test_json_bodies_may_be_saved_in_any_way(rest):
