@@ -40,13 +40,13 @@ def load(
     `flags`: the values from the command line, by name. `sections`: those of gateways and features.
     """
     known = all_settings(sections)
-    given = dict(_from_file(file)) if file is not None else {}
+    given = dict(_from_file(file, known)) if file is not None else {}
     given.update(_from_environment(environment, known))
     given.update({name: value for name, value in flags.items() if value is not None})
     values: dict[str, Any] = {}
     for name, value in given.items():
         if name not in known:
-            raise ConfigError(f"there is no setting {name}")
+            raise ConfigError(f"there is no setting {name}{_where_it_belongs(name, known)}")
         values[known[name].name] = known[name].parse(name, value)
     settings, *others = (
         kind(**{each.name: values[each.name] for each in declared(kind) if each.name in values})
@@ -70,12 +70,23 @@ def all_settings(sections: Sequence[type[Section]]) -> dict[str, Setting]:
     return {setting.full_name: setting for setting in found.values()}
 
 
-def _from_file(file: str) -> Iterator[tuple[str, object]]:
+def _where_it_belongs(name: str, known: Mapping[str, Setting]) -> str:
+    """Returns the end of the message for a setting that is in the wrong table; empty: no table has it."""
+    for full_name, setting in known.items():
+        if setting.name == name.rpartition(".")[2]:
+            table = full_name.rpartition(".")[0]
+            place = f"below the line [{table}]" if table else "at the top, above all tables"
+            variable = ENVIRONMENT_PREFIX + full_name.replace(".", "_").upper()
+            return f": in the file, {setting.name} belongs {place}; its variable is {variable}"
+    return ""
+
+
+def _from_file(file: str, known: Mapping[str, Setting]) -> Iterator[tuple[str, object]]:
     for name, value in _read_file(Path(file)).items():
-        if name not in TABLES:
-            yield name, value
-        elif isinstance(value, dict):
+        if isinstance(value, dict) and name not in known and (value or name in TABLES):
             yield from ((f"{name}.{key}", each) for key, each in value.items())
+        elif name not in TABLES:
+            yield name, value
         else:
             raise ConfigError(f"{file}: limits and timing are tables")
 
