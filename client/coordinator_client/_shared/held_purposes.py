@@ -9,7 +9,16 @@ import contextlib
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from coordinator_client._shared.purposes import CONFIG, PURPOSES, Keys, Layout, Purpose, both
+from coordinator_client._shared.purposes import (
+    CONFIG,
+    PURPOSES,
+    READ,
+    WRITE,
+    Keys,
+    Layout,
+    Purpose,
+    both,
+)
 from coordinator_client.errors import InvalidArgument
 
 CONFIGURATION = b"/config/"
@@ -56,6 +65,13 @@ def added_to(held: Held, parts: Held) -> dict[Keys, str]:
     return {keys: both(held.get(keys, access), access) for keys, access in parts.items()}
 
 
+def taken_away(before: str, after: str) -> str:
+    """Returns the access that is lost if a permission replaces another for the same keys; empty: none."""
+    if both(before, after) == after:
+        return ""
+    return WRITE if after == READ else READ
+
+
 def shared_keys(purpose: Purpose, layout: Layout) -> set[Keys]:
     """Returns the parts that a purpose has for all of its names."""
     return {part.keys("", layout) for part in purpose.parts if part.shared and purpose.metavar}
@@ -64,9 +80,12 @@ def shared_keys(purpose: Purpose, layout: Layout) -> set[Keys]:
 def revocable(held: Held, parts: Held, shared: set[Keys], layout: Layout) -> Iterator[Keys | None]:
     """Yields the parts to take from a role: not what it lacks, and no shared one that it needs for something else.
 
-    Yields None after other steps.
+    A role that has these keys only with another access has them for another reason, and keeps them. Yields None after
+    other steps.
     """
     own = [keys for keys in parts if keys in held and keys not in shared]
+    if own and all(held[keys] != parts[keys] for keys in own):
+        return
     yield from own
     spare = {keys for keys in shared if keys in held and held[keys] == parts.get(keys)}
     rest = {keys: access for keys, access in held.items() if keys not in parts or keys in shared}

@@ -13,14 +13,16 @@ from coordinator_client._model.calls import parse_endpoints
 from coordinator_client._shared.service_rules import portable_service
 from coordinator_client._transport.credentials import USER_VARIABLE, StoredTokens
 from coordinator_client.cli import arguments, output
-from coordinator_client.cli.options import options, shared_options
+from coordinator_client.cli.options import options, shared_options, warn
 from coordinator_client.cli.passwords import password_file, read_password
 from coordinator_client.cli.permissions import (
+    beyond,
     chosen,
     keys_options,
     layout_of,
     permission_json,
     spell,
+    spell_plain,
 )
 from coordinator_client.cli.service_names import service_names
 
@@ -314,12 +316,16 @@ def typed_services(keys: dict[str, Any]) -> dict[str, str]:
 @keys_options
 @shared_options
 def grant(name: str, access: str | None, key: bytes | None, **keys: Any) -> None:
-    """Lets a role access keys: grant ROLE --app shop, or grant ROLE read-write /shop/ --prefix."""
+    """Lets a role access keys: grant ROLE --app shop, or grant ROLE read-write /shop/ --prefix.
+
+    An option that names a purpose only adds rights. ACCESS and KEY replace the role's permission for exactly these
+    keys, and a warning says what that takes away.
+    """
     granted = chosen(access, key, **keys)
     with options().connect() as client:
         layout = granted.layout(client)
-        held = client.get_role(name).permissions if granted.composite else ()
-        for permission in granted.to_grant(held, layout):
+        held = client.get_role(name).permissions
+        for permission in (changes := granted.to_grant(held, layout)):
             client.grant_permission(
                 name,
                 permission.access,
@@ -328,7 +334,15 @@ def grant(name: str, access: str | None, key: bytes | None, **keys: Any) -> None
             )
     named = granted.permissions(layout)
     text = ", ".join(spell(named, layout, typed_services(keys)))
-    report(f"{name} has {text}", role=name, granted=list(spell(named, layout)))
+    lost = warn_of_loss(name, spell_plain(beyond(held, changes)))
+    report(f"{name} has {text}", role=name, granted=list(spell(named, layout)), **lost)
+
+
+def warn_of_loss(name: str, lost: list[str]) -> dict[str, list[str]]:
+    """Warns of access that a role has lost although the command did not name it; returns it as a field for JSON."""
+    for each in lost:
+        warn(f"this took away {each} from the role {name}, which had it in the same permission")
+    return {"taken_away": lost} if lost else {}
 
 
 @role.command("revoke")
@@ -346,12 +360,14 @@ def revoke(name: str, access: str | None, key: str | None, **keys: Any) -> None:
     revoked = chosen(access, None if key is None else arguments.key(key), **keys)
     with options().connect() as client:
         layout = revoked.layout(client)
-        named = taken = revoked.permissions(layout)
-        if revoked.composite:
-            taken = revoked.to_revoke(client.get_role(name).permissions, layout)
+        named, held = revoked.permissions(layout), client.get_role(name).permissions
+        taken = revoked.to_revoke(held, layout) if revoked.named else named
         if not taken:
-            raise errors.NotFound(f"{name} has none of these permissions")
+            raise errors.NotFound(
+                f"{name} has none of these permissions: revoke them as `coordctl role get` shows them"
+            )
         for permission in taken:
             client.revoke_permission(name, permission.key, range_end=permission.range_end or None)
     text = ", ".join(spell(named, layout, typed_services(keys)))
-    report(f"{name} no longer has {text}", role=name, revoked=list(spell(named, layout)))
+    lost = warn_of_loss(name, spell_plain(beyond(held, taken)))
+    report(f"{name} no longer has {text}", role=name, revoked=list(spell(named, layout)), **lost)

@@ -66,6 +66,11 @@ def _with_access_of(held: Mapping[Span, Permission], permission: Permission) -> 
     return Permission(access, permission.key, permission.range_end)
 
 
+def spell_plain(permissions: Iterable[Permission]) -> list[str]:
+    """Returns the arguments of `role grant` for permissions, without looking for purposes."""
+    return [f"{each.access.value} {_keys(each)}" for each in permissions]
+
+
 def spell(
     permissions: Iterable[Permission],
     layout: Layout = LAYOUT,
@@ -157,27 +162,41 @@ class Chosen:
             found[span_of(each)] = _with_access_of(found, each)
         return list(found.values())
 
-    @property
-    def composite(self) -> bool:
-        """Whether a purpose has several permissions, so that it matters which the role has already."""
-        return any(len(purpose.parts) > 1 for purpose, _ in self.named)
-
     def to_grant(self, held: Iterable[Permission], layout: Layout) -> list[Permission]:
-        """Returns what to grant to a role. A part of a purpose takes no access away."""
+        """Returns what to grant to a role. Only a permission that is spelled out may take access away."""
         before = {span_of(each): each for each in held}
         wanted = self.permissions(layout)
-        return [each if each in self.plain else _with_access_of(before, each) for each in wanted]
+        parts = {span_of(each) for each in Chosen([], self.named).permissions(layout)}
+        granted = (
+            _with_access_of(before, each) if span_of(each) in parts else each for each in wanted
+        )
+        # Writing a permission again could undo what somebody else has just granted.
+        return [each for each in granted if each != before.get(span_of(each))]
 
     def to_revoke(self, held: Iterable[Permission], layout: Layout) -> list[Permission]:
         """Returns what to take from a role: not what it lacks, and no shared part that it needs for something else."""
         before = {span_of(each): each for each in held}
-        named, parts = self.permissions(layout), _held(before.values())
+        named, parts = Chosen([], self.named).permissions(layout), _held(before.values())
         shared = {
             keys for purpose, _ in self.named for keys in held_purposes.shared_keys(purpose, layout)
         }
         taken = set(held_purposes.revocable(parts, _held(named), shared, layout))
-        # A range that is no prefix is no part of a purpose.
-        return [each for each in named if span_of(each) in before and _held([each]).keys() <= taken]
+        found = [each for each in named if _held([each]).keys() <= taken] + self.plain
+        return list({span_of(each): each for each in found if span_of(each) in before}.values())
+
+
+def beyond(held: Iterable[Permission], named: Iterable[Permission]) -> list[Permission]:
+    """Returns the access that a role has to the keys of some permissions, and that these lack."""
+    before = {span_of(each): each.access.value for each in held}
+    return [
+        Permission(Access(lost), *span_of(each))
+        for each in named
+        if (
+            lost := held_purposes.taken_away(
+                before.get(span_of(each), each.access.value), each.access.value
+            )
+        )
+    ]
 
 
 def chosen(

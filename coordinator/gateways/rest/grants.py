@@ -111,13 +111,26 @@ async def to_grant(call: HttpCall, role: Role, grant: Grant) -> list[GrantPermis
     """Returns the changes that give rights to a role. Raises RequestError."""
     if not grant.purpose:
         return [GrantPermission(role.name, _plain(call.node.limits, grant))]
-    held, layout = _held(role.permissions), await _layout(call)
+    layout = await _layout(call)
+    # The role may have changed while the members were asked.
+    held = _held((call.node.state.accounts.role(role.name) or role).permissions)
     wanted = held_purposes.added_to(held, _parts(call.node.limits, grant, layout)[1])
     return [
         GrantPermission(role.name, Permission(keys.key, _end(keys), ACCESS[access]))
         for keys, access in wanted.items()
         if held.get(keys) != access
     ]
+
+
+def taken_by(limits: Limits, role: Role, grant: Grant) -> str:
+    """Returns the access to the keys of a grant that it takes from a role; empty: none. Raises RequestError."""
+    if grant.purpose:
+        return ""
+    new = _plain(limits, grant)
+    for old in role.permissions:
+        if (old.key, old.end) == (new.key, new.end):
+            return held_purposes.taken_away(ACCESS_NAMES[old.access], ACCESS_NAMES[new.access])
+    return ""
 
 
 async def to_revoke(call: HttpCall, role: Role, grant: Grant) -> list[RevokePermission]:

@@ -12,7 +12,7 @@ from coordinator.access.account_changes import change_accounts, check_name, hash
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.rest.grants import Grant, list_purposes, to_grant, to_revoke
+from coordinator.gateways.rest.grants import Grant, list_purposes, taken_by, to_grant, to_revoke
 from coordinator.node.serving.failures import error_of
 from coordinator.state import commands
 from coordinator.state.results import Code, Failure
@@ -52,6 +52,20 @@ class AccountsChanged(Struct, kw_only=True):
     """The change is made."""
 
     accounts_revision: Annotated[int, Meta(description="Rises with each change of the accounts.")]
+
+
+class RoleChanged(AccountsChanged, kw_only=True):
+    """The change of a role is made."""
+
+    taken_away: (
+        Annotated[
+            str,
+            Meta(
+                description="`read` or `write`, if the permission that a grant has replaced allowed that."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class NewToken(Struct, kw_only=True, forbid_unknown_fields=True):
@@ -115,9 +129,10 @@ async def add_role(call: HttpCall, body: AccountName) -> AccountsChanged:
     return await _make(call, [commands.AddRole(body.name)])
 
 
-async def change_role(call: HttpCall, query: AccountName, body: RoleChange) -> AccountsChanged:
+async def change_role(call: HttpCall, query: AccountName, body: RoleChange) -> RoleChanged:
     """Grants or revokes rights, as `coordctl role grant` and `role revoke` do. Needs the role root.
 
+    A purpose only adds rights, while `access` replaces the permission for exactly the same keys.
     The permissions of a purpose are changed one after the other. If that fails halfway, send the request again.
     """
     await call.read()
@@ -125,10 +140,12 @@ async def change_role(call: HttpCall, query: AccountName, body: RoleChange) -> A
         raise error_of(Failure(Code.ROLE_NOT_FOUND, "the role does not exist"))
     match body.grant, body.revoke:
         case Grant() as grant, UnsetType():
-            return await _make(call, await to_grant(call, role, grant))
+            made = await _make(call, await to_grant(call, role, grant))
+            lost = taken_by(call.node.limits, role, grant)
+            return RoleChanged(accounts_revision=made.accounts_revision, taken_away=lost or UNSET)
         case UnsetType(), Grant() as grant:
             if changes := await to_revoke(call, role, grant):
-                return await _make(call, changes)
+                return RoleChanged(accounts_revision=(await _make(call, changes)).accounts_revision)
             message = "the role has none of these permissions"
             raise error_of(Failure(Code.PERMISSION_NOT_GRANTED, message))
     raise invalid("the body", "needs exactly one of grant and revoke")

@@ -145,10 +145,11 @@ def test_permissions_are_shown_as_they_are_written(coordctl: Coordctl, written: 
     coordctl.client.answers |= {
         "grant_permission": None,
         "revoke_permission": None,
-        "get_role": Role("r", GRANTS[written]),
+        "get_role": Role("r", ()),
     }
     words = [word.replace("''", "") for word in written.split()]
     coordctl.run("role", "grant", "r", *words)
+    coordctl.client.answers["get_role"] = Role("r", GRANTS[written])
     coordctl.run("role", "revoke", "r", *words)
     expected = GRANTS[written]
     calls = [each for each in coordctl.client.calls if each[0] != "get_role"]
@@ -181,9 +182,9 @@ def test_permissions_for_registering() -> None:
 
 
 def test_revoke_without_access(coordctl: Coordctl) -> None:
-    coordctl.client.answers["revoke_permission"] = None
+    coordctl.client.answers |= {"revoke_permission": None, "get_role": Role("r", ())}
     coordctl.run("role", "revoke", "r", "/a")
-    assert coordctl.client.calls == [("revoke_permission", ("r", b"/a"), {"range_end": None})]
+    assert coordctl.client.calls[1:] == [("revoke_permission", ("r", b"/a"), {"range_end": None})]
 
 
 @pytest.mark.parametrize(

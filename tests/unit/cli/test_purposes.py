@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import random
 import re
 import shlex
 from collections.abc import Callable, Iterator
@@ -18,7 +19,7 @@ from coordinator.node.serving.refusals import lacking
 from coordinator.state.accounts import Need
 from coordinator.state.model import Access
 from coordinator_client import Client, PermissionDenied, connect
-from coordinator_client._shared.purposes import LAYOUT
+from coordinator_client._shared.purposes import LAYOUT, PURPOSES
 from coordinator_client.cli.commands import root
 from tests.unit.client.stage import StageThread
 
@@ -155,6 +156,48 @@ def test_purposes_take_nothing_from_each_other(team: Team) -> None:
     assert "--app shop\n" in team.role("get")
     team.role("revoke", "--app shop")
     assert team.role("get") == "read-write /config/application/ --prefix\n"
+
+
+def random_grants(seed: int) -> Iterator[tuple[str, str]]:
+    """Yields purposes with names whose keys are often the same, or lie within each other."""
+    chance = random.Random(seed)
+    paths = ["/config/shop", "/shop", "/services", "/services/shop/state", "/zk/shop", "/config"]
+    for purpose in chance.choices(
+        PURPOSES, [3 if each.option == "config" else 1 for each in PURPOSES], k=12
+    ):
+        names = paths if purpose.option == "config" else ["shop", "shop", "till"]
+        yield purpose.option, chance.choice(names) if purpose.metavar else ""
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(each, marks=pytest.mark.ci) for each in range(1, 8))]
+)
+def test_random_grants_by_purpose_never_lower_a_right(team: Team, seed: int) -> None:
+    def rights() -> set[tuple[bytes, bytes, str]]:
+        held = team.root.get_role("team").permissions
+        return {(p.key, p.range_end, each) for p in held for each in p.access.value.split("-")}
+
+    grants, results = [("app", "shop"), *random_grants(seed)], []
+    for order in grants, grants[::-1]:
+        team.root.delete_role("team")
+        team.root.add_role("team")
+        team.role("grant", "write /services/ --prefix")
+        for option, name in order:
+            before = rights()
+            assert "took away" not in team.role("grant", f"--{option} {name}")
+            assert before <= rights(), (option, name)
+        results.append(rights())
+    assert results[0] == results[1]
+
+
+def test_a_right_is_not_lost_silently(team: Team) -> None:
+    team.role("grant", "--settings shop")
+    assert "role get" in team.role("revoke", "--config /config/shop", code=3)
+    assert team.role("get") == "--settings shop\n"
+    said = team.role("grant", "read /config/shop/ --prefix")
+    assert "took away write /config/shop/ --prefix" in said
+    assert "took away" not in team.role("grant", "read-write /config/shop/ --prefix")
+    assert "took away read /config/shop/" in team.role("revoke", "write /config/shop/ --prefix")
 
 
 @pytest.mark.parametrize(

@@ -116,3 +116,14 @@ async def test_bad_changes_are_refused(team: Users):
     ):
         assert (await team.ask("root", path, method, body)).status == 400, body
     assert team.rest.node.state.accounts.revision == before
+
+
+async def test_only_a_grant_that_is_spelled_out_lowers_a_right_and_says_so(team: Users):
+    await do(team, "POST", "/roles", {"name": "r"})
+    for grant, lost in (
+        ({"purpose": "settings", "name": "shop"}, None),
+        ({"purpose": "config", "name": "/config/shop"}, None),
+        ({"access": "read", "kind": "prefix", "key": "/config/shop/"}, "write"),
+    ):
+        reply = await do(team, "PATCH", "/roles?name=r", {"grant": grant})
+        assert reply.get("taken_away") == lost

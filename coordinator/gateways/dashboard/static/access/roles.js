@@ -1,5 +1,6 @@
 /** Roles with their rights. The node knows the purposes, such as `app`, and which keys each one needs. */
 
+import { notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { keyIn, keyToUrl, textOfKey } from "../lib/keys.js";
 import { badge, table } from "../lib/table.js";
@@ -114,12 +115,15 @@ function grantTo(role, purposes) {
         takes ? fields.text(capitalised(takes), "name", { class: "code" }) : null,
       ];
     },
-    (values) => {
+    async (values) => {
       const { purpose, name, access, kind, key, end } = values;
       const grant = purpose
         ? { purpose, name: chosen(values).takes ? name : "" }
         : { access, kind, key, end: kind === "range" ? end : undefined };
-      return patch(role, { grant });
+      const reply = await patch(role, { grant });
+      if (reply.taken_away)
+        notify(`This replaced a permission, and took away the right to ${reply.taken_away}.`);
+      return reply;
     },
   );
 }
