@@ -83,7 +83,10 @@ def test_new_version_goes_to_some_programs_first(page, client):
     page.get_by_role("button", name="Give it to all").click()
     page.get_by_role("dialog").get_by_text("Every program gets").wait_for()
     assert client.get("/config/mail/default.yaml").text == "port: 25\n"
-    confirm(page, "Give it to all")
+    client.put("/config/mail/default.yaml", "port: 27\n")
+    page.get_by_role("dialog").get_by_role("button", name="Give it to all").click()
+    page.get_by_role("dialog").get_by_text("has changed since the rollout began").wait_for()
+    confirm(page, "Overwrite it")
     page.get_by_text("10 % of the instances").wait_for(state="detached")
     assert client.get("/config/mail/default.yaml").text == "port: 26\n"
 

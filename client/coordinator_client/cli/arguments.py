@@ -1,4 +1,4 @@
-"""Types of arguments: bytes, keys, text, whole numbers, NAME=VALUE pairs."""
+"""Types of arguments: bytes, keys, text, whole numbers, percentages, NAME=VALUE pairs."""
 
 from __future__ import annotations
 
@@ -38,6 +38,19 @@ def number(value: str | int) -> int:
     if not 0 <= found <= INT64_MAX:
         raise click.BadParameter(
             f"{visible(str(value))} is not a whole number from 0 to {INT64_MAX}"
+        )
+    return found
+
+
+def percent(value: str | float) -> float:
+    """Returns a number from 0 to 100, which may end with a percent sign."""
+    try:
+        found = float(str(value).strip().removesuffix("%"))
+    except ValueError:
+        found = -1
+    if not 0 <= found <= 100:
+        raise click.BadParameter(
+            f"{visible(str(value))} is not a percentage from 0 to 100, such as 12.5 or 50%"
         )
     return found
 

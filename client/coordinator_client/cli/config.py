@@ -9,8 +9,18 @@ from typing import Any, BinaryIO
 
 import click
 
-from coordinator_client import Client, Delete, InvalidArgument, Key, KeyValue, PermissionDenied, Put
+from coordinator_client import (
+    Client,
+    Delete,
+    InvalidArgument,
+    Key,
+    KeyValue,
+    PermissionDenied,
+    Put,
+    errors,
+)
 from coordinator_client._shared.configuration import review
+from coordinator_client._shared.configuration.changes import loses_changes, show_difference
 from coordinator_client._shared.configuration.documents import FORMATS
 from coordinator_client._shared.configuration.keys import (
     DEFAULT_LABEL,
@@ -27,6 +37,7 @@ from coordinator_client._shared.configuration.profiles import NO_PLATFORM, PLATF
 from coordinator_client._shared.configuration.rollouts import NEXT, NextVersion, Program, read_next
 from coordinator_client._shared.configuration.sources import Request, find_sources
 from coordinator_client._shared.configuration.text import InvalidDocument, decode
+from coordinator_client._shared.printing import visible
 from coordinator_client._shared.validation import json_object
 from coordinator_client.cli import arguments, output
 from coordinator_client.cli.config_files.stored import SCHEMAS
@@ -295,7 +306,8 @@ def schema(application: str, file: BinaryIO | None, profile: str, label: str, de
 @_label_option
 @click.option(
     "--percent",
-    type=click.FloatRange(0, 100),
+    type=arguments.percent,
+    metavar="PERCENT",
     help="The share of instances that get it. 100: all programs get it, which ends the rollout.",
 )
 @click.option(
@@ -306,6 +318,11 @@ def schema(application: str, file: BinaryIO | None, profile: str, label: str, de
     help="Instances with this label get it, too. Several: with all of them.",
 )
 @click.option("--cancel", is_flag=True, help="Nobody gets it; the rollout ends.")
+@click.option(
+    "--overwrite",
+    is_flag=True,
+    help="With --percent 100: replaces the document even if that undoes changes since the rollout began.",
+)
 @shared_options
 def rollout(
     application: str,
@@ -315,10 +332,12 @@ def rollout(
     percent: float | None,
     instances: dict[str, str],
     cancel: bool,
+    overwrite: bool,
 ) -> None:
     """Gives a new version of a document to some programs first, and later to all.
 
-    FILE is only needed to begin.
+    FILE is only needed to begin. If the document has changed since then, and the new version lacks that change,
+    --percent 100 is refused and shows the difference.
     """
     with options().connect() as client:
         document = _find_document(client, application, profile, label)
@@ -335,14 +354,34 @@ def rollout(
         operations: list[Put | Delete] = [
             Put(next_key, following.encode(), before.session if before else 0)
         ]
+        same = [Key(next_key).mod_revision == (0 if before is None else before.mod_revision)]
         if cancel or following.percent == 100:
             operations = [Delete(next_key)]
             if not cancel:
+                if before is not None and not overwrite:
+                    _refuse_to_undo(client, document, before.create_revision, following.document)
+                same.append(Key(document.key).mod_revision == document.mod_revision)
                 operations.append(Put(document.name, following.document, document.session))
-        same = Key(next_key).mod_revision == (0 if before is None else before.mod_revision)
-        done = client.txn().when(same).then(*operations).commit()
+        done = client.txn().when(*same).then(*operations).commit()
     check_unchanged(done.succeeded)
     _written(document.name, done.revision)
+
+
+def _refuse_to_undo(client: Client, document: KeyValue, revision: int, following: str) -> None:
+    """Raises RequestRefused if a next version lacks changes of its document since a revision."""
+    if document.mod_revision <= revision:
+        return
+    earlier = client.history(document.key, limit=1, before_revision=revision + 1)
+    began = next((each.kv.value for each in earlier if not each.deleted), None)
+    if loses_changes(began, document.value, following.encode()):
+        for line in show_difference(document.name, document.value, following.encode()):
+            click.echo(visible(line), err=True)
+        raise errors.RequestRefused(
+            f"{output.key(document.key)} was changed at revision {document.mod_revision}, after its rollout began, "
+            "and the new version lacks that change, so nothing was written: give a FILE that has it, or add "
+            "--overwrite to make the changes above",
+            "DOCUMENT_CHANGED",
+        )
 
 
 def check_unchanged(succeeded: bool) -> None:

@@ -27,12 +27,9 @@ from coordinator.gateways.kit.values import Revision, signature, text_of
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import (
-    Compare,
     DeleteRange,
-    Operator,
     Put,
     Selector,
-    Target,
     unchanged,
 )
 from coordinator.state.model import Access, KeyValue
@@ -40,7 +37,7 @@ from coordinator.state.past import KEYS_MAX, revision_of
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared.configuration.changes import differences
+from coordinator_client._shared.configuration.changes import differences, loses_changes
 from coordinator_client._shared.configuration.keys import Place, faults_of, place_of, prefix_of
 from coordinator_client._shared.configuration.rollouts import NEXT, NextVersion, read_next
 
@@ -243,6 +240,10 @@ class Rollout(Struct, kw_only=True, forbid_unknown_fields=True):
         Annotated[dict[str, str], Meta(description="Instances with all these labels.")] | UnsetType
     ) = UNSET
     cancel: Annotated[bool, Meta(description="Nobody gets it; the rollout ends.")] = False
+    overwrite: Annotated[
+        bool,
+        Meta(description="With 100 %: replace the document even if that undoes later changes."),
+    ] = False
 
 
 class RolloutReply(Struct, kw_only=True):
@@ -256,7 +257,11 @@ class RolloutReply(Struct, kw_only=True):
 
 
 async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) -> RolloutReply:
-    """Gives the next version of a document to some programs first, then to more, and to all."""
+    """Gives the next version of a document to some programs first, then to more, and to all.
+
+    If the document has changed since the rollout began, and the next version lacks that change, 100 % is refused with
+    `DOCUMENT_CHANGED`.
+    """
     place = _document_place(query.application, body.key)
     call.node.require(Put((body.key + NEXT).encode(), b""))
     if not isinstance(body.value, UnsetType):
@@ -268,17 +273,16 @@ async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) 
         following = _change(None if kv is None else read_next(kv.value), body)
         ended = body.cancel or following.percent == 100
         operations: list[Put | DeleteRange] = [DeleteRange(Selector(next_key))]
+        same = [unchanged(next_key, 0 if kv is None else kv.mod_revision)]
         if not ended:
             operations = [Put(next_key, following.encode())]
         elif not body.cancel:
             operations.append(Put(key, following.document.encode()))
-        same = Compare(
-            Selector(next_key),
-            Operator.EQUAL,
-            Target.MOD_REVISION,
-            0 if kv is None else kv.mod_revision,
-        )
-        revision = await run_all(call, [same], operations)
+            if kv is not None and not body.overwrite:
+                now = call.node.state.get(key)
+                await _refuse_to_undo(call, key, now, kv.create_revision, following)
+                same.append(unchanged(key, 0 if now is None else now.mod_revision))
+        revision = await run_all(call, same, operations)
         if revision is not None:
             return RolloutReply(
                 revision=revision,
@@ -288,6 +292,27 @@ async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) 
                 ended=ended,
             )
     raise keys_changed()
+
+
+async def _refuse_to_undo(
+    call: HttpCall, key: bytes, now: KeyValue | None, revision: int, following: NextVersion
+) -> None:
+    """Raises RequestError if a next version lacks changes of its document since a revision."""
+    if now is not None and now.mod_revision <= revision:
+        return
+    changes = call.node.state.changes(Selector(key), revision + 1)
+    if isinstance(changes, Failure):
+        raise error_of(changes)
+    began = next((kv.value if kv.version else None for kv, _ in changes), None)
+    value = None if now is None else now.value
+    if await run(call, loses_changes, began, value, following.document.encode()):
+        raise RequestError(
+            Status.FAILED_PRECONDITION,
+            "DOCUMENT_CHANGED",
+            f"the document has changed since its rollout began, and the next version lacks that change, which "
+            f"GET /config/APPLICATION/diff?from={revision} shows: give a value that has it, or set overwrite",
+            {"applied": "no", "revision": str(revision)},
+        )
 
 
 def _document_place(application: str, key: str) -> Place:

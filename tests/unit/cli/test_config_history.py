@@ -12,6 +12,7 @@ from coordinator.state.commands import TrimArchive
 from coordinator_client import InvalidArgument, Put, connect
 from coordinator_client.cli.commands import root
 from tests.unit.cli.conftest import Coordctl
+from tests.unit.cli.live import Live
 from tests.unit.client.stage import StageThread
 from tests.unit.state.workload import bundle
 
@@ -133,3 +134,19 @@ def test_only_documents_and_flags_have_a_history_by_prefix(client) -> None:
     for prefix in ("/", "/config", "/other/"):
         with pytest.raises(InvalidArgument, match="must begin with"):
             client.history(prefix, prefix=True)
+
+
+def test_the_end_of_a_rollout_shows_a_later_change_that_it_would_undo(live: Live, tmp_path) -> None:
+    key, file = "/config/till/default.yaml", tmp_path / "till.yaml"
+    finish = ("config", "rollout", "till", "--percent", "100%")
+    for decision, password in ("--overwrite", "old"), (file, "new"):
+        live.client.put(key, "workers: 4\npassword: old\n")
+        file.write_text("workers: 8\npassword: old\n")
+        live.run("config", "rollout", "till", file, "--percent", 10)
+        live.client.put(key, "workers: 4\npassword: new\n")
+        said = live.run(*finish, code=1).stderr
+        assert "-password: new" in said and "--overwrite" in said
+        assert live.client.get(key).text == "workers: 4\npassword: new\n"
+        file.write_text("workers: 8\npassword: new\n")
+        live.run(*finish, decision)
+        assert live.values("/config/till/") == {key: f"workers: 8\npassword: {password}\n".encode()}

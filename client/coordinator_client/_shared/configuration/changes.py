@@ -5,6 +5,7 @@ from __future__ import annotations
 import difflib
 from collections.abc import Iterator, Mapping
 
+from coordinator_client._shared.budget import CHARACTERS_PER_STEP, spend
 from coordinator_client._shared.configuration.text import InvalidDocument, decode
 from coordinator_client._shared.sizes import size_text
 
@@ -25,6 +26,30 @@ def show_difference(key: str, before: bytes | None, after: bytes | None) -> Iter
     return difflib.unified_diff(
         _lines(before), _lines(after), f"a{key}", f"b{key}", lineterm="", n=3
     )
+
+
+def loses_changes(began: bytes | None, now: bytes | None, following: bytes) -> bool:
+    """Returns whether the next version of a document lacks a change that was made since its rollout began.
+
+    `began`: the document at that time; None: there was none, or it is no longer known. `now`: None if it is deleted.
+    """
+    if now in (began, following):
+        return False
+    if began is None or now is None:
+        return True
+    # Comparing takes up to the square of the number of lines.
+    spend((len(began) + len(now) + len(following)) ** 2 // CHARACTERS_PER_STEP**2)
+    old = _lines(began)
+    return not set(_edits(old, _lines(now))) <= set(_edits(old, _lines(following)))
+
+
+def _edits(old: list[str], new: list[str]) -> Iterator[tuple[int, int, tuple[str, ...]]]:
+    """Yields the ranges of old lines that are changed, each with the lines that replace it."""
+    for kind, start, end, first, last in difflib.SequenceMatcher(None, old, new).get_opcodes():
+        if kind == "replace" and end - start == last - first:
+            yield from ((at, at + 1, (line,)) for at, line in enumerate(new[first:last], start))
+        elif kind != "equal":
+            yield start, end, tuple(new[first:last])
 
 
 def _lines(content: bytes | None) -> list[str]:

@@ -109,6 +109,28 @@ async def test_a_rollout_goes_to_some_and_then_to_all(rest: Rest) -> None:
     assert await settings(rest, "?next=1") == {"a": 2}
 
 
+async def test_the_end_of_a_rollout_undoes_no_later_change(rest: Rest) -> None:
+    async def change(**fields: Any) -> Any:
+        return (await rest.ask("POST", "/config/orders/rollout", {"key": KEY, **fields})).json
+
+    for fix, decision, result in (
+        ("a: 1\nb: new", {"overwrite": True}, {"a": 2, "b": "old"}),
+        ("a: 1\nb: new", {"value": "a: 2\nb: new"}, {"a": 2, "b": "new"}),
+        ("a: 1\nb: old\nc: 1", {"value": "a: 2\nb: old\nc: 1"}, {"a": 2, "b": "old", "c": 1}),
+    ):
+        await write(rest, KEY, "a: 1\nb: old")
+        await change(value="a: 2\nb: old", percent=10)
+        await write(rest, KEY, fix)
+        await change(value="a: 2\nb: old", percent=50)
+        assert (await change(percent=100))["reason"] == "DOCUMENT_CHANGED"
+        assert (await change(percent=100, **decision))["ended"]
+        assert await settings(rest) == result
+    await write(rest, KEY, "a: 1")
+    await change(value="a: 2", percent=10)
+    await write(rest, KEY, "a: 1")
+    assert (await change(percent=100))["ended"]
+
+
 async def test_faults_of_programs(rest: Rest) -> None:
     report = {"instance": "web-1", "profiles": ["prod"], "label": "main", "error": "port: no"}
     await write(rest, f"{faults_of('orders')}1", json.dumps(report))

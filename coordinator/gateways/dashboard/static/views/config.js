@@ -267,19 +267,33 @@ export class ConfigView extends SplitView {
     const labels = Object.entries(next.labels).map(([name, wanted]) => `${name}=${wanted}`);
     const button = (label, run, kind = "") =>
       changeButton(writable, { class: kind, onclick: run }, label);
-    const send = (wanted) =>
-      attempt(async () => {
-        await change("POST", `${pathOf(this.name)}/rollout`, { key, ...wanted });
-        await this.load();
-      });
+    const post = async (wanted) => {
+      await change("POST", `${pathOf(this.name)}/rollout`, { key, ...wanted });
+      await this.load();
+    };
+    const send = (wanted) => attempt(() => post(wanted));
     const finish = async () => {
       const text = [
         "Every program gets the new version of ",
         name,
         " at once, and the rollout ends. The history lets you roll back.",
       ];
-      if (await ask("Give it to all instances?", text, "Give it to all"))
-        await send({ percent: 100 });
+      if (!(await ask("Give it to all instances?", text, "Give it to all"))) return;
+      await attempt(async () => {
+        try {
+          await post({ percent: 100 });
+        } catch (error) {
+          if (/** @type {any} */ (error).reason !== "DOCUMENT_CHANGED") throw error;
+          await this.load();
+          const warning = [
+            name,
+            " has changed since the rollout began, and the new version lacks that change. ",
+            "Cancel to see the difference on this page.",
+          ];
+          if (await ask("Undo the later change?", warning, "Overwrite it", { danger: true }))
+            await post({ percent: 100, overwrite: true });
+        }
+      });
     };
     const withdraw = async () => {
       const text = [
