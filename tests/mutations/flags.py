@@ -39,8 +39,8 @@ MUTATIONS = [
     of_flags(
         "a-lowered-rollout-takes-no-step",
         "rollouts",
-        "await self._why_lowered(stored, pace)",
-        '""',
+        "await self._overruled(stored, pace)",
+        "None",
         "lowering",
     ),
     of_flags(
@@ -49,6 +49,20 @@ MUTATIONS = [
         " and before.steps and ",
         " and ",
         "lowering",
+    ),
+    Mutation(
+        "a-rollout-remembers-its-schedule",
+        "client/coordinator_client/_shared/flags/definitions.py",
+        ", schedule=self.as_written()",
+        "",
+        f"{TESTS}/test_lowering.py",
+    ),
+    Mutation(
+        "the-end-of-a-rollout-undoes-no-later-change",
+        "coordinator/features/configuration/changes.py",
+        "kv is not None and not body.overwrite",
+        "False",
+        "tests/unit/features/configuration/test_changes.py",
     ),
     of_flags(
         "a-step-of-a-rollout-is-taken-once",
@@ -60,15 +74,15 @@ MUTATIONS = [
     of_flags(
         "a-deployment-switches-no-flag-on",
         "endpoints",
-        "kept or value)",
+        "kept.value)",
         "value)",
         "switch",
     ),
     Mutation(
         "the-switch-stops-a-schedule",
         "client/coordinator_client/_shared/flags/switch.py",
-        "steps=(), stopped=SWITCHED_OFF",
-        "stopped=SWITCHED_OFF",
+        "(), SWITCHED_OFF)",
+        "rollout.steps, SWITCHED_OFF)",
         "tests/unit/client/shared/flags/test_switch.py",
     ),
     of_flags(

@@ -7,7 +7,7 @@ from itertools import takewhile
 from coordinator_client import errors
 from coordinator_client._async.keys import KeySpace
 from coordinator_client._shared.flags.definitions import ROOT
-from coordinator_client._shared.flags.rollouts import VERSIONS_MAX, lowering, rollouts_in
+from coordinator_client._shared.flags.rollouts import VERSIONS_MAX, overruled, rollouts_in
 
 
 async def why_stopped(keys: KeySpace, name: str, value: bytes, revision: int) -> str:
@@ -20,4 +20,5 @@ async def why_stopped(keys: KeySpace, name: str, value: bytes, revision: int) ->
     except errors.CoordinatorError:
         return ""  # The write has succeeded all the same.
     versions = takewhile(lambda each: not each.deleted, earlier)
-    return lowering(written + rollouts_in(each.kv.value for each in versions))
+    kept = overruled(written + rollouts_in(each.kv.value for each in versions))
+    return "" if kept is None else kept.stopped

@@ -16,13 +16,13 @@ from coordinator_client._shared.flags.definitions import (
     Definition,
     document_of,
     key_fault,
+    read,
     write,
 )
 from coordinator_client._shared.flags.evaluation import new_definition
 from coordinator_client._shared.flags.faults import Fault
-from coordinator_client._shared.flags.rollouts import stop_notice
+from coordinator_client._shared.flags.rollouts import Replacement, replacing, stop_notice
 from coordinator_client._shared.flags.switch import (
-    keep_off,
     stays_off_notice,
     switch_off,
     switch_on,
@@ -45,33 +45,34 @@ class Edited(NamedTuple):
     """Why the value that it has replaced could not be used. `before` is the last valid definition then."""
 
 
-def checked(name: str, document: Mapping[str, Any], before: bytes = b"") -> bytes:
-    """Returns the value for the key of a flag; raises InvalidArgument. It stays off if the value `before` was."""
+def checked(name: str, document: Mapping[str, Any], before: bytes = b"") -> Replacement:
+    """Returns what to write to the key of a flag, whose value was `before`; raises InvalidArgument."""
     try:
         value = new_definition(name, document)
-        kept = keep_off(before, value)
-        return value if kept is None else new_definition(name, kept)
+        kept = replacing(before, value)
+        if kept.value != value:
+            new_definition(name, document_of(read(kept.value)))
     except Fault as fault:
         signals.pass_on()
         raise errors.InvalidArgument(f"the definition of flag {name} is wrong: {fault}") from None
+    return kept
 
 
-def replacement(keys: KeySpace, name: str, document: Mapping[str, Any]) -> tuple[bytes, bool]:
-    """Returns the value that replaces a flag's definition, and whether it was changed to keep the flag switched off."""
-    value, kv = checked(name, document), None
+def replacement(keys: KeySpace, name: str, document: Mapping[str, Any]) -> Replacement:
+    """Returns what replaces a flag's definition, so that it stays switched off, and its schedule stopped."""
+    new, kv = checked(name, document), None
     with signals.suppress(errors.PermissionDenied):
         kv = keys.get(ROOT + name)
-    kept = value if kv is None else checked(name, document, kv.value)
-    return kept, kept != value
+    return new if kv is None else checked(name, document, kv.value)
 
 
 def put_flag(keys: KeySpace, name: str, document: Mapping[str, Any]) -> PutResult:
     """Creates or replaces a flag, and logs where it does not act as its definition says."""
-    value, stays_off = replacement(keys, name, document)
+    value, stays_off, stopped = replacement(keys, name, document)
     result = keys.put(ROOT + name, value)
     if stays_off:
         _log.warning(stays_off_notice(name))
-    if reason := why_stopped(keys, name, value, result.revision):
+    if reason := stopped or why_stopped(keys, name, value, result.revision):
         _log.warning(stop_notice(name, reason))
     return result
 
@@ -96,7 +97,7 @@ def edit_flag(keys: KeySpace, name: str, edit: Callable[[Definition], Definition
         table, kv = find_flag(keys, name)
         before, fault = table.flags[name].definition, table.faults.get(name)
         after = edit(before)
-        value = checked(name, document_of(after))
+        value = checked(name, document_of(after)).value
         if value == write(before) and not fault:
             return Edited(before, after, kv.mod_revision, None)
         unchanged = Key(kv.key).mod_revision == kv.mod_revision

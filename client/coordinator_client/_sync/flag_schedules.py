@@ -8,7 +8,7 @@ from itertools import takewhile
 from coordinator_client import errors
 from coordinator_client._process import signals
 from coordinator_client._shared.flags.definitions import ROOT
-from coordinator_client._shared.flags.rollouts import VERSIONS_MAX, lowering, rollouts_in
+from coordinator_client._shared.flags.rollouts import VERSIONS_MAX, overruled, rollouts_in
 from coordinator_client._sync.keys import KeySpace
 
 
@@ -23,4 +23,5 @@ def why_stopped(keys: KeySpace, name: str, value: bytes, revision: int) -> str:
         signals.pass_on()
         return ""  # The write has succeeded all the same.
     versions = takewhile(lambda each: not each.deleted, earlier)
-    return lowering(written + rollouts_in(each.kv.value for each in versions))
+    kept = overruled(written + rollouts_in(each.kv.value for each in versions))
+    return "" if kept is None else kept.stopped

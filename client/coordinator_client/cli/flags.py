@@ -27,12 +27,16 @@ from coordinator_client._shared.flags.definitions import (
     SWITCHED_OFF,
     Definition,
     Rollout,
-    write,
 )
 from coordinator_client._shared.flags.evaluation import Flag
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.flags.flagd import not_exported, read_flagd, write_flagd
-from coordinator_client._shared.flags.rollouts import stop_notice, why_steps_ended, with_percent
+from coordinator_client._shared.flags.rollouts import (
+    resumed,
+    stop_notice,
+    why_steps_ended,
+    with_percent,
+)
 from coordinator_client._shared.flags.switch import (
     status_of,
     stays_off_notice,
@@ -221,13 +225,16 @@ def put(name: str, definition: str | None) -> None:
     """Creates flag NAME, or replaces its definition, which is JSON; with -, it is read from standard input.
 
     Without DEFINITION, it is a new flag with the values on and off, which is off. A flag that is switched off stays
-    so.
+    so, and a schedule that was stopped starts only if the definition changes it.
     """
     with options().connect() as client:
         if definition is None:
             unborn = Key(ROOT + name).version == 0
             created = (
-                client.txn().when(unborn).then(Put(ROOT + name, checked(name, ON_OFF))).commit()
+                client.txn()
+                .when(unborn)
+                .then(Put(ROOT + name, checked(name, ON_OFF).value))
+                .commit()
             )
             if not created.succeeded:
                 raise InvalidArgument(f"there is a flag {name} already: give its new definition")
@@ -238,9 +245,9 @@ def put(name: str, definition: str | None) -> None:
                 document = read_json(decode(content))
             except InvalidDocument as error:
                 raise InvalidArgument(f"the definition is not JSON: {error}") from None
-            value, stays_off = replacement(client, name, document)
+            value, stays_off, stopped = replacement(client, name, document)
             revision = put_keeping_session(client, ROOT + name, value).revision
-            stopped = why_stopped(client, name, value, revision)
+            stopped = stopped or why_stopped(client, name, value, revision)
             show_written(name, revision, stopped, stays_off=stays_off)
 
 
@@ -279,12 +286,15 @@ def switch(name: str, on: bool, variant: str | None = None) -> None:
 
 @flag.command("rollout")
 @click.argument("name", type=arguments.text)
-@click.argument("percent", type=click.FloatRange(0, 100))
+@click.argument("percent", type=arguments.percent)
 @click.option(
     "--variant", type=arguments.text, help="What these users get.  [default: as before, or on]"
 )
+@click.option(
+    "--resume", is_flag=True, help="Starts the steps above PERCENT of a stopped schedule again."
+)
 @shared_options
-def rollout(name: str, percent: float, variant: str | None) -> None:
+def rollout(name: str, percent: float, variant: str | None, resume: bool) -> None:
     """Gives a variant of flag NAME to PERCENT of the users. Raising it only adds users.
 
     Lowering it, or setting it to 0, removes all scheduled steps. If the on variant is also the flag's default, the off
@@ -293,9 +303,11 @@ def rollout(name: str, percent: float, variant: str | None) -> None:
 
     def edit(definition: Definition) -> Definition:
         before = definition.rollout or Rollout(variant="on")
-        changed = msgspec.structs.replace(
-            with_percent(before, percent), variant=variant or before.variant
-        )
+        try:
+            changed = (resumed if resume else with_percent)(before, percent)
+        except Fault as fault:
+            raise InvalidArgument(f"flag {name}: {fault}") from None
+        changed = msgspec.structs.replace(changed, variant=variant or before.variant)
         default = definition.default_variant
         if default == changed.variant == variant_for(definition, on=True):
             # After `flag on`, the other users would get the same variant.
@@ -379,8 +391,8 @@ def delete(name: str) -> None:
 def import_flags(file: BinaryIO) -> None:
     """Writes the flags in FILE, a file of flagd in JSON or YAML; - is standard input.
 
-    Flags with the same names are replaced; those that are switched off stay so. What the file says beyond its flags is
-    listed on standard error.
+    Flags with the same names are replaced; those that are switched off stay so, as do stopped schedules. What the file
+    says beyond its flags is listed on standard error.
     """
     try:
         found = read_flagd(file.read())
@@ -390,13 +402,15 @@ def import_flags(file: BinaryIO) -> None:
         present = {}
         with contextlib.suppress(PermissionDenied):
             present = {kv.key: kv for kv in read_readable(client, ROOT)}
-        puts, kept_off = [], []
+        puts, kept_off, stopped = [], [], {}
         for name, definition in found.flags.items():
-            value, kv = write(definition), present.get((ROOT + name).encode())
-            kept = value if kv is None else checked(name, msgspec.to_builtins(definition), kv.value)
-            puts.append(Put(ROOT + name, kept, None if kv is None else kv.session))
-            if kept != value:
+            kv = present.get((ROOT + name).encode())
+            kept = checked(name, msgspec.to_builtins(definition), b"" if kv is None else kv.value)
+            puts.append(Put(ROOT + name, kept.value, None if kv is None else kv.session))
+            if kept.stays_off:
                 kept_off.append(name)
+            if kept.stopped:
+                stopped[name] = kept.stopped
         try:
             client.txn().then(*puts).commit(bulk=True)
         except LimitExceeded as error:
@@ -406,12 +420,14 @@ def import_flags(file: BinaryIO) -> None:
     report_left_out(found.left_out)
     printer = options().printer
     if printer.as_json:
-        details = {"left_out": found.left_out, "switched_off": kept_off}
+        details = {"left_out": found.left_out, "switched_off": kept_off, "stopped": stopped}
         printer.json({"written": len(puts)} | {k: v for k, v in details.items() if v})
     else:
         printer.line(f"wrote {len(puts)} flags")
         for name in kept_off:
             printer.line(stays_off_notice(name))
+        for name, reason in stopped.items():
+            printer.line(stop_notice(name, reason))
 
 
 def write_in_parts(client: Client, puts: Sequence[Put]) -> None:

@@ -63,8 +63,13 @@ from coordinator_client._shared.flags.evaluation import (
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.flags.flagd import write_flagd
 from coordinator_client._shared.flags.rollouts import (
+    Replacement,
     active,
+    has_decisions,
+    keep_stopped,
     metric_fault,
+    replacing,
+    resumed,
     stop,
     why_steps_ended,
     with_percent,
@@ -94,6 +99,15 @@ class FlagQuery(FlagPath, kw_only=True):
     """Parameters for reading a flag."""
 
     local: Local = False
+
+
+class FlagChange(FlagPath, kw_only=True):
+    """Parameters for changing a flag."""
+
+    resume: Annotated[
+        bool,
+        Meta(description="Starts the steps of a stopped schedule again, above the percentage."),
+    ] = False
 
 
 class SwitchOff(FlagPath, kw_only=True):
@@ -213,8 +227,7 @@ class WrittenFlag(Written, kw_only=True):
     """The result of a write of a flag."""
 
     stopped: (
-        Annotated[str, Meta(description="Why this has stopped the schedule of the rollout.")]
-        | UnsetType
+        Annotated[str, Meta(description="Why the schedule of the rollout is stopped.")] | UnsetType
     ) = UNSET
     switched_off: SwitchedOff | UnsetType = UNSET
     gets: Gets | UnsetType = UNSET
@@ -232,6 +245,10 @@ class ImportedFlags(Struct, kw_only=True):
     ) = UNSET
     switched_off: (
         Annotated[list[str], Meta(description="The flags that stay switched off.")] | UnsetType
+    ) = UNSET
+    stopped: (
+        Annotated[dict[str, str], Meta(description="The flags with stopped schedules, and why.")]
+        | UnsetType
     ) = UNSET
 
 
@@ -356,19 +373,24 @@ class FlagApi:
     async def write_flag(
         self, call: HttpCall, query: FlagPath, body: dict[str, Any]
     ) -> Reply[WrittenFlag]:
-        """Creates a feature flag, or replaces its definition. A flag that is switched off stays so."""
+        """Creates a feature flag, or replaces its definition.
+
+        A flag that is switched off stays so, and a schedule that was stopped starts only if the definition changes it.
+        """
         value, key = await _checked(call, query.key, body), key_of(query.key)
         await call.read()
-        kept = await self._kept_off(call, query.key, value)
+        kept = await self._replacing(call, query.key, value)
         self._check_count(call, (key,))
-        reply = await write_key(call, Replace(name=key), kept or value)
+        reply = await write_key(call, Replace(name=key), kept.value)
         written = WrittenFlag(**msgspec.structs.asdict(reply.document))
-        written.switched_off = bool(kept) or UNSET
-        written.stopped = await self._why_stopped(call, query, written.revision) or UNSET
+        written.switched_off = kept.stays_off or UNSET
+        written.stopped = (
+            kept.stopped or await self._why_stopped(call, query, written.revision) or UNSET
+        )
         return Reply(written, reply.status, reply.headers)
 
     async def change_flag(
-        self, call: HttpCall, query: FlagPath, body: dict[str, Any]
+        self, call: HttpCall, query: FlagChange, body: dict[str, Any]
     ) -> Reply[WrittenFlag]:
         """Changes some fields of a definition, as a JSON Merge Patch (RFC 7396): null removes a field.
 
@@ -379,7 +401,14 @@ class FlagApi:
             definitions.check_size(body)
         except Fault as fault:
             raise jobs.invalid_flag(fault) from None
-        return await self._edit(call, query, lambda stored: _patched(stored, body))
+        sets_steps = isinstance(body.get("rollout"), dict) and "steps" in body["rollout"]
+
+        def schedule(before: Rollout | None, after: Rollout) -> Rollout:
+            if query.resume:
+                return resumed(after, after.percent)
+            return keep_stopped(before, after) if sets_steps else after
+
+        return await self._edit(call, query, lambda stored: _patched(stored, body), schedule)
 
     async def switch_on(self, call: HttpCall, query: FlagPath) -> Reply[WrittenFlag]:
         """Switches a flag on: its rule and its rollout apply again. Without these, everybody gets the on variant."""
@@ -396,9 +425,16 @@ class FlagApi:
         return await self._edit(call, query, lambda stored: _switched(stored, "off", off))
 
     async def _edit(
-        self, call: HttpCall, query: FlagPath, edit: Callable[[StoredFlag], Any]
+        self,
+        call: HttpCall,
+        query: FlagPath,
+        edit: Callable[[StoredFlag], Any],
+        schedule: Callable[[Rollout | None, Rollout], Rollout] = lambda _, after: after,
     ) -> Reply[WrittenFlag]:
-        """Writes the definition that `edit` returns, and tries again if others change the flag at the same time."""
+        """Writes the definition that `edit` returns, and tries again if others change the flag at the same time.
+
+        `schedule` gets the present rollout and the valid new one, and returns the one to write.
+        """
         conditions = Conditions.of(call.request)
         await call.read()
         for _ in range(ATTEMPTS_MAX):
@@ -409,6 +445,14 @@ class FlagApi:
             await Pace(call.node.user).pause()
             definition = definitions.read(await _checked(call, query.key, edit(stored)))
             before = None if stored.flag is None else stored.flag.definition
+            wanted = definition
+            if definition.rollout is not None:
+                try:
+                    rollout = schedule(before.rollout if before else None, definition.rollout)
+                    definition = msgspec.structs.replace(definition, rollout=rollout)
+                    definitions.check(definition)
+                except Fault as fault:
+                    raise jobs.invalid_flag(fault) from None
             written: int | None = revision
             if (
                 stored.fault
@@ -417,8 +461,10 @@ class FlagApi:
             ):
                 written = await change_flag(call.node, stored, definition, call.deadline_s())
             if written is not None:
-                stopped = why_steps_ended(before, definition) or await self._why_stopped(
-                    call, query, written
+                stopped = (
+                    why_steps_ended(before, definition)
+                    or why_steps_ended(wanted, definition)
+                    or await self._why_stopped(call, query, written)
                 )
                 document = WrittenFlag(
                     revision=written,
@@ -429,18 +475,23 @@ class FlagApi:
                 return Reply(document, headers={"ETag": f'"{written}"'})
         raise _busy()
 
-    async def _kept_off(self, call: HttpCall, name: str, value: bytes) -> bytes | None:
-        """Returns the value that keeps a flag switched off; None: it is not. Raises RequestError."""
+    async def _replacing(self, call: HttpCall, name: str, value: bytes) -> Replacement:
+        """Returns what to write so that a flag stays switched off, and its schedule stopped. Raises RequestError."""
         kv = self._node.state.get(key_of(name))
-        if kv is None or definitions.SWITCHED_OFF.encode() not in kv.value:
-            return None
+        if kv is None or not has_decisions(kv.value):
+            return Replacement(value)
         call.node.require(Put(kv.key, b""))
         await Pace(call.node.user).pause()
         try:
-            kept = switch.keep_off(kv.value, value)
+            kept = replacing(kv.value, value)
+            if kept.value != value:
+                await _checked(call, name, definitions.document_of(definitions.read(kept.value)))
         except Fault as fault:
             raise jobs.invalid_flag(Fault(f"flag {name}: {fault}")) from None
-        return None if kept is None else await _checked(call, name, kept)
+        if kept.stopped and call.node.rights.missing(Range(Selector(kv.key))) is not None:
+            # The reason may name a service or a metric of the flag's gates.
+            return kept._replace(stopped="stopped earlier")
+        return kept
 
     async def _why_stopped(self, call: HttpCall, query: FlagPath, revision: int) -> str:
         """Returns why the nodes remove the steps that were just written, if the user may read earlier versions."""
@@ -448,7 +499,8 @@ class FlagApi:
             _may_read(call.node, query)
         except RequestError:
             return ""
-        return await self._reader.why_stopped(key_of(query.key), revision, Pace(call.node.user))
+        kept = await self._reader.overruled(key_of(query.key), revision, Pace(call.node.user))
+        return "" if kept is None else kept.stopped
 
     async def delete_flag(self, call: HttpCall, query: FlagPath) -> Written:
         """Deletes a feature flag. Programs then use their own defaults."""
@@ -539,7 +591,7 @@ class FlagApi:
     async def import_flagd(self, call: HttpCall, body: bytes) -> ImportedFlags:
         """Writes the feature flags in a file of flagd, JSON or YAML, in one transaction.
 
-        Those with the same keys are replaced; those that are switched off stay so.
+        Those with the same keys are replaced; those that are switched off stay so, as do stopped schedules.
         """
         values, left_out = await call.workers.run(
             call.node.user, jobs.read_file, body, limit_s=jobs.LIMIT_S
@@ -547,12 +599,8 @@ class FlagApi:
         if len(values) > (most := call.node.limits.import_keys_max):
             raise too_large("the number of keys", len(values), most)
         await call.read()
-        kept_off = {
-            name: kept
-            for name, value in values.items()
-            if (kept := await self._kept_off(call, name, value))
-        }
-        puts = [Put(key_of(name), value) for name, value in (values | kept_off).items()]
+        kept = {name: await self._replacing(call, name, value) for name, value in values.items()}
+        puts = [Put(key_of(name), each.value) for name, each in kept.items()]
         self._check_count(call, (put.key for put in puts))
         revision = await run_all(call, (), puts)
         assert revision is not None
@@ -561,7 +609,8 @@ class FlagApi:
             written=len(puts),
             deleted=0,
             left_out=left_out or UNSET,
-            switched_off=list(kept_off) or UNSET,
+            switched_off=[name for name, each in kept.items() if each.stays_off] or UNSET,
+            stopped={name: each.stopped for name, each in kept.items() if each.stopped} or UNSET,
         )
 
     def _check_count(self, call: HttpCall, keys: Iterable[bytes]) -> None:

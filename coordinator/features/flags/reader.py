@@ -17,10 +17,10 @@ from coordinator.state.model import Access, KeyValue
 from coordinator.state.results import Failure, RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared.flags.definitions import key_fault
+from coordinator_client._shared.flags.definitions import Rollout, key_fault
 from coordinator_client._shared.flags.evaluation import Flag, read_flag
 from coordinator_client._shared.flags.faults import Fault
-from coordinator_client._shared.flags.rollouts import VERSIONS_MAX, lowering, rollouts_in
+from coordinator_client._shared.flags.rollouts import VERSIONS_MAX, overruled, rollouts_in
 from coordinator_client._shared.flags.table import PREFIX, encode_name, name_of
 
 EVERY = with_prefix(PREFIX)
@@ -163,11 +163,11 @@ class FlagReader:
                     if before.version:
                         return read_flag(name_of(kv.key), before.value)
 
-    async def why_stopped(self, key: bytes, revision: int, pace: Pace) -> str:
-        """Returns why the steps that a flag had at a revision must not be taken; empty: they may."""
+    async def overruled(self, key: bytes, revision: int, pace: Pace) -> Rollout | None:
+        """Returns the stopped rollout that must replace the one of a revision; None: its steps may be taken."""
         changes = self._node.state.changes(Selector(key), revision + 1)
         if isinstance(changes, Failure):
-            return ""
+            return None
         versions = []
         for kv, _ in list(islice(changes, VERSIONS_MAX)):
             if pace.due or len(kv.value) > QUICK_BYTES:
@@ -175,7 +175,7 @@ class FlagReader:
             versions += rollouts_in([kv.value])
             if kv.version <= 1 or not (versions and versions[0].steps):
                 break
-        return lowering(versions)
+        return overruled(versions)
 
     def forget(self, key: bytes) -> None:
         """Frees the memory of a deleted flag."""

@@ -1,5 +1,5 @@
 """Advances rollouts: takes the next step when it is due, and ends a rollout when the health of a service crosses a
-gate. It also removes the steps of a rollout that was lowered, as any client can write a flag's key.
+gate. It also removes the steps of a rollout that was lowered or stopped, as any client can write a flag's key.
 
 Every node has all the necessary data, and a change only takes effect if the flag has not changed meanwhile. So no node
 has to own a flag, and nothing is delayed when a node fails: the leader acts at once, and the others soon afterwards if
@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Iterable
 
 import structlog
+from msgspec.structs import replace
 
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.instances import portable_service
@@ -32,7 +33,6 @@ from coordinator_client._shared.flags.rollouts import (
     advance,
     service_fault,
     stop,
-    without_steps,
 )
 from coordinator_client._shared.flags.table import name_of
 
@@ -64,8 +64,8 @@ class RolloutRunner:
         """Rollouts that may change by themselves."""
         self._read_at: dict[str, float] = {}
         """When this node read each of them."""
-        self._lowered: dict[str, str] = {}
-        """Those whose steps are to be removed, with the reason."""
+        self._lowered: dict[str, Rollout] = {}
+        """Those whose steps are to be removed, each as it will be then."""
         self._gated: dict[str, set[str]] = {}
         """For each service, those of them that have a gate for it."""
         self._crossed: dict[str, float] = {}
@@ -108,7 +108,7 @@ class RolloutRunner:
                 self._remove(name_of(key))
                 continue
             stored = await self._reader.read(kv, pace)
-            lowered = await self._why_lowered(stored, pace)
+            lowered = await self._overruled(stored, pace)
             self._remove(stored.name)
             if stored.flag is None:
                 continue
@@ -122,11 +122,11 @@ class RolloutRunner:
                     self._gated.setdefault(service, set()).add(stored.name)
                 self._check(stored.name)
 
-    async def _why_lowered(self, stored: StoredFlag, pace: Pace) -> str:
-        """Returns why steps are to be removed; empty: they stay. Reads no history after an ordinary change."""
+    async def _overruled(self, stored: StoredFlag, pace: Pace) -> Rollout | None:
+        """Returns the rollout without its steps; None: they stay. Reads no history after an ordinary change."""
         rollout = None if stored.flag is None else stored.flag.definition.rollout
         if rollout is None or not rollout.steps or stored.fault:
-            return ""
+            return None
         kv = stored.kv
         if stored.name in self._active and stored.name not in self._lowered:
             known, before = self._active[stored.name]
@@ -135,8 +135,8 @@ class RolloutRunner:
                 kv.version,
             )
             if follows and not known.fault and before.steps and before.percent <= rollout.percent:
-                return ""
-        return await self._reader.why_stopped(kv.key, kv.mod_revision, pace)
+                return None
+        return await self._reader.overruled(kv.key, kv.mod_revision, pace)
 
     def _remove(self, name: str) -> None:
         if (found := self._active.pop(name, None)) is None:
@@ -262,8 +262,9 @@ class RolloutRunner:
             await Pace(SYSTEM).pause()
         assert stored.flag is not None
         name, definition = stored.name, stored.flag.definition
-        if (fault := self._lowered.get(name)) is not None:
-            changed = without_steps(definition, fault)
+        fault: str | None
+        if (kept := self._lowered.get(name)) is not None:
+            changed, fault = replace(definition, rollout=kept), kept.stopped
         elif (fault := self._fault(rollout)) is not None:
             changed = stop(definition, fault)
         elif self._due_s(stored, rollout) > 0:

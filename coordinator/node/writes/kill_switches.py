@@ -35,6 +35,9 @@ REPEAT_S = 1.0
 
 class _Rollout(msgspec.Struct):
     percent: float = 0
+    steps: list[msgspec.Raw] = []
+    schedule: dict[str, msgspec.Raw] | None = None
+    stopped: str = ""
 
 
 class _Definition(msgspec.Struct):
@@ -48,7 +51,7 @@ class _Definition(msgspec.Struct):
 
 
 _decode = msgspec.json.Decoder(_Definition).decode
-_ALL_WAYS = frozenset(("programs", "enabled", "default", "rule", "rollout"))
+_ALL_WAYS = frozenset(("programs", "enabled", "default", "rule", "rollout", "schedule"))
 """`programs`: a disabled flag is still on in the programs whose own default is on."""
 _SWITCH = re.compile(rb'\[\s*"%s"\s*,' % SWITCHED_OFF.encode())
 """How the arguments of the rule begin that switches a flag off."""
@@ -65,12 +68,14 @@ def _ways_on(value: bytes) -> frozenset[str]:
     if _SWITCH.match(memoryview((flag.targeting or {}).get("if", b""))):
         return frozenset()
     default = flag.variants.get(flag.default_variant or "", b"")
+    rollout = flag.rollout or _Rollout()
     ways = {
         "programs": True,
         "enabled": True,
         "default": flag.default_variant != "off" and bytes(default) != b"false",
         "rule": flag.targeting,
-        "rollout": flag.rollout is not None and flag.rollout.percent,
+        "rollout": rollout.percent,
+        "schedule": rollout.steps or (rollout.schedule and not rollout.stopped),
     }
     return frozenset(way for way, used in ways.items() if used)
 

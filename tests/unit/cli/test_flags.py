@@ -228,7 +228,9 @@ def test_a_name_that_is_not_text_hides_no_other_flag(coordctl: Coordctl) -> None
     assert "good" in done.stdout and "can't be used" in done.stderr
 
 
-def test_who_lowers_a_rollout_is_told_that_its_schedule_stops(coordctl: Coordctl, caplog) -> None:
+def test_who_lowers_a_rollout_is_told_that_its_schedule_stops(
+    coordctl: Coordctl, caplog, tmp_path
+) -> None:
     def at(percent: int) -> dict[str, Any]:
         steps = [{"percent": 100, "after_s": 3600}]
         return {
@@ -240,7 +242,13 @@ def test_who_lowers_a_rollout_is_told_that_its_schedule_stops(coordctl: Coordctl
     assert "stopped" not in coordctl.json("rollout", "lower", "20")
     assert "stops its schedule" in coordctl.run("rollout", "lower", "5").stdout
     assert "steps" not in coordctl.json("show", "lower")["rollout"]
-    assert "stopped" not in coordctl.json("put", "lower", json.dumps(at(5)))
+    assert coordctl.json("put", "lower", json.dumps(at(10)))["stopped"] == "lowered to 5 %"
+    file = tmp_path / "flags.json"
+    file.write_text(json.dumps({"flags": {"lower": at(10) | {"state": "ENABLED"}}}))
+    assert coordctl.json("import", str(file))["stopped"] == {"lower": "lowered to 5 %"}
+    assert coordctl.json("show", "lower")["rollout"]["percent"] == 5
+    assert "stopped" not in coordctl.json("rollout", "lower", "5%", "--resume")
+    assert coordctl.json("show", "lower")["rollout"]["steps"] == at(5)["rollout"]["steps"]
     assert coordctl.json("put", "lower", json.dumps(at(2)))["stopped"] == "lowered to 2 %"
     assert "stops its schedule" not in caplog.text
     coordctl.client.put_flag("lower", at(0))

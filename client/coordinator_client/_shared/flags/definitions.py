@@ -48,6 +48,20 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     """How many seconds after the last change of the flag it begins."""
 
 
+class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A rollout as it was written, before steps were taken or removed."""
+
+    percent: float = 0
+    steps: tuple[Step, ...] = msgspec.field(name="then", default=())
+    """All its steps. They have another name in JSON, so that `steps` in a flag are always those that will be taken."""
+    resumed: int = 0
+    """How often a person has resumed it. A write that raises this number starts a stopped schedule."""
+
+    def ends_with(self, steps: tuple[Step, ...]) -> bool:
+        """Returns whether steps are what is left of it at some point."""
+        return not steps or self.steps[-len(steps) :] == steps
+
+
 class Gate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A line that ends a rollout when it is crossed: of the health of a service, or of a metric."""
 
@@ -73,6 +87,20 @@ class Rollout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     gates: tuple[Gate, ...] = ()
     stopped: str = ""
     """Why the steps were removed: a gate was crossed, the rollout was lowered, or the flag was switched off."""
+    schedule: Schedule | None = None
+    """What was written, once the rollout has moved on. With `stopped`, writing that again starts nothing."""
+
+    def as_written(self) -> Schedule:
+        """Returns the schedule that this rollout follows, or has followed."""
+        if self.schedule is not None and self.schedule.ends_with(self.steps):
+            return self.schedule
+        return Schedule(percent=self.percent, steps=self.steps)
+
+    def moved(self, percent: float, steps: tuple[Step, ...] = (), stopped: str = "") -> Rollout:
+        """Returns the rollout at another point of its schedule, which it remembers."""
+        return msgspec.structs.replace(
+            self, percent=percent, steps=steps, stopped=stopped, schedule=self.as_written()
+        )
 
 
 class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -97,6 +125,7 @@ _KINDS: dict[str, type[msgspec.Struct]] = {
     "rollout": Rollout,
     "rollout.steps": Step,
     "rollout.gates": Gate,
+    "rollout.schedule": Schedule,
 }
 """The objects whose fields are fixed, by their places."""
 
@@ -227,7 +256,8 @@ def check(definition: Definition) -> None:
 def _check_rollout(rollout: Rollout) -> None:
     if not 0 <= rollout.percent <= 100:
         raise Fault(f"rollout.percent is {shown(rollout.percent)}, not 0 to 100")
-    if len(rollout.steps) > STEPS_MAX or len(rollout.gates) > GATES_MAX:
+    written = rollout.schedule or rollout
+    if max(len(rollout.steps), len(written.steps)) > STEPS_MAX or len(rollout.gates) > GATES_MAX:
         raise Fault(f"a rollout has at most {STEPS_MAX} steps and {GATES_MAX} gates")
     before = rollout.percent
     for number, step in enumerate(rollout.steps):

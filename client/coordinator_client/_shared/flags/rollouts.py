@@ -1,26 +1,28 @@
-"""How a rollout continues automatically: its next step, and its end when a gate is crossed or it is lowered."""
+"""How a rollout continues automatically: its next step, its end, and what a new definition keeps of that end."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import pairwise
+from typing import NamedTuple
 
-import msgspec
+from msgspec.structs import replace
 
 from coordinator_client._shared.flags.definitions import (
     DISABLED,
     LOWERED,
     STEPS_MAX,
+    SWITCHED_OFF,
     Definition,
     Gate,
     Rollout,
     read,
+    write,
 )
 from coordinator_client._shared.flags.faults import Fault
-from coordinator_client._shared.flags.switch import switched_off
+from coordinator_client._shared.flags.switch import keep_off, switched_off
 
 VERSIONS_MAX = STEPS_MAX + 2
-"""How many versions of a flag `lowering` needs: back to the beginning of the longest schedule."""
+"""How many versions of a flag `overruled` needs: back to the beginning of the longest schedule."""
 
 
 def active(definition: Definition) -> Rollout | None:
@@ -36,28 +38,103 @@ def advance(definition: Definition) -> Definition:
     rollout = definition.rollout
     assert rollout is not None
     step, *later = rollout.steps
-    return _change(definition, percent=step.percent, steps=tuple(later))
+    return replace(definition, rollout=rollout.moved(step.percent, tuple(later)))
 
 
 def stop(definition: Definition, reason: str) -> Definition:
     """Returns the definition with the rollout rolled back: no user is in it any more."""
-    return _change(definition, percent=0.0, steps=(), stopped=reason)
-
-
-def without_steps(definition: Definition, reason: str) -> Definition:
-    """Returns the definition with a rollout that stays at its share."""
-    return _change(definition, steps=(), stopped=reason)
+    assert definition.rollout is not None
+    return replace(definition, rollout=definition.rollout.moved(0.0, (), reason))
 
 
 def with_percent(rollout: Rollout, percent: float) -> Rollout:
     """Returns a rollout whose share a person has set. A higher one skips steps; a lower one, or 0, removes all."""
-    if rollout.steps and (percent < rollout.percent or not percent):
-        return msgspec.structs.replace(
-            rollout, percent=percent, steps=(), stopped=_lowered(percent)
+    if not rollout.steps and rollout.schedule is None:
+        stopped = rollout.stopped if percent == rollout.percent else ""
+        return replace(rollout, percent=percent, stopped=stopped)
+    if percent < rollout.percent or (rollout.steps and not percent):
+        return rollout.moved(percent, (), _lowered(percent))
+    if percent == rollout.percent:
+        return rollout
+    return rollout.moved(percent, tuple(each for each in rollout.steps if each.percent > percent))
+
+
+def resumed(rollout: Rollout, percent: float) -> Rollout:
+    """Returns a rollout that follows its schedule again, from a share on. Raises Fault."""
+    schedule = rollout.as_written()
+    steps = tuple(each for each in schedule.steps if each.percent > percent)
+    if not steps:
+        raise Fault(f"the rollout has no scheduled steps above {percent:g} % to resume")
+    schedule = replace(schedule, resumed=schedule.resumed + 1)
+    return replace(rollout, percent=percent, steps=steps, stopped="", schedule=schedule)
+
+
+def keep_stopped(before: Rollout | None, after: Rollout) -> Rollout:
+    """Returns what becomes of a rollout that is written as a whole over another one.
+
+    A stopped schedule stays stopped, and a lower share stops a schedule unless all its steps are new.
+    """
+    if before is None or (after.stopped and after.schedule and not after.steps):
+        return after
+    old, new = before.as_written(), after.as_written()
+    if new.resumed > old.resumed:
+        return after
+    lower, same_variant = after.percent < before.percent, after.variant == before.variant
+    goes_on = same_variant and old.ends_with(after.steps)
+    if before.stopped and before.schedule and not before.steps and same_variant:
+        unchanged = (new.percent, new.steps) == (old.percent, old.steps)
+        if (unchanged and (after.steps or not after.schedule)) or (
+            goes_on and after.percent <= before.percent
+        ):
+            percent = min(after.percent, before.percent)
+            reason = _lowered(percent) if lower else before.stopped
+            return replace(after, percent=percent, steps=(), stopped=reason, schedule=old)
+        return after
+    if after.steps:
+        stops = lower and not set(after.steps).isdisjoint(
+            old.steps if same_variant else before.steps
         )
-    steps = tuple(step for step in rollout.steps if step.percent > percent)
-    stopped = rollout.stopped if percent == rollout.percent else ""
-    return msgspec.structs.replace(rollout, percent=percent, steps=steps, stopped=stopped)
+    else:
+        stops = goes_on and bool(old.steps) and (lower or not after.percent)
+    if not stops:
+        return after
+    reason = after.stopped or _lowered(after.percent)
+    return replace(after, steps=(), stopped=reason, schedule=old if goes_on else new)
+
+
+class Replacement(NamedTuple):
+    """What to write for a new definition of a flag."""
+
+    value: bytes
+    stays_off: bool = False
+    stopped: str = ""
+    """Why its rollout does not go on as the new definition says; empty: it does."""
+
+
+def has_decisions(value: bytes) -> bool:
+    """Returns quickly whether the value of a flag may have something that `replacing` keeps."""
+    return SWITCHED_OFF.encode() in value or b'"rollout"' in value
+
+
+def replacing(before: bytes, value: bytes) -> Replacement:
+    """Returns what to write instead of a valid definition, given the value `before` it. Raises Fault.
+
+    So a deployment that writes its flags again switches none on, and starts no schedule that was stopped.
+    """
+    try:
+        old = read(before) if has_decisions(before) else None
+    except Fault:
+        old = None
+    if old is None:
+        return Replacement(value)
+    new = kept = read(value)
+    if new.rollout is not None:
+        kept = replace(new, rollout=keep_stopped(old.rollout, new.rollout))
+    stopped = ""
+    if new.rollout and kept.rollout and kept.rollout != new.rollout:
+        held = new.rollout.steps or new.rollout.percent != kept.rollout.percent
+        stopped = kept.rollout.stopped if held else why_steps_ended(old, kept)
+    return Replacement(write(keep_off(old, kept)), switched_off(old) is not None, stopped)
 
 
 def why_steps_ended(before: Definition | None, after: Definition) -> str:
@@ -77,47 +154,41 @@ def rollouts_in(values: Iterable[bytes]) -> list[Rollout]:
     return found
 
 
-def lowering(versions: Sequence[Rollout]) -> str:
-    """Returns why the steps of a flag must not be taken; empty: they may. `versions`: the newest first.
+def overruled(versions: Sequence[Rollout]) -> Rollout | None:
+    """Returns what must replace the newest of these versions, which comes first; None: its steps may be taken.
 
-    A write of a whole definition may lower the share and bring along steps from before, and so may the writes after
-    it. Only steps that are all new, or for another variant, are a new schedule.
+    A plain write of the key replaces the record of a stop, and earlier releases keep none. So this applies
+    `keep_stopped` to such writes afterwards, in their order.
     """
-    for position, (after, before) in enumerate(pairwise(versions)):
-        steps = set(after.steps)
-        if steps.isdisjoint(versions[0].steps):
-            break
-        if _repeats_stopped(after, versions[position + 1 :]):
-            return before.stopped
-        if after.percent < before.percent:
-            earlier = (each for each in versions[position + 1 :] if each.variant == after.variant)
-            if any(steps.intersection(each.steps) for each in (before, *earlier)):
-                return _lowered(after.percent)
-    return ""
+    if not versions or not versions[0].steps:
+        return None
+    now = versions[-1]
+    for written in reversed(versions[:-1]):
+        if not written.schedule and now.steps and _is_next_step(now, written):
+            now = now.moved(written.percent, written.steps)
+        elif not written.steps and written.percent > now.percent:
+            now = written  # The nodes take nothing back from a rollout without steps.
+        else:
+            now = keep_stopped(now, written)
+    return None if now.steps else now
 
 
-def _repeats_stopped(rollout: Rollout, earlier: Sequence[Rollout]) -> bool:
-    """Whether it is the very rollout that has lost its steps, as when a write is retried or a deployment runs again."""
-    reason = _lowered(rollout.percent)
-    if earlier[0].stopped != reason or earlier[0].steps:
-        return False
-    return rollout == next((each for each in earlier if each.steps or each.stopped != reason), None)
+def _is_next_step(before: Rollout, after: Rollout) -> bool:
+    first, later = before.steps[0], before.steps[1:]
+    return after == replace(before, percent=first.percent, steps=later, schedule=None)
 
 
 def stop_notice(name: str, reason: str) -> str:
-    """Returns what the person who has stopped a schedule is told."""
-    return f"flag {name} was {reason}, which stops its schedule; to go on, write new steps"
+    """Returns what the person is told whose write has stopped a schedule, or has not started a stopped one."""
+    cause = reason if reason.startswith((LOWERED, SWITCHED_OFF)) else f"rolled back ({reason})"
+    return (
+        f"flag {name} was {cause}, which stops its schedule; to go on, write new steps, or use `coordctl flag "
+        "rollout`, with --resume for the old steps"
+    )
 
 
 def _lowered(percent: float) -> str:
-    """Is shorter than a step, so that a cluster without space accepts the change."""
     return f"{LOWERED} to {percent:g} %"
-
-
-def _change(definition: Definition, **fields: object) -> Definition:
-    assert definition.rollout is not None
-    rollout = msgspec.structs.replace(definition.rollout, **fields)
-    return msgspec.structs.replace(definition, rollout=rollout)
 
 
 def service_fault(gate: Gate, healthy: int, total: int) -> str | None:

@@ -16,8 +16,6 @@ from coordinator_client._shared.flags.definitions import (
     ENABLED,
     SWITCHED_OFF,
     Definition,
-    document_of,
-    read,
 )
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.validation import shown
@@ -78,7 +76,7 @@ def switch_off(definition: Definition, variant: str | None = None) -> Definition
             f"everybody should get, one of {shown(list(definition.variants))}"
         )
     if (rollout := definition.rollout) and rollout.steps:
-        definition = replace(definition, rollout=replace(rollout, steps=(), stopped=SWITCHED_OFF))
+        definition = replace(definition, rollout=rollout.moved(rollout.percent, (), SWITCHED_OFF))
     if _is_plain(definition) and off and variant_for(definition, on=True):
         # A rollout that is added now must start from nobody.
         definition = replace(definition, default_variant=off)
@@ -107,24 +105,16 @@ def _is_plain(definition: Definition) -> bool:
     return own_rule(definition) is None and definition.rollout is None
 
 
-def keep_off(before: bytes, value: bytes) -> dict[str, Any] | None:
-    """Returns what to write instead of a new definition if the one `before` it is switched off; None: it is not.
-
-    So a deployment that writes its flags again switches none on. Raises Fault.
-    """
-    try:
-        variant = switched_off(read(before)) if SWITCHED_OFF.encode() in before else None
-    except Fault:
-        return None
-    if variant is None:
-        return None
-    definition = read(value)
+def keep_off(before: Definition, definition: Definition) -> Definition:
+    """Returns a new definition, switched off if the one `before` it is. Raises Fault."""
+    if (variant := switched_off(before)) is None:
+        return definition
     variant = switched_off(definition) or variant
     if variant not in definition.variants:
         raise Fault(
             f"the flag is switched off to the variant {shown(variant)}: keep that variant, or switch the flag on first"
         )
-    return document_of(switch_off(definition, variant))
+    return switch_off(definition, variant)
 
 
 def stays_off_notice(name: str) -> str:

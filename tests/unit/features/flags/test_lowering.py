@@ -4,9 +4,10 @@ import json
 
 import pytest
 
+from coordinator.node.writes.kill_switches import _ways_on
 from coordinator.settings.core import Limits
 from coordinator_client._shared.flags.definitions import Rollout, Step
-from coordinator_client._shared.flags.rollouts import lowering
+from coordinator_client._shared.flags.rollouts import overruled
 from tests.support.waiting import until
 from tests.unit.features.flags.conftest import open_stage
 from tests.unit.features.flags.test_rollouts import rollout
@@ -21,21 +22,27 @@ def flag(rollout, **fields):
 
 async def without_steps(stage):
     state = stage.bus.nodes[0].state
-    await until(lambda: b"steps" not in state.get(b"/flags/a").value)
-    return json.loads(state.get(b"/flags/a").value)["rollout"]
+
+    def found():
+        return json.loads(state.get(b"/flags/a").value)["rollout"]
+
+    await until(lambda: "steps" not in found())
+    return found()
 
 
 @pytest.mark.parametrize(
     ("writes", "stops"),
     [
         ("on 10 100, on 0 100", True),
-        ("on 10 50 100, on 5 50 100, on 60 100", True),
+        ("on 10 50 100, on 5 50 100, on 60 100", False),
         ("on 10 50 100, on 50 100, on 100, on 10 50 100", True),
         ("on 10 100, on 0 20 100", True),
         ("on 10 100, blue 0 100", True),
         ("on 10 100, on 10 100, on 20 100", False),
         ("on 10 100, on 1 20 50, on 20 50", False),
-        ("on 10 100, on 0 100, on 0, on 0 100", False),
+        ("on 10 100, on 0 100, on 0, on 0 100", True),
+        ("on 0 10 100, on 10 100, on 0, on 0 10 100", True),
+        ("on 0 10 100, on 10 100, on 0, on 0 5 100", False),
         ("on 10 100, on 100, blue 10 100", False),
     ],
 )
@@ -45,18 +52,19 @@ def test_only_steps_from_before_a_lowering_are_stopped(writes, stops):
     for variant, percent, *later in map(str.split, writes.split(",")):
         steps = tuple(Step(percent=int(each), after_s=1) for each in later)
         versions.insert(0, Rollout(variant=variant, percent=int(percent), steps=steps))
-    assert bool(lowering(versions)) is stops
+    assert bool(overruled(versions)) is stops
 
 
-async def test_a_patch_removes_the_steps_and_needs_no_space(stage):
+async def test_a_patch_removes_the_steps_also_in_a_full_cluster(stage):
     state = stage.bus.nodes[0].state
     for before, after in (10, 0), (10, None), (0, 0), (10, 5):
+        await stage.ask("DELETE", PATH)
         await stage.write("a", rollout=rollout(before, steps=LATER))
-        size = len(state.get(b"/flags/a").value)
+        old = state.get(b"/flags/a").value
         reply = await stage.ask("PATCH", PATH, {"rollout": {"percent": after}})
         found = await without_steps(stage)
         assert reply.json["stopped"] == found["stopped"] == f"lowered to {after or 0} %"
-        assert len(state.get(b"/flags/a").value) <= size
+        assert _ways_on(state.get(b"/flags/a").value) < _ways_on(old)
     await stage.ask("PATCH", PATH, {"rollout": {"percent": 20}})
     assert "stopped" not in await without_steps(stage)
 
@@ -87,10 +95,63 @@ async def test_nodes_that_start_later_find_a_plain_write_that_lowered_it(stage):
         await stage.put("/flags/a", value)
     stage.runners[0].start()
     try:
-        assert await without_steps(stage) == {
-            "variant": "on",
-            "percent": 0,
-            "stopped": "lowered to 0 %",
-        }
+        found = await without_steps(stage)
+        assert (found["percent"], found["stopped"]) == (0, "lowered to 0 %")
     finally:
         await stage.runners[0].stop()
+
+
+GATES = [{"metric": "errors", "max": 1}]
+STOPS = {
+    "a person": [("PATCH", PATH, {"rollout": {"percent": 0}})],
+    "a gate": [("POST", f"{PATH}/metrics", {"errors": 2})],
+    "a definition": [("PUT", PATH, flag({"variant": "on"}))],
+    "the switch": [("POST", f"{PATH}/off?variant=on"), ("POST", f"{PATH}/on")],
+}
+
+
+@pytest.mark.parametrize("stop", STOPS)
+@pytest.mark.parametrize(
+    ("start", "later"), [(0, LATER), pytest.param(5, [], marks=pytest.mark.ci)]
+)
+async def test_no_deployment_of_the_same_file_starts_a_stopped_schedule(
+    tmp_path, stop, start, later
+):
+    if stop == "the switch" and not later:
+        later = LATER
+    steps = [{"percent": 10, "after_s": 0.01}, *later]
+    file = flag(
+        {"variant": "on", "percent": start, "steps": steps, "gates": GATES}, state="ENABLED"
+    )
+    deployments = [
+        ("PUT", PATH, file),
+        ("PATCH", PATH, file),
+        ("POST", "/api/v1/flagd", {"flags": {"a": file}}),
+        ("PUT", PATH, file | {"metadata": {"owner": "shop"}}),
+    ]
+    async with open_stage(tmp_path, Limits(), "a", rollouts=True) as stage:
+        await stage.ask("PUT", PATH, file)
+        await stage.wait_rollout("a", 10)
+        for request in STOPS[stop]:
+            assert (await stage.ask(*request)).status == 200
+        highest = (await without_steps(stage)).get("percent", 0)
+        for request in (*deployments, None, deployments[0]):
+            if request is None:
+                await stage.put("/flags/a", json.dumps(file))
+            else:
+                assert (await stage.ask(*request, Content_Type="application/json")).json["stopped"]
+            found = await without_steps(stage)
+            assert found["stopped"] and found.get("percent", 0) <= highest
+        reply = await stage.ask("PATCH", f"{PATH}?resume=true", {"rollout": {"percent": 0}})
+        assert "stopped" not in reply.json
+        await stage.wait_rollout("a", 10)
+
+
+async def test_a_gate_also_stops_a_definition_without_steps(stage):
+    file = flag(rollout(50, gates=GATES))
+    await stage.ask("PUT", PATH, file)
+    reason = (await stage.ask(*STOPS["a gate"][0])).json["stopped"]
+    assert (await stage.ask("PUT", PATH, file)).json["stopped"] == reason
+    await stage.wait_rollout("a", 0)
+    await stage.ask("PATCH", PATH, {"rollout": {"percent": 50}})
+    assert "stopped" not in await stage.wait_rollout("a", 50)

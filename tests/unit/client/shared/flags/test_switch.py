@@ -8,14 +8,13 @@ from typing import Any
 
 import pytest
 
-from coordinator_client._shared.flags import evaluation, targeting
+from coordinator_client._shared.flags import targeting
 from coordinator_client._shared.flags.definitions import Definition, read, write
 from coordinator_client._shared.flags.evaluation import Flag
 from coordinator_client._shared.flags.faults import Fault
 from coordinator_client._shared.flags.flagd import read_flagd, write_flagd
-from coordinator_client._shared.flags.rollouts import active
+from coordinator_client._shared.flags.rollouts import active, replacing
 from coordinator_client._shared.flags.switch import (
-    keep_off,
     status_of,
     switch_off,
     switch_on,
@@ -78,9 +77,8 @@ def test_the_switch_survives_an_export_and_a_deployment() -> None:
         imported = read_flagd(json.dumps(write_flagd({"a": dark})).encode()).flags["a"]
         assert set(given(imported)) == {off}
         assert given(switch_on(imported)) == given(switch_on(dark))
-        assert keep_off(write(definition), write(definition)) is None
-        kept = keep_off(write(dark), write(definition))
-        assert evaluation.new_definition("a", kept) == write(dark)
+        assert replacing(write(definition), write(definition)) == (write(definition), False, "")
+        assert replacing(write(dark), write(definition))[:2] == (write(dark), True)
 
 
 @pytest.mark.ci
@@ -102,7 +100,7 @@ def test_the_switch_guesses_no_variant() -> None:
     dark = switch_off(engine, "old")
     assert set(given(dark)) == {"old"} and switch_off(dark) == dark and switch_on(dark) == engine
     with pytest.raises(Fault, match="keep that variant"):
-        keep_off(write(dark), write(define()))
+        replacing(write(dark), write(define()))
 
 
 def test_on_does_not_pretend_to_overrule_a_rollout_of_nobody() -> None:
