@@ -79,10 +79,17 @@ MUTATIONS = [
         TESTS,
     ),
     Mutation(
-        "a-lost-page-claims-only-its-own-keys",
+        "a-lost-page-claims-only-its-own-writes",
         f"{CLI}/mover.py",
-        "found.keys() <= own and",
-        "True and",
+        "values.get(each.key) == wanted[each.key] for each in found",
+        "[True]",
+        TESTS,
+    ),
+    Mutation(
+        "a-repeated-page-overwrites-no-later-write",
+        f"{CLI}/mover.py",
+        "changed_again.add(each.key)",
+        "pass",
         TESTS,
     ),
     Mutation(

@@ -1,5 +1,6 @@
 """`undo`, `import`, `cp` and `mv` check a whole change first, and never run only its deleting half."""
 
+import asyncio
 import json
 import shlex
 from functools import partial
@@ -8,6 +9,7 @@ from itertools import cycle
 import pytest
 
 from coordinator.errors import Status
+from coordinator.gateways.subtrees.gateway import SubtreeService
 from coordinator.schemas.prover import Prover
 from coordinator.state import commands as c
 from coordinator.state.model import SYSTEM, Access, Permission
@@ -175,15 +177,34 @@ async def test_a_repeated_page_reports_what_its_first_attempt_did(here, there, l
     assert (here.keys(), there.keys()) == before
 
 
-async def test_a_repeated_page_claims_no_revision_with_other_keys(here, losses, monkeypatch):
+async def test_a_repeated_page_overwrites_no_later_write(here, losses, monkeypatch):
+    def lose_reply():
+        """Runs once the page is written."""
+        later.append(asyncio.ensure_future(write(here, a=b"newer")))
+        yield Status.UNAVAILABLE
+
+    async def after_later_write(*arguments):
+        await later[0]
+        return await changes(*arguments)
+
+    later, changes, first = [], SubtreeService.changes, await write(here, a=b"old") + 1
+    monkeypatch.setattr(SubtreeService, "changes", after_later_write)
+    losses.pattern = lose_reply()
+    done = await here.ctl("import", "-", stdin=export("a"))
+    assert (done.stdout, here.keys()) == ("1 changed\n", {"a": b"newer"})
+    assert undos(done)[0][1:3] == [str(first), "--endpoints"]
+
+
+async def test_a_repeated_page_claims_no_revision_of_others(here, losses, monkeypatch):
     async def meanwhile(number):
         if number == 1:
+            await write(here, b=b"other")
             await write(here, a=b"1", other=b"1")
 
     before_writes(monkeypatch, meanwhile)
     losses.pattern = iter([Status.UNAVAILABLE])
     done = await here.ctl("import", "-", stdin=export("a", "b"))
-    assert done.stdout == "1 created, 1 unchanged\n"
+    assert done.stdout == "1 changed, 1 unchanged\n"
     assert undos(done)[0][1:3] == [str(here.state.revision), "--endpoints"]
 
 

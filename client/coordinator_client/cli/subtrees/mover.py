@@ -6,6 +6,7 @@ one goes on where it ended.
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -24,6 +25,8 @@ PAGE_ITEMS = 500
 PAGE_SIZE_BYTES = 512 * 1024
 ATTEMPTS_MAX = 3
 """How often a page is sent if its replies are lost."""
+VERSIONS_SEARCHED = 20
+"""How many changes of a key are searched for the write whose reply was lost."""
 REVERSAL_PAGES = 3
 """To take back one page of a move takes a page of writes, one of deletes, and the folders above them."""
 
@@ -88,46 +91,67 @@ class Mover:
         try:
             for _ in range(ATTEMPTS_MAX - 2):
                 with suppress(errors.OutcomeUnknown):
-                    return self._with_lost(self._write(above, page), since)
-            return self._with_lost(self._write(above, page), since)
+                    return self._write_rest(above, page, since)
+            return self._write_rest(above, page, since)
         except errors.CoordinatorError as error:
             raise errors.OutcomeUnknown(
                 f"more keys may have been written after revision {since} than are counted, and no printed `undo` "
                 f"includes them: see `coordctl history` ({error})"
             ) from error
 
-    def _with_lost(self, results: list[Result], since: int) -> list[Result]:
-        """Corrects the results of keys that an earlier attempt has written, and notes the revisions of that attempt.
-
-        Such a revision is the last change of a key that now needs no write, and has changed only keys of the page.
-        """
-
-        def keys_of(change: Change) -> list[bytes]:
-            moved = [change.origin] if self.move and change.origin else []
-            return [] if change.item.is_folder else [change.item.key, *moved]
-
-        own = {key for each in results for key in keys_of(each.change)}
-        outcomes, seen = dict[bytes, Outcome](), set[int]()
-        for key in (k for each in results if each.outcome == SAME for k in keys_of(each.change)):
-            for revision in () if key in outcomes else self.cluster.history(key, 1):
-                if revision <= since or revision in seen:
-                    continue
-                seen.add(revision)
-                pages = [*self.cluster.changes(revision)]
-                found = {
-                    each.key: DELETED if each.deleted else CREATED if each.created else CHANGED
-                    for page in pages
-                    for each in page.keys
-                }
-                if found.keys() <= own and not any(page.partial for page in pages):
-                    outcomes |= found
-                    self.revisions[:] = sorted({*self.revisions, revision})
+    def _write_rest(
+        self, above: Sequence[Change], page: Sequence[Change], since: int
+    ) -> list[Result]:
+        # A key that was written, and has been changed by others since, is not written a second time.
+        _, changed_again = self._written(page, since)
+        rest = [each for each in page if each.item.is_folder or each.item.key not in changed_again]
+        results = {each.change.item.place: each for each in self._write(above, rest)}
+        # An earlier attempt may have arrived only now.
+        outcomes, _ = self._written(page, since)
+        found = (results.get(each.item.place) or Result(each, SAME) for each in page)
         return [
             each._replace(outcome=outcomes.get(each.change.item.key, SAME))
             if each.outcome == SAME and not each.change.item.is_folder
             else each
-            for each in results
+            for each in found
         ]
+
+    def _written(
+        self, page: Sequence[Change], since: int
+    ) -> tuple[dict[bytes, Outcome], set[bytes]]:
+        """Notes the later revisions that have made changes of a page, and no others.
+
+        Returns what they did to each key, and those of these keys that were changed again.
+        """
+        keys = [each for each in page if not each.item.is_folder]
+        wanted = {each.item.key: None if each.delete else each.item.value for each in keys}
+        wanted |= {each.origin: None for each in keys if self.move and each.origin}
+        outcomes, changed_again, seen = dict[bytes, Outcome](), set[bytes](), set[int]()
+        for key in wanted:
+            for revision in () if key in outcomes else self.cluster.history(key, VERSIONS_SEARCHED):
+                if revision <= since or revision in seen:
+                    continue
+                seen.add(revision)
+                for each in self._changes_if_all_wanted(revision, wanted):
+                    did = DELETED if each.deleted else CREATED if each.created else CHANGED
+                    outcomes.setdefault(each.key, did)
+                    if each.last_revision > revision:
+                        changed_again.add(each.key)
+                    if revision not in self.revisions:
+                        insort(self.revisions, revision)
+        return outcomes, changed_again
+
+    def _changes_if_all_wanted(
+        self, revision: int, wanted: dict[bytes, bytes | None]
+    ) -> list[pb.ChangedKey]:
+        found = list[pb.ChangedKey]()
+        for page in self.cluster.changes(revision):
+            if page.partial or any(each.key not in wanted for each in page.keys):
+                return []
+            found += page.keys
+        items = self.cluster.read(sorted({each.key for each in found}), revision)
+        values = {each.key: each.value for each in items if not each.is_folder}
+        return found if all(values.get(each.key) == wanted[each.key] for each in found) else []
 
     def _write(self, above: Sequence[Change], page: Sequence[Change]) -> list[Result]:
         """`above`: the folders of earlier pages in which this one begins."""
