@@ -74,8 +74,8 @@ MUTATIONS = [
     of_flags(
         "a-deployment-switches-no-flag-on",
         "endpoints",
-        "kept.value)",
-        "value)",
+        "key), kept.value)",
+        "key), value)",
         "switch",
     ),
     Mutation(
