@@ -131,7 +131,8 @@ def _setting_flags(command: Callable[..., None]) -> Callable[..., None]:
 @click.option(
     "--force-new-cluster",
     is_flag=True,
-    help="Make this node, the last surviving member, the only member of a new cluster. Works once.",
+    help="Make this node, the last surviving member, the only member of a new cluster. Works once on a machine, "
+    "and not at the first start after a restore.",
 )
 def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> None:
     """Runs one node until it is interrupted.
@@ -146,7 +147,9 @@ def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> No
     logs.configure(settings.log_level, settings.log_format)
     try:
         if force_new_cluster:
-            _force_once(settings)
+            from coordinator.tools.recovery.force_flag import force_once
+
+            force_once(settings)
         _run(settings)
     except (DamageError, HistoryForked) as error:
         from coordinator.tools.recovery.advice import advised
@@ -173,27 +176,3 @@ def _run(settings: Settings) -> None:
         uvloop.run(serve(settings))
     except asyncio.CancelledError:
         sys.exit(EXIT_FAILED)
-
-
-def _force_once(settings: Settings) -> None:
-    """Converts the data folder to a new cluster, unless that was done before. Raises ConfigError or FatalError."""
-    import structlog
-
-    from coordinator.features.backups.settings import BackupSettings
-    from coordinator.tools.recovery import new_cluster
-    from coordinator.tools.recovery.nearby import newer_data
-    from coordinator.tools.recovery.render import new_cluster_lines
-
-    log, folder = structlog.get_logger(), Path(settings.data_dir)
-    if new_cluster.was_forced(folder):
-        log.warning(
-            "this data folder was already converted to a new cluster, so --force-new-cluster has no effect; "
-            "to convert it again, use the command force-new-cluster",
-            data_dir=settings.data_dir,
-        )
-        return
-    if newer := newer_data(folder, folder, settings.of(BackupSettings).backup_dir):
-        log.warning(newer)
-    reborn = new_cluster.force_as(settings)
-    for line in new_cluster_lines(reborn, settings.data_dir):
-        log.warning(line)

@@ -218,12 +218,6 @@ def force_as(settings: Settings) -> NewClusterMember:
     return force_new_cluster(data_dir, address, name=settings.name)
 
 
-def was_forced(data_dir: Path) -> bool:
-    """Returns whether `force_new_cluster` created the cluster of this folder. Raises ConfigError or DamageError."""
-    identity = read_identity(data_dir)
-    return identity is not None and identity.reborn == "forced"
-
-
 def _write_folder(
     folder: MemberFolder,
     identity: Identity,

@@ -8,6 +8,7 @@ from structlog.testing import capture_logs
 
 from coordinator import cli
 from coordinator.state.commands import DeleteRange, LeaderElected, Put, Selector, Write
+from coordinator.tools.recovery.force_flag import force_once
 from coordinator.tools.recovery.remains import Remains
 from tests.unit.state.workload import bundle
 from tests.unit.tools.recovery.stage import TERM, entries
@@ -25,7 +26,7 @@ def test_an_outdated_survivor_gets_a_warning_first(tmp_path, at_start):
     before = files(new)
     if at_start:
         with capture_logs() as logged:
-            cli._force_once(cli.Settings(name=Remains(old).identity.name, data_dir=str(old)))
+            force_once(cli.Settings(name=Remains(old).identity.name, data_dir=str(old)))
         first = logged[0]["event"]
     else:
         done = run("force-new-cluster", "--data-dir", old)

@@ -21,7 +21,6 @@ from coordinator.tools.recovery.new_cluster import (
     check_revisions_grow,
     force_new_cluster,
     restore,
-    was_forced,
 )
 from coordinator.tools.recovery.stored_state import MemberData
 from tests.unit.consensus.faults import Crash, FaultDisk
@@ -165,7 +164,7 @@ def write_member_in(folder: Path, snapshot_of: int = 0) -> None:
 @pytest.mark.parametrize("snapshot_of", [0, 3])
 def test_the_last_survivor_keeps_all_its_data(tmp_path: Path, snapshot_of: int) -> None:
     write_member_in(tmp_path / "d", snapshot_of)
-    assert not was_forced(tmp_path / "d")
+    assert read_identity(tmp_path / "d").reborn != "forced"
     made = force_new_cluster(tmp_path / "d", "127.0.0.1:9", revision_bump=BUMP)
     data, machine = contents_of(tmp_path / "d")
     identity = read_identity(tmp_path / "d")
@@ -178,7 +177,7 @@ def test_the_last_survivor_keeps_all_its_data(tmp_path: Path, snapshot_of: int) 
     assert identity is not None
     assert identity.cluster_key != IDENTITY.cluster_key
     assert identity.member_id not in {peer.id for peer in PEERS}
-    assert was_forced(tmp_path / "d") and inspect(tmp_path / "d").ok
+    assert read_identity(tmp_path / "d").reborn == "forced" and inspect(tmp_path / "d").ok
 
 
 def test_the_wrong_folder_is_refused(tmp_path: Path) -> None:
@@ -192,7 +191,7 @@ def test_the_wrong_folder_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="in use"):
         force_new_cluster(tmp_path / "d")
     held.release()
-    assert not was_forced(tmp_path / "d")
+    assert read_identity(tmp_path / "d").reborn != "forced"
 
 
 def digest_on(disk: FaultDisk) -> str | None:
