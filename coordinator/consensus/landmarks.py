@@ -6,7 +6,6 @@ copy of its folder, because then a term can be used twice. So entries are also c
 
 from __future__ import annotations
 
-import contextlib
 import struct
 import zlib
 from collections import deque
@@ -81,10 +80,9 @@ class Landmarks:
         self._place = disk, folder_id
         if FILE in disk.names():
             content = disk.read(FILE)
-            with contextlib.suppress(ValueError, RecursionError):
-                marks = msgspec.msgpack.decode(content[_SEAL.size :], type=list[Fingerprint])
-                if content == _encode(marks, folder_id):
-                    self._stored = marks
+            marks = decode_landmarks(content[_SEAL.size :])
+            if content == _encode(marks, folder_id):
+                self._stored = marks
 
     def storing(self, commit_index: int) -> Callable[[], None] | None:
         """Returns a call, for any thread, that stores the committed ones and may raise OSError; None: none is new."""
@@ -93,6 +91,14 @@ class Landmarks:
             return None
         (disk, folder_id), self._stored = self._place, marks
         return partial(replace_file, disk, FILE, _encode(marks, folder_id))
+
+
+def decode_landmarks(content: bytes) -> list[Fingerprint]:
+    """Returns the landmarks in a MessagePack array; none if it can't be read."""
+    try:
+        return msgspec.msgpack.decode(content, type=list[Fingerprint])
+    except (ValueError, RecursionError):
+        return []
 
 
 def _encode(marks: list[Fingerprint], folder_id: int) -> bytes:

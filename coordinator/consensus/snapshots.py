@@ -4,12 +4,16 @@ A file is a header (magic, format version, size of the description, the descript
 Zstandard stream of slices, each `u32 length | bytes`, and a trailer (magic, BLAKE2b-128 of everything before it). It is
 written under a temporary name, synced and renamed, and used only after the whole file was checked. Only the newest file
 is used.
+
+The stream may begin with a skippable frame (RFC 8878, section 3.1.2) that has the landmarks of the log. They show the
+recovery tools which history a backup belongs to. Zstandard's decoders skip that frame, so every release reads the file.
 """
 
 from __future__ import annotations
 
 import io
-from collections.abc import Container, Iterable, Iterator
+import struct
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 import msgspec
 import zstandard
@@ -17,6 +21,7 @@ import zstandard
 from coordinator.consensus.codec import Count
 from coordinator.consensus.disk import Disk
 from coordinator.consensus.interface import Rewrite
+from coordinator.consensus.landmarks import Fingerprint, decode_landmarks
 from coordinator.consensus.member_set import MemberSet
 from coordinator.errors import DamageError, NewerFormat
 from coordinator.settings.core import KIB, MIB
@@ -38,6 +43,8 @@ _SYNC_SIZE = 4 * MIB
 """Bytes written between two syncs, so that a sync of the journal does not wait for a whole snapshot."""
 _REMOVAL_STEP = 16 * MIB
 """Old files are shortened by this until they are gone: syncs of the journal would wait 0.2 s for a removal of 2 GiB."""
+_SKIPPABLE = struct.Struct("<II")
+_SKIPPABLE_MAGIC = 0x184D2A50
 _PREFIX = "snapshot-"
 _UNFINISHED = "snapshot.new"
 _RECEIVED = "snapshot.incoming"
@@ -95,13 +102,20 @@ class SnapshotStore:
         """The names of all snapshots, oldest first. Raises OSError."""
         return sorted(name for name in self._disk.names() if name.startswith(_PREFIX))
 
-    def begin(self, description: Description) -> SnapshotWriter:
+    def begin(
+        self, description: Description, landmarks: Sequence[Fingerprint] = ()
+    ) -> SnapshotWriter:
         """Starts to write a snapshot, which exists once `finish` of the result has returned. Raises OSError."""
-        return SnapshotWriter(self._disk, description)
+        return SnapshotWriter(self._disk, description, landmarks)
 
-    def write(self, description: Description, slices: Iterable[bytes]) -> Snapshot:
+    def write(
+        self,
+        description: Description,
+        slices: Iterable[bytes],
+        landmarks: Sequence[Fingerprint] = (),
+    ) -> Snapshot:
         """Writes a whole snapshot. Raises OSError."""
-        writer = self.begin(description)
+        writer = self.begin(description, landmarks)
         for piece in slices:
             writer.add(piece)
         return writer.finish()
@@ -109,6 +123,16 @@ class SnapshotStore:
     def slices(self, snapshot: Snapshot) -> Iterator[bytes]:
         """Yields the slices as they were written. Raises DamageError or OSError."""
         return self._slices(snapshot.name, snapshot.size)
+
+    def landmarks(self, snapshot: Snapshot) -> list[Fingerprint]:
+        """Returns the landmarks of the log up to the snapshot; none in files of earlier releases. Raises OSError."""
+        reader = _FileReader(self._disk, snapshot.name, snapshot.size)
+        magic, size = _SKIPPABLE.unpack(
+            (reader.read(_SKIPPABLE.size) or b"").ljust(_SKIPPABLE.size)
+        )
+        if magic != _SKIPPABLE_MAGIC or size > _DESCRIPTION_SIZE_BYTES_MAX:
+            return []
+        return decode_landmarks(reader.read(size) or b"")
 
     def unchecked_slices(self, name: str) -> Iterator[bytes]:
         """Like `slices`, for a file that has failed the `check`. Their content may be wrong."""
@@ -130,7 +154,7 @@ class SnapshotStore:
         """Yields the content of a file like this one, with changed slices. Raises DamageError or OSError."""
         # The new checksum would hide damage.
         self.check(snapshot.name)
-        encoder = _Encoder(snapshot.description)
+        encoder = _Encoder(snapshot.description, self.landmarks(snapshot))
         yield encoder.header
         yield from map(encoder.add, change(self.slices(snapshot)))
         yield encoder.end()
@@ -207,11 +231,14 @@ class SnapshotStore:
 class _Encoder:
     """Returns the parts of a file: the header, the slices, and the end."""
 
-    def __init__(self, description: Description) -> None:
+    def __init__(self, description: Description, landmarks: Sequence[Fingerprint] = ()) -> None:
         self._digest = new_digest()
         self._compressor = zstandard.ZstdCompressor(level=1).compressobj()
         about = msgspec.msgpack.encode(description)
         self.header = self._hashed(HEADER.pack(FILE_MAGIC, FORMAT_VERSION, len(about)) + about)
+        if landmarks:
+            marks = msgspec.msgpack.encode(landmarks)
+            self.header += self._hashed(_SKIPPABLE.pack(_SKIPPABLE_MAGIC, len(marks)) + marks)
 
     def add(self, piece: bytes) -> bytes:
         return self._hashed(self._compressor.compress(SLICE.pack(len(piece)) + piece))
@@ -228,10 +255,12 @@ class _Encoder:
 class SnapshotWriter:
     """Writes one snapshot under a temporary name. Not thread-safe; all methods may raise OSError."""
 
-    def __init__(self, disk: Disk, description: Description) -> None:
+    def __init__(
+        self, disk: Disk, description: Description, landmarks: Sequence[Fingerprint]
+    ) -> None:
         self._disk = disk
         self._description = description
-        self._encoder = _Encoder(description)
+        self._encoder = _Encoder(description, landmarks)
         self._pending = bytearray()
         self._size = 0
         self._unsynced = 0

@@ -41,6 +41,12 @@ class FrozenState:
         self._keyspace: Keyspace | None = keyspace
         self._base = keyspace.pin()
 
+    def __enter__(self) -> FrozenState:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.release()
+
     def release(self) -> None:
         """Lets the state machine free what it kept for this object. Idempotent."""
         if self._keyspace is not None:
@@ -63,13 +69,14 @@ class FrozenState:
 
     def keys_at_base(self) -> Iterator[list[KeyValue]]:
         """Yields pages of the keys, ascending, as they were at the last compaction before the state was frozen."""
-        return self._keys(self._base)
+        return self.keys_at(self._base)
 
     def keys_now(self) -> Iterator[list[KeyValue]]:
         """Yields pages of the keys, ascending, as they were when the state was frozen."""
-        return self._keys(self.head.revision)
+        return self.keys_at(self.head.revision)
 
-    def _keys(self, revision: int) -> Iterator[list[KeyValue]]:
+    def keys_at(self, revision: int) -> Iterator[list[KeyValue]]:
+        """Yields pages of the keys, ascending, as they were at a revision that history has."""
         start: bytes | None = b""
         while start is not None:
             kvs, start = self._source.page(revision, start, PAGE_RECORDS_MAX, PAGE_SIZE_BYTES)

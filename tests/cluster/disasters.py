@@ -13,17 +13,21 @@ import shutil
 from pathlib import Path
 from unittest import mock
 
+from msgspec.structs import replace
+
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.folder import Storage
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.journal import MEMBERS, NO_OP, REGULAR, Entry
-from coordinator.consensus.member_set import encode_member_set, member_set_of
+from coordinator.consensus.landmarks import Landmarks
+from coordinator.consensus.member_set import encode_member_set, member_set_of, read_members
 from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Description, SnapshotStore
 from coordinator.server.bootstrap import cluster_key, member_id
-from coordinator.settings.core import Settings
+from coordinator.settings.core import Member, Settings
 from coordinator.state import snapshot
 from coordinator.state.commands import Compact, LeaderElected, Put, UseVersion, Write
+from coordinator.tools.recovery.new_cluster import restore
 from coordinator.tools.recovery.stored_state import load_state
 from tests.unit.state.workload import bundle
 from tests.unit.tools.recovery.stage import state_after
@@ -37,7 +41,8 @@ DAMAGES = ("cut", "cut", "hole", "hole", "file", "snapshot", "identity", "gone",
 
 def put(prefix: str, index: int, term: int) -> Entry:
     write = Write(Put(f"/{prefix}/{index}".encode(), VALUE))
-    return Entry(REGULAR + bundle([write], 1_700_000_000_000 + 1_000 * term + index), index, term)
+    time_ms = 1_700_000_000_000 + 100_000 * (prefix == "branch") + 1_000 * term + index
+    return Entry(REGULAR + bundle([write], time_ms), index, term)
 
 
 class Disaster:
@@ -45,6 +50,16 @@ class Disaster:
 
     def __init__(self, root: Path, seed: int, addresses: list[str]) -> None:
         """`addresses`: five, for the peers."""
+        self._found(root, seed, addresses)
+        chance = self._chance
+        self.folders = {peer.name: self._member(peer) for peer in self.peers}
+        self.backups = [self._backup(f"b{n}", self._log) for n in range(chance.randrange(3))]
+        if self.backups and chance.random() < 0.3:
+            self._spoil_snapshot(self.backups[0])
+        self.readable = self._readable() | self.in_torn
+        self.strangers = self._strangers()
+
+    def _found(self, root: Path, seed: int, addresses: list[str]) -> None:
         self.root, self._chance = root, random.Random(seed)
         chance, size = self._chance, seed % 5 + 1
         voters = size - (size > 1 and chance.random() < 0.4)
@@ -64,12 +79,6 @@ class Disaster:
         self.known_end = 0
         """The last entry of which the files have a trace."""
         self.gone: list[str] = []
-        self.folders = {peer.name: self._member(peer) for peer in self.peers}
-        self.backups = [self._backup(f"b{n}", self._log) for n in range(chance.randrange(3))]
-        if self.backups and chance.random() < 0.3:
-            self._spoil_snapshot(self.backups[0])
-        self.readable = self._readable() | self.in_torn
-        self.strangers = self._strangers()
 
     def _new_log(self, prefix: str) -> list[Entry]:
         log = {i: put(prefix, i, 1 + (i >= self.change)) for i in range(2, LAST + 1)}
@@ -114,6 +123,7 @@ class Disaster:
         journal.append(NO_OP, 1, 0)
         storage.folder_ids.own = peer.id
         storage.recovery._end_file._folder_id = peer.id
+        journal.landmarks.load(LocalDisk(path), peer.id)
         storage.folder_ids.members = {each.id: each.id for each in self.peers if each != peer}
         storage.finish_recovery()
         for entry in log:
@@ -127,20 +137,29 @@ class Disaster:
                 )
             journal.sync()
         if snapshot_of:
-            self._snapshots[self._snapshot(path, self._log, snapshot_of)] = snapshot_of
+            committed = [each for each in log if b"/stale/" not in each.content]
+            self._snapshots[self._snapshot(path, committed, snapshot_of)] = snapshot_of
+            journal.landmarks.storing(snapshot_of)()
             journal.drop_before(snapshot_of)
             journal.sync()
         storage.release()
 
-    def _snapshot(self, folder: Path, log: list[Entry], index: int) -> Path:
-        state = state_after([e.content[1:] for e in log[: index - 1] if e.content[:1] == REGULAR])
-        description = Description(index, log[index - 2].term, member_set_of(self.peers))
+    def _snapshot(self, folder: Path, log: list[Entry], index: int, released: bool = False) -> Path:
+        """`released`: without landmarks, as version 0.4.0 wrote it."""
+        log = log[: index - 1]
+        state = state_after([each.content[1:] for each in log if each.content[:1] == REGULAR])
+        members = [read_members(each.content) for each in log if each.content[:1] == MEMBERS]
+        landmarks = Landmarks()
+        for each in () if released else log:
+            landmarks.note(each.index, each.term, each.content)
+        description = Description(index, log[-1].term, members[-1])
         store = SnapshotStore(LocalDisk(folder))
-        return folder / store.write(description, state.capture().encode()).name
+        return folder / store.write(description, state.capture().encode(), list(landmarks)).name
 
-    def _backup(self, name: str, log: list[Entry]) -> Path:
-        index = self._chance.randrange(5, LAST + 1)
-        file = self._snapshot(self.root, log, index).rename(self.root / f"{name}.snapshot")
+    def _backup(self, name: str, log: list[Entry], released: bool = False) -> Path:
+        index = self._chance.randrange(5, log[-1].index + 1)
+        file = self._snapshot(self.root, log, index, released)
+        file = file.rename(self.root / f"{name}.snapshot")
         self._snapshots[file] = index
         return file
 
@@ -208,3 +227,90 @@ class Disaster:
             self._write(self.root / "foreign/data", self.peers[0], log, 0)
             return [self.root / "foreign/data"]
         return [self._backup("foreign", log)] if kind == 1 else []
+
+
+class Rollback(Disaster):
+    """Some members were started from old copies of their folders, and have acknowledged the writes /branch/N since."""
+
+    def __init__(self, root: Path, seed: int, addresses: list[str]) -> None:
+        self._found(root, seed, addresses)
+        chance, self.strangers = self._chance, []
+        self.fork = chance.randrange(6, LAST - 4)
+        """The first entry in which the histories differ."""
+        # The members go on with the term after the one that they remember, which the others may have used.
+        term = self._log[self.fork - 3].term + 1 + (chance.random() < 0.3)
+        elected = bundle([LeaderElected(term, chance.getrandbits(62)), UseVersion(2)])
+        branch = [
+            *self._log[: self.fork - 2],
+            Entry(NO_OP, self.fork, term),
+            Entry(REGULAR + elected, self.fork + 1, term),
+            *(
+                put("branch", i, term)
+                for i in range(self.fork + 2, chance.randrange(LAST, 2 * LAST))
+            ),
+        ]
+        logs = [self._compacted(each) for each in (self._log, branch)]
+        self.had: set[str] = set()
+        """The acknowledged writes that some file has."""
+        self.folders, self.backups = {}, []
+        for peer in self.peers:
+            log = logs[peer.name == "n1" or chance.random() < 0.6]
+            log = log[: chance.randrange(min(self.fork + 2, len(log)), len(log) + 1)]
+            path = self.folders[peer.name] = root / peer.name / "data"
+            self._write(path, peer, log, chance.choice((0, chance.randint(5, log[-1].index - 2))))
+            self._note(log)
+        for number in range(chance.randint(1, 3)):
+            log = logs[number > 0 and chance.random() < 0.5]
+            self.backups.append(self._backup(f"b{number}", log, released=chance.random() < 0.5))
+            self._note(log[: self._snapshots[self.backups[-1]] - 1])
+
+    def _compacted(self, log: list[Entry]) -> list[Entry]:
+        """In half of the logs, one of the last entries drops the history of the keys."""
+        place = len(log) - self._chance.randint(1, 2)
+        if self._chance.random() < 0.5:
+            return log
+        state = state_after(
+            [each.content[1:] for each in log[:place] if each.content[:1] == REGULAR]
+        )
+        entry = Entry(
+            REGULAR + bundle([Compact(state.revision)]), log[place].index, log[place].term
+        )
+        return [*log[:place], entry, *log[place + 1 :]]
+
+    def _note(self, log: list[Entry]) -> None:
+        for entry in log:
+            self.had.update(map(bytes.decode, re.findall(rb"/(?:kept|branch)/\d+", entry.content)))
+
+
+class Interruption(Disaster):
+    """The cluster fails while its last member is being replaced, or while the operator restores a salvaged file."""
+
+    def __init__(self, root: Path, seed: int, addresses: list[str]) -> None:
+        self._found(root, seed, addresses)
+        chance, self.strangers, self.backups = self._chance, [], []
+        old, log = self.peers[-1], self._log
+        self.folders = {peer.name: root / peer.name / "data" for peer in self.peers}
+        self.had = {f"/kept/{index}" for index in self.writes}
+        if len(self._founders) > 2 and chance.random() < 0.7:
+            new = Peer(chance.getrandbits(62), old.name, old.address, False)
+            stages = [self.peers[:-1], (*self.peers[:-1], new)][: chance.randint(1, 2)]
+            for index, peers in enumerate(stages, LAST + 1):
+                members = replace(member_set_of(peers), removed=(old.id,))
+                log = [*log, Entry(MEMBERS + encode_member_set(members), index, 2)]
+            joined = len(stages) == 2 and chance.random() < 0.5
+            if not joined:
+                self._write(self.folders[old.name], old, self._log[:10], 0)
+            self.peers = stages[-1]
+            for peer in self.peers if joined else self.peers[: len(stages[0])]:
+                self._write(self.folders[peer.name], peer, log, 0)
+            if chance.random() < 0.5:
+                self._damage(self.folders["n2"], chance.choice(("hole", "empty")), log)
+            return
+        for peer in self.peers:
+            self._write(self.folders[peer.name], peer, log, 0)
+        whole = self._snapshot(root, log, LAST)
+        cluster = [Member(each.name, each.address) for each in self._founders]
+        for peer in self._founders[: chance.randint(1, len(self._founders))]:
+            folder = self.folders[peer.name]
+            self.backups.append(folder.rename(folder.with_name("data.before")))
+            restore(whole, folder, peer.name, cluster, token=TOKEN)

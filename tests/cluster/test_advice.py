@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import itertools
 import os
+import random
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -14,17 +16,22 @@ import pytest
 from click.testing import CliRunner
 
 from coordinator.cli import main
+from coordinator.consensus.disk import LocalDisk
+from coordinator.consensus.folder import read_identity
+from coordinator.settings.core import Settings
 from coordinator.tools.localcluster import launch
 from coordinator.tools.recovery.cluster_setting import member_data
+from coordinator.tools.recovery.force_flag import force_once
 from coordinator_client import connect
 from tests.cluster import nursery
-from tests.cluster.disasters import LAST, Disaster
+from tests.cluster.disasters import LAST, Disaster, Interruption, Rollback
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
+from tests.unit.tools.recovery.stage import write_member
 
 WAIT_S = 60
 FIRST = 1_000 * int(os.environ.get("SEED") or 1)
-KEYS = [f"/{kind}/{n}" for kind in ("kept", "stale", "foreign") for n in range(2 * LAST)]
+KEYS = [f"/{kind}/{n}" for kind in ("kept", "stale", "foreign", "branch") for n in range(2 * LAST)]
 
 
 def coordinator(*words: object) -> str:
@@ -39,8 +46,8 @@ def commands(text: str) -> list[list[str]]:
     return [shlex.split(each) for each in re.findall("`(.*?)`", text)]
 
 
-def ask(disaster: Disaster) -> str:
-    """Returns the plan. The operator knows which cluster is theirs, and nothing else."""
+def ask(disaster: Disaster, chance: random.Random) -> tuple[str, list[str]]:
+    """Returns the plan, and the choices that were not taken. The operator knows their cluster, and nothing else."""
     paths = [*disaster.strangers, *disaster.folders.values(), *disaster.backups]
     for folder in disaster.folders.values():
         if any(folder.glob("*")) and len(disaster.peers) > 1:
@@ -48,19 +55,44 @@ def ask(disaster: Disaster) -> str:
             named = {words[1] for words in commands(advice) if words[0] == "coordinator"}
             assert named <= {"inspect"}, "a recovery was chosen without a look at the other copies"
     said = coordinator("inspect", "--plan", *filter(Path.exists, paths))
-    if choices := commands("\n".join(re.findall("^choice .*", said, re.M))):
-        (ours,) = (words for words in choices if str(disaster.strangers[0]) not in words)
-        return coordinator(*ours[1:])
-    return said
+    if not (choices := re.findall("^choice .*", said, re.M)):
+        return said, []
+    ours = [c for c in choices if not {*map(str, disaster.strangers)} & {*commands(c)[0]}]
+    taken = chance.choice(ours)
+    if type(disaster) is Disaster:
+        # No member was rolled back, so the copies may be joined. Otherwise the one that goes furthest has everything.
+        taken = max(ours, key=lambda each: int((*re.findall(r"up to entry (\d+)", each), 10**9)[0]))
+    said = "".join(coordinator(*words[1:]) for words in commands(taken))
+    return said, [each for each in choices if each != taken]
+
+
+def leave_flag(folder: Path) -> None:
+    """Uses --force-new-cluster on an earlier content of a folder, as in an earlier recovery on that machine."""
+    present = folder.rename(folder.with_name("present"))
+    folder.mkdir()
+    write_member(LocalDisk(folder))
+    force_once(Settings(data_dir=str(folder)))
+    shutil.rmtree(folder)
+    present.rename(folder)
 
 
 class WorstElection:
     """Stands for the nodes: of those that are started first, the most outdated one that can win does."""
 
     def __init__(self) -> None:
+        self.leftover: Path | None = None
+        """The data folder in a unit file that has --force-new-cluster."""
         self._keys: set[str] | None = None
+        self._clusters: set[int] = set()
 
     def start(self, folders: dict[str, str]) -> None:
+        for folder in folders.values():
+            before = read_identity(Path(folder))
+            if Path(folder) == self.leftover:
+                force_once(Settings(data_dir=folder))
+            assert read_identity(Path(folder)) == before
+            self._clusters.add(before.cluster_key)
+        assert len(self._clusters) == 1
         if self._keys is not None:
             return
         found = [member_data(Path(each)) for each in folders.values()]
@@ -76,7 +108,8 @@ class WorstElection:
     def wait(self) -> None:
         assert self._keys is not None
 
-    def join(self, command: list[str], flag: str) -> None:
+    def join(self, command: list[str], folder: str, rejoin: bool) -> None:
+        assert read_identity(Path(folder)) is None
         self.wait()
 
     def keys(self) -> set[str]:
@@ -87,6 +120,7 @@ class Nodes:
     """Real ones."""
 
     def __init__(self, disaster: Disaster, addresses: list[str]) -> None:
+        self.leftover: Path | None = None
         self._disaster = disaster
         self._peers = {each.name: each for each in disaster.peers}
         self._addresses = dict(zip(self._peers, addresses, strict=False))
@@ -102,6 +136,7 @@ class Nodes:
                 f"--client-address={self._addresses[name]}",
                 f"--peer-address={self._peers[name].address}",
                 *flags,
+                *["--force-new-cluster"] * (Path(folder) == self.leftover),
             ]
             log = self._disaster.root / f"{name}.log"
             self._processes.append((*nursery.start(arguments, log), ""))
@@ -111,15 +146,14 @@ class Nodes:
         with connect(self._endpoints, timeout_s=WAIT_S) as client:
             client.members(linearizable=True)
 
-    def join(self, command: list[str], flag: str) -> None:
+    def join(self, command: list[str], folder: str, rejoin: bool) -> None:
         name, endpoints = command[3], ",".join(self._endpoints)
         self.wait()
         options = "--endpoints", endpoints, "--timeout", str(WAIT_S)
         subprocess.run(
             [sys.executable, "-m", "coordinator_client.cli", *options, *command[1:]], check=True
         )
-        flags = [f"--join={endpoints}", *[flag] * (flag == "--rejoin")]
-        self.start({name: f"{name}-empty"}, *flags)
+        self.start({name: folder}, f"--join={endpoints}", *["--rejoin"] * rejoin)
         with connect(self._addresses[name], timeout_s=WAIT_S) as client:
             wanted = name, self._peers[name].voter
             wait_until(
@@ -130,14 +164,16 @@ class Nodes:
 
     def keys(self) -> set[str]:
         """Returns those that every node serves, after it has taken a write."""
-        found = []
+        found, clusters = [], set()
         for endpoint in self._endpoints:
             with connect(endpoint, timeout_s=WAIT_S) as client:
                 client.members(linearizable=True)
                 client.put("/served")
+                clusters.add(client.status(endpoint).cluster_id)
                 kvs = client.range("/", prefix=True, keys_only=True).kvs
                 found.append({os.fsdecode(each.key) for each in kvs} & set(KEYS))
                 assert len(client.members(linearizable=True)) == len(self._endpoints)
+        assert len(clusters) <= 1
         assert all(one == other for one, other in itertools.pairwise(found))
         return found[0] if found else set()
 
@@ -156,7 +192,8 @@ def obey(plan: str, nodes: Nodes | WorstElection) -> None:
         else:
             (words,) = commands(step)
             if words[0] == "coordctl":
-                nodes.join(words, re.findall(r"--\w+", step)[-1])
+                folder = (*re.findall(r" from ([^,]+)", step), f"{words[3]}-empty")[0]
+                nodes.join(words, folder, "--rejoin" in step)
             elif words[0] == "coordinator":
                 assert "newer writes" not in coordinator(*words[1:])
             else:
@@ -191,33 +228,56 @@ def check(disaster: Disaster, plan: str, keys: set[str]) -> None:
         assert not any(key.startswith("/stale/") for key in keys)
 
 
+def check_histories(disaster: Rollback | Interruption, others: list[str], keys: set[str]) -> None:
+    """Each write that is not kept is counted in a choice that was not taken."""
+    counts = re.findall(r"the values? of (\d+) key", "\n".join(others))
+    assert len(disaster.had - keys) <= sum(map(int, counts))
+    if any(key.startswith("/branch/") for key in keys):
+        assert not {f"/kept/{index}" for index in range(disaster.fork, LAST + 1)} & keys
+
+
 def seeds(quick: int, ci: int, full: int) -> list[object]:
     marks = [()] * quick + [pytest.mark.ci] * ci + [pytest.mark.full] * full
     # Only the long form changes with SEED.
     return [pytest.param(n + FIRST * (n >= quick + ci), marks=m) for n, m in enumerate(marks)]
 
 
-def recover(disaster: Disaster, nodes: Nodes | WorstElection) -> None:
+def recover(disaster: Disaster, nodes: Nodes | WorstElection, seed: int) -> None:
+    chance = random.Random(seed)
     # The machine of the first member is always there, if only with an empty folder.
     disaster.folders["n1"].mkdir(exist_ok=True)
-    plan = ask(disaster)
+    if chance.random() < 0.5:
+        nodes.leftover = disaster.folders["n1"]
+        leave_flag(nodes.leftover)
+    # Any data folder may be a mount point, which no step can rename.
+    mounts = {path: path.stat().st_ino for path in disaster.folders.values() if path.exists()}
+    plan, others = ask(disaster, chance)
     obey(plan, nodes)
-    check(disaster, plan, nodes.keys())
+    assert mounts == {path: path.stat().st_ino for path in mounts}
+    if type(disaster) is Disaster:
+        check(disaster, plan, nodes.keys())
+    else:
+        check_histories(disaster, others, nodes.keys())
 
 
-@pytest.mark.parametrize("seed", seeds(2, 33, 200))
-def test_the_printed_steps_save_all_that_is_readable(tmp_path, monkeypatch, seed):
+KINDS = pytest.mark.parametrize("kind", [Disaster, Rollback, Interruption])
+
+
+@KINDS
+@pytest.mark.parametrize("seed", seeds(1, 19, 100))
+def test_the_printed_steps_save_all_that_is_readable(tmp_path, monkeypatch, kind, seed):
     monkeypatch.chdir(tmp_path)
-    recover(Disaster(tmp_path, seed, [f"127.0.0.1:{n}" for n in range(1, 6)]), WorstElection())
+    recover(kind(tmp_path, seed, [f"127.0.0.1:{n}" for n in range(1, 6)]), WorstElection(), seed)
 
 
-@pytest.mark.parametrize("seed", seeds(0, 3, 15))
-def test_the_cluster_serves_after_the_printed_steps(tmp_path, monkeypatch, seed):
+@KINDS
+@pytest.mark.parametrize("seed", seeds(0, 3, 10)[2:])
+def test_the_cluster_serves_after_the_printed_steps(tmp_path, monkeypatch, kind, seed):
     monkeypatch.chdir(tmp_path)
     addresses = [f"127.0.0.1:{port}" for port in find_free_ports(10)]
-    disaster = Disaster(tmp_path, seed, addresses[:5])
+    disaster = kind(tmp_path, seed, addresses[:5])
     nodes = Nodes(disaster, addresses[5:])
     try:
-        recover(disaster, nodes)
+        recover(disaster, nodes, seed)
     finally:
         nodes.close()

@@ -63,7 +63,7 @@ MUTATIONS = [
     ),
     Mutation(
         "the-cluster-id-tells-copies-apart",
-        "coordinator/tools/recovery/histories.py",
+        "coordinator/tools/recovery/evidence.py",
         "len({one.cluster_id, other.cluster_id} - {0}) > 1",
         "False",
         "tests/unit/tools/recovery/test_plan.py",
@@ -113,8 +113,29 @@ MUTATIONS = [
     Mutation(
         "a-gap-may-hide-newer-writes",
         "coordinator/tools/recovery/nearby.py",
-        "> kept or best.losses",
-        "> kept",
+        "<= kept and not best.losses",
+        "<= kept",
         "tests/unit/tools/recovery/test_nearby.py::test_a_longer_log_with_a_gap_counts_whatever_its_revision",
+    ),
+    Mutation(
+        "copies-are-joined-only-by-evidence",
+        "coordinator/tools/recovery/evidence.py",
+        "return state_index >= index and _has_state(new, old)",
+        "return True",
+        "tests/unit/tools/recovery/test_evidence.py",
+    ),
+    Mutation(
+        "different-keys-show-two-histories",
+        "coordinator/tools/recovery/evidence.py",
+        "conflict_of_logs(one, other) or self._of_states(one, other)",
+        "conflict_of_logs(one, other)",
+        "tests/unit/tools/recovery/test_evidence.py",
+    ),
+    Mutation(
+        "the-force-flag-spares-a-restored-folder",
+        "coordinator/tools/recovery/force_flag.py",
+        'identity.reborn == "restored"',
+        "False",
+        "tests/unit/tools/recovery/test_force_flag.py",
     ),
 ]

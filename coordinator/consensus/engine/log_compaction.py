@@ -355,7 +355,8 @@ class LogCompaction:
 
     async def _write_slices(self, description: Description, capture: Capture) -> Snapshot | None:
         """Reads slices on the event loop; encodes, compresses and writes them on the thread. None: it was cancelled."""
-        writer = await self._on_thread(self._store.begin, description)
+        landmarks = self._journal.landmarks.up_to(description.index)
+        writer = await self._on_thread(self._store.begin, description, landmarks)
         size = 0
         try:
             while not self._cancelled and (encode := capture.read()) is not None:

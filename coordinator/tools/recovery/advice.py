@@ -17,7 +17,7 @@ from coordinator.errors import (
 )
 from coordinator.features.backups.settings import BackupSettings
 from coordinator.settings.core import Settings
-from coordinator.tools.recovery.nearby import newest_backup
+from coordinator.tools.recovery.nearby import newest_backups
 from coordinator.tools.recovery.plan import plan
 from coordinator.tools.recovery.remains import Remains
 from coordinator_client._shared.diagnosis.recovery import FURTHER, compare_copies
@@ -42,7 +42,7 @@ def about_damage(data_dir: Path, backup_dir: str = "") -> str:
     compare = compare_copies(f"{folder} {FURTHER}")
     with contextlib.suppress(OSError, CoordinatorError):
         own = Remains(data_dir)
-        copies = [own, *newest_backup(own, backup_dir)]
+        copies = [own, *newest_backups(own, backup_dir)]
         compare = compare_copies(f"{shlex.join(str(each.path) for each in copies)} {FURTHER}")
         if own.condition == "cut short":
             return f"{keep} Start all nodes: this one catches up from a leader. If they elect none, {compare}"
@@ -53,6 +53,7 @@ def about_damage(data_dir: Path, backup_dir: str = "") -> str:
                     f"{keep} This is the only member",
                     *found.notes,
                     *(f"Lost: {each}" for each in found.losses),
+                    *found.choices,
                     *found.steps,
                     f"If you have further backups, begin with `coordinator inspect {folder} BACKUP...` instead",
                 ]

@@ -2,50 +2,32 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Sequence
-from itertools import product
+from itertools import chain, product, starmap
 
 from coordinator.consensus.journal import Entry
-from coordinator.consensus.landmarks import Fingerprint
 from coordinator.consensus.member_set import MemberSet
+from coordinator.tools.recovery.evidence import Evidence, Terms, conflict_of_logs
 from coordinator.tools.recovery.remains import Remains, newest_members
 
 
-def conflict(one: Remains, other: Remains) -> str:
-    """Returns why two copies can't be joined; empty: they can."""
-    both = f"{one.path} and {other.path}"
-    if _of_different_clusters(one, other):
-        return f"{both} belong to different clusters"
-    places = [
-        min(a.index, b.index)
-        for a, b in product(_Terms([one]).bounds(), _Terms([other]).bounds())
-        if a.contradicts(b)
-    ]
-    for index in one.entries.keys() & other.entries.keys():
-        a, b = one.entries[index], other.entries[index]
-        # A no-op may stand for the last entry of a snapshot.
-        if a.term == b.term and a != b and min(len(a.content), len(b.content)) > 1:
-            places.append(index)
-    for index in one.landmarks.keys() & other.landmarks.keys():
-        if one.landmarks[index].contradicts(other.landmarks[index]):
-            places.append(index)
-    return f"{both} have different histories, at entry {min(places)}" if places else ""
+def histories(copies: Iterable[Remains], evidence: Evidence) -> list[History]:
+    """Groups each copy with those that are shown to continue it, the latest write first. Raises OSError.
 
-
-def _of_different_clusters(one: Remains, other: Remains) -> bool:
-    if one.identity and other.identity and one.identity.cluster_key != other.identity.cluster_key:
-        return True
-    if one.member_ids and other.member_ids and one.member_ids.isdisjoint(other.member_ids):
-        return True
-    # A cluster that is founded again with the same settings has the same key and member ids.
-    return len({one.cluster_id, other.cluster_id} - {0}) > 1
-
-
-def histories(copies: Iterable[Remains]) -> list[History]:
-    """Groups copies, the latest write first. A copy from before a fork is in the groups of both branches."""
+    A copy from before a fork is in the groups of both branches.
+    """
     groups: list[list[Remains]] = []
-    for copy in sorted(copies, key=lambda each: each.position, reverse=True):
-        fitting = [group for group in groups if not any(conflict(copy, each) for each in group)]
+    for copy in sorted(
+        copies, key=lambda each: (each.last_committed.index, each.position), reverse=True
+    ):
+        fitting = [
+            group
+            for group in groups
+            if not any(conflict_of_logs(copy, each) for each in group)
+            and not evidence.conflict(copy, group[0])
+            and any(evidence.continues(each, copy) for each in reversed(group))
+        ]
         for group in fitting:
             group.append(copy)
         if not fitting:
@@ -55,24 +37,13 @@ def histories(copies: Iterable[Remains]) -> list[History]:
     )
 
 
-class _Terms:
-    """The first and the last known index of each term of a log. It begins with what some copies have committed."""
-
-    def __init__(self, copies: Iterable[Remains]) -> None:
-        self._spans: dict[int, tuple[int, int]] = {}
-        for copy in copies:
-            for term, index in copy.committed_positions():
-                self.add(term, index)
-
-    def add(self, term: int, index: int) -> None:
-        first, last = self._spans.get(term, (index, index))
-        self._spans[term] = min(first, index), max(last, index)
-
-    def bounds(self) -> list[Fingerprint]:
-        return [Fingerprint(i, term, None) for term, span in self._spans.items() for i in span]
-
-    def allow(self, entry: Entry) -> bool:
-        return not any(map(Fingerprint(entry.index, entry.term, None).contradicts, self.bounds()))
+def conflict(one: History, other: History, evidence: Evidence) -> str:
+    """Returns what shows that two groups are different histories; empty: that can't be told. Raises OSError."""
+    pairs = (pair for pair in product(one.copies, other.copies) if pair[0] is not pair[1])
+    found = chain(
+        starmap(conflict_of_logs, pairs), starmap(evidence.conflict, [(one.tip, other.tip)])
+    )
+    return next(filter(None, found), "")
 
 
 class History:
@@ -80,12 +51,14 @@ class History:
 
     def __init__(self, copies: Sequence[Remains]) -> None:
         self.copies = sorted(copies, key=lambda each: each.position, reverse=True)
+        self.tip = max(copies, key=lambda each: each.last_committed.index)
+        """The copy whose committed entries go furthest."""
         self.folders = [each for each in self.copies if not each.is_backup]
         self.snapshots = [each for copy in self.copies for each in copy.snapshots]
         self.time_ms = max(each.time_ms for each in copies)
         self.entries: dict[int, Entry] = {}
         """All committed ones, and those others that no later leader is known to have replaced."""
-        terms = _Terms(copies)
+        terms = Terms(copies)
         for doubtful, copy in product((False, True), self.copies):
             for index, entry in copy.entries.items():
                 if (index in copy.doubtful) != doubtful:
@@ -96,6 +69,12 @@ class History:
                         self.entries[index] = entry
                 elif not doubtful:
                     break
+
+    @property
+    def paths(self) -> str:
+        """Those of its copies, as arguments of a command."""
+        ordered = sorted(self.copies, key=lambda each: (each.is_backup, each.path))
+        return shlex.join(str(each.path) for each in ordered)
 
     @property
     def member_set(self) -> MemberSet | None:

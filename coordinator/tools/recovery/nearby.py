@@ -9,14 +9,16 @@ from pathlib import Path
 
 from coordinator.consensus.recovery import IDENTITY
 from coordinator.errors import CoordinatorError
+from coordinator.tools.recovery.differences import only_in
+from coordinator.tools.recovery.evidence import Evidence, conflict_of_logs, of_different_clusters
 from coordinator.tools.recovery.histories import History, conflict, histories
 from coordinator.tools.recovery.remains import Remains
 from coordinator.tools.recovery.salvage import best_state
 from coordinator_client._shared.diagnosis.recovery import compare_copies
 
 
-def newest_backup(copy: Remains, backup_dir: str) -> list[Remains]:
-    """Returns the intact scheduled backup that goes furthest in the history of a copy, if there is one."""
+def newest_backups(copy: Remains, backup_dir: str) -> list[Remains]:
+    """Returns the scheduled backup that goes furthest in a copy's cluster, and the one that does in its history."""
     by_cluster: dict[str, list[tuple[int, Path]]] = {}
     with contextlib.suppress(OSError):
         files = Path(backup_dir).glob("*-*-r*.snapshot") if backup_dir else ()
@@ -26,13 +28,18 @@ def newest_backup(copy: Remains, backup_dir: str) -> list[Remains]:
             if revision[1:].isdecimal():
                 by_cluster.setdefault(cluster, []).append((int(revision[1:]), file))
     paths = [file for group in by_cluster.values() for _, file in sorted(group, reverse=True)]
-    return next(([each] for each in _related(copy, paths)), [])
+    found: list[Remains] = []
+    for backup in _related(copy, paths):
+        if not conflict_of_logs(copy, backup):
+            return [*found, backup]
+        found = found or [backup]
+    return found
 
 
 def _related(copy: Remains, paths: list[Path]) -> Iterator[Remains]:
     for path in paths:
         with contextlib.suppress(OSError, CoordinatorError):
-            if not conflict(copy, other := Remains(path)):
+            if not of_different_clusters(copy, other := Remains(path)):
                 yield other
 
 
@@ -40,21 +47,43 @@ def newer_data(source: Path, data_dir: Path, backup_dir: str) -> str:
     """Returns which writes a new cluster from `source` would lack, of those in and beside `data_dir`; empty: none."""
     # The command itself reports what is wrong with its source.
     with contextlib.suppress(OSError, CoordinatorError):
-        own = Remains(source)
-        folders = sorted(each.parent for each in data_dir.absolute().parent.glob(f"*/{IDENTITY}"))
-        others = [*_related(own, folders), *newest_backup(own, backup_dir)]
-        if newer := [each for each in others if each.position > own.position]:
-            history = histories([own, *newer])[0]
-            kept = best_state(History([own])).machine.revision
-            best = best_state(history)
-            # After a gap, revisions say nothing.
-            if best.machine.revision > kept or best.losses:
-                # A folder that is converted belongs to the new cluster afterwards.
-                left = (each for each in history.copies if each.is_backup or each is not own)
-                paths = shlex.join(str(each.path) for each in left)
-                return (
-                    f"{source} ends at entry {own.position[1]}, revision {kept}, but {history.copies[0].path} has "
-                    f"newer writes, up to entry {best.index}, which the new cluster will lack. To keep them, "
-                    f"{compare_copies(paths)}"
-                )
+        own, data_dir = Remains(source), data_dir.absolute()
+        identities = {*data_dir.parent.glob(f"*/{IDENTITY}"), *data_dir.glob(f"*/{IDENTITY}")}
+        folders = sorted({each.parent for each in identities} - {source.absolute()})
+        others = [*_related(own, folders), *newest_backups(own, backup_dir)]
+        evidence = Evidence()
+        warnings = (
+            _newer_writes(own, each) if own in each.copies else _other_history(own, each, evidence)
+            for each in histories([own, *others], evidence)
+        )
+        return ". ".join(filter(None, warnings))
     return ""
+
+
+def _other_history(own: Remains, history: History, evidence: Evidence) -> str:
+    alone = History([own])
+    later = history.copies[0].position > own.position or history.time_ms > own.time_ms
+    if not later and not conflict(alone, history, evidence):
+        return ""
+    lacking = only_in(best_state(history).machine, best_state(alone).machine)
+    return lacking and (
+        f"{own.path} may be of another history than {history.tip.path}, so the new cluster will lack {lacking}. To "
+        f"keep that, {compare_copies(history.paths)}"
+    )
+
+
+def _newer_writes(own: Remains, history: History) -> str:
+    newer = [each for each in history.copies if each.position > own.position]
+    if not newer:
+        return ""
+    kept = best_state(History([own])).machine.revision
+    best = best_state(History([own, *newer]))
+    # After a gap, revisions say nothing.
+    if best.machine.revision <= kept and not best.losses:
+        return ""
+    # A folder that is converted belongs to the new cluster afterwards.
+    paths = shlex.join(str(each.path) for each in (*newer, *[own] * own.is_backup))
+    return (
+        f"{own.path} ends at entry {own.position[1]}, revision {kept}, but {newer[0].path} has newer writes, up to "
+        f"entry {best.index}, which the new cluster will lack. To keep them, {compare_copies(paths)}"
+    )

@@ -12,6 +12,9 @@ import msgspec
 
 from coordinator.certificates.revoked_by_cluster import FILE as REVOKED_FILE
 from coordinator.consensus.member_set import Member, MemberSet
+from coordinator.state.model import VERSION
+from coordinator.tools.recovery.differences import only_in
+from coordinator.tools.recovery.evidence import Evidence
 from coordinator.tools.recovery.histories import History, conflict, histories
 from coordinator.tools.recovery.remains import Remains
 from coordinator.tools.recovery.salvage import Salvaged, best_state, moment
@@ -35,22 +38,22 @@ def plan(copies: Sequence[Remains]) -> Plan:
     nothing = Plan(losses=["everything: nothing can be read there, so look for a backup"])
     if not copies:
         return nothing
-    history, *others = histories(copies)
+    history, *others = groups = histories(copies, evidence := Evidence())
+    reasons = [conflict(each, history, evidence) for each in others]
     notes = [
-        next(
-            filter(
-                None, itertools.starmap(conflict, itertools.product(each.copies, history.copies))
-            )
-        )
-        for each in others
+        reason
+        or f"Nothing that is stored in {each.tip.path} and {history.tip.path} shows whether they have one history"
+        for each, reason in zip(others, reasons, strict=True)
     ]
-    if others and (not history.folders or any(each.folders for each in others)):
+    if any(
+        each.folders or not evidence.was_restored_from(history.tip, each.tip) for each in others
+    ):
         notes.append("Choose one history, and keep the nodes of the others stopped")
-        return Plan(notes=notes, choices=[_choice(each) for each in (history, *others)])
+        return Plan(notes=notes, choices=list(_choices(groups, evidence)))
     best = best_state(history)
     if best.index == 1:
         return msgspec.structs.replace(nothing, notes=notes)
-    notes += (f"The steps leave out {_paths(each)}" for each in others)
+    notes += (f"The steps leave out {each.paths}, from before a restore" for each in others)
     if unseen := history.unseen():
         notes.append(
             f"No data of {', '.join(unseen)} was read, so writes that are only there will be lost. If such a folder "
@@ -60,6 +63,7 @@ def plan(copies: Sequence[Remains]) -> Plan:
         notes.append(
             "The folders have lost their cluster's id: check that the backups are not of an earlier cluster"
         )
+    notes += _unfinished(history, best)
     if steps := list(_restart(history, best)):
         notes.append(
             "If the cluster has run on since all these copies were made, as with volume snapshots, salvage and "
@@ -71,11 +75,65 @@ def plan(copies: Sequence[Remains]) -> Plan:
     return Plan([_reach(each, best) for each in history.copies], notes, best.losses, steps)
 
 
-def _choice(history: History) -> str:
-    return (
-        f"For the history up to entry {history.copies[0].position[1]}{moment('last written', history.time_ms)}, run "
-        f"`coordinator inspect --plan {_paths(history)}`"
-    )
+def _choices(groups: list[History], evidence: Evidence) -> Iterator[str]:
+    """Yields one choice for each history, and one for each set of them that may be a single history."""
+    latest = best_state(groups[0]).machine
+    for history in groups:
+        # The latest history is compared with all, so that only two states are in memory.
+        if history is groups[0]:
+            found = [(each, only_in(latest, best_state(each).machine)) for each in groups[1:]]
+        else:
+            found = [(groups[0], only_in(best_state(history).machine, latest))]
+        has = "; ".join(f"{what or 'nothing'} that {each.tip.path} lacks" for each, what in found)
+        yield (
+            f"The history of {history.tip.path} goes up to entry {history.copies[0].position[1]}"
+            f"{moment('last written', history.time_ms)}. It has {has}. To keep this history, run "
+            f"`coordinator inspect --plan {history.paths}`"
+        )
+    joinable: list[list[History]] = []
+    for history in groups:
+        for found_set in joinable:
+            if not any(conflict(history, each, evidence) for each in found_set):
+                found_set.append(history)
+                break
+        else:
+            joinable.append([history])
+    for found_set in joinable:
+        joined = History([*{copy for each in found_set for copy in each.copies}])
+        # Nothing is gained if one history has a snapshot that replaces all the others.
+        if joined.folders and not any(_reaches_alone(each, joined) for each in found_set):
+            file = _unused("salvaged", ".snapshot")
+            yield (
+                "If no member was ever started from an old copy of its folder, these copies fill each other's gaps: "
+                f"run `coordinator salvage {joined.paths} --output {file}`, and then "
+                f"`coordinator inspect --plan {file}`"
+            )
+
+
+def _reaches_alone(history: History, joined: History) -> bool:
+    if len(history.copies) == len(joined.copies):
+        return True
+    best = best_state(history)
+    return not best.losses and best.position >= joined.copies[0].position
+
+
+def _unfinished(history: History, best: Salvaged) -> Iterator[str]:
+    """Yields what to mind if the cluster failed during an upgrade or a change of its members."""
+    if 0 < best.machine.version < VERSION:
+        yield (
+            f"The data has format {best.machine.version}, so some members may run an earlier version. Install this "
+            "version on all machines before the first step: the cluster may switch to a format that only it reads"
+        )
+    members = history.member_set
+    for member in members.members if members else ():
+        if not member.voter:
+            yield (
+                f"{member.name} is a learner, and stays one. If it was about to become a voter, as in a replacement, "
+                f"run `coordctl member promote {member.name} --wait` after the last step"
+            )
+    for id, folder in history.folders_by_member().items():
+        if members and id in members.removed:
+            yield f"{folder.path} belongs to a member that was removed: start no node from it"
 
 
 def _reach(copy: Remains, best: Salvaged) -> str:
@@ -128,7 +186,7 @@ def _restart(history: History, best: Salvaged) -> Iterator[str]:
         yield _start(rest)
     for member in members.members:
         if member not in usable:
-            yield _join(member, "replace", member.name)
+            yield from _join(history, member, "replace", member.name)
 
 
 def _rebuild(history: History, best: Salvaged) -> Iterator[str]:
@@ -144,7 +202,7 @@ def _rebuild(history: History, best: Salvaged) -> Iterator[str]:
         file = history.copies[0].path
         if history.folders:
             file = _unused("salvaged", ".snapshot")
-            yield f"Run `coordinator salvage {_paths(history)} --output {file}`"
+            yield f"Run `coordinator salvage {history.paths} --output {file}`"
         first = {each: folder.path for each, folder in voters.items()}
         first = first or {each: _unused(f"{each.name}-data") for each in everyone if each.voter}
         if not first:
@@ -154,19 +212,25 @@ def _rebuild(history: History, best: Salvaged) -> Iterator[str]:
     yield _start(first)
     for member in everyone:
         if member not in first:
-            yield _join(member, "add", member.name, member.address)
+            yield from _join(history, member, "add", member.name, member.address)
 
 
 def _restore(file: Path, folders: dict[Member, Path]) -> Iterator[str]:
     cluster = ",".join(f"{each.name}={each.address}" for each in folders)
     for member, folder in folders.items():
-        aside = _unused(f"{folder}.before")
         if folder.exists():
-            yield _run("mv", folder, aside)
+            yield from _move_aside(folder)
         node = "--name", member.name, "--data-dir", folder
         yield _run("coordinator", "restore", file, *node, "--cluster", cluster)
-        if (folder / REVOKED_FILE).exists():
-            yield _run("cp", "-p", aside / REVOKED_FILE, folder)
+
+
+def _move_aside(folder: Path) -> Iterator[str]:
+    """Yields the steps that empty a data folder. The folder itself stays, because a mount point can't be renamed."""
+    aside = _unused(str(folder / "before"))
+    yield _run("mkdir", aside)
+    # The revoked certificates and the hidden record of --force-new-cluster apply to the new data too.
+    files = "-maxdepth", "1", "-type", "f", "!", "-name", REVOKED_FILE, "!", "-name", ".*"
+    yield _run("find", "-H", folder, *files, "-exec", "mv", "{}", aside, ";")
 
 
 def _present(history: History, members: MemberSet) -> dict[Member, Remains]:
@@ -178,20 +242,26 @@ def _start(folders: dict[Member, Path]) -> str:
     return "Start " + ", ".join(f"{each.name} from {path}" for each, path in folders.items())
 
 
-def _join(member: Member, *change: str) -> str:
-    return (
-        f"{_run('coordctl', 'member', *change)}, move the data folder of {member.name} aside, and start it with "
-        f"the client addresses of the running nodes in --join{', and with --rejoin' if member.voter else ''}"
+def _join(history: History, member: Member, *change: str) -> Iterator[str]:
+    """Yields the steps with which a member's machine joins as a new member."""
+    folders = history.folders_by_member()
+    # In the middle of a replacement, the machine may still have the folder of the member that was removed.
+    namesakes = (
+        each for each in folders.values() if each.identity and each.identity.name == member.name
+    )
+    where = "with an empty data folder"
+    if folder := folders.get(member.id) or next(namesakes, None):
+        yield from _move_aside(folder.path)
+        where = f"from {folder.path}"
+    how = ", and with --rejoin" if member.voter else ", without the settings cluster and rejoin"
+    yield (
+        f"{_run('coordctl', 'member', *change)}, and start {member.name} {where}, with the client addresses of the "
+        f"running nodes in --join{how}"
     )
 
 
 def _run(*words: str | Path) -> str:
     return f"Run `{shlex.join(map(str, words))}`"
-
-
-def _paths(history: History) -> str:
-    ordered = sorted(history.copies, key=lambda each: (each.is_backup, each.path))
-    return shlex.join(str(each.path) for each in ordered)
 
 
 def _unused(stem: str, suffix: str = "") -> Path:

@@ -18,17 +18,18 @@ from coordinator.consensus.folder import LOCK, Identity, is_alone, read_identity
 from coordinator.consensus.folder_ids import read_folder_ids
 from coordinator.consensus.journal import Entry
 from coordinator.consensus.journal_end import END, LOST, EndFile
-from coordinator.consensus.landmarks import Fingerprint, Landmarks
+from coordinator.consensus.landmarks import Fingerprint, Landmarks, fingerprint
 from coordinator.consensus.member_set import MemberSet, read_members
 from coordinator.consensus.recovery import check_not_forked
 from coordinator.consensus.segments import PREFIX, SegmentReader
 from coordinator.consensus.snapshots import Snapshot, SnapshotStore, index_in_name
 from coordinator.errors import DamageError, FatalError, NewerFormat
 from coordinator.state import commands
+from coordinator.state.machine import StateMachine
 from coordinator.state.model import Head
 from coordinator.state.new_cluster import split_head
 from coordinator.tools.recovery.read_only_disk import ReadOnlyDisk
-from coordinator.tools.recovery.stored_state import open_snapshot, recover
+from coordinator.tools.recovery.stored_state import load_state, open_snapshot, recover
 
 
 @dataclass(frozen=True)
@@ -84,6 +85,15 @@ def newest_members(snapshots: list[FoundSnapshot], entries: dict[int, Entry]) ->
     return found[max(found)] if found else None
 
 
+def newest_state(snapshots: list[FoundSnapshot]) -> tuple[FoundSnapshot | None, StateMachine]:
+    """Returns the newest snapshot that can be loaded, and its state; else None and an empty state. Raises OSError."""
+    for each in sorted(snapshots, key=lambda each: each.index, reverse=True):
+        if each.intact is not None:
+            with unless_damaged():
+                return each, load_state(each.store.slices(each.intact))
+    return None, StateMachine()
+
+
 def decoded(entry: Entry) -> tuple[int, list[commands.DecodedProposal]]:
     """Returns the time of an entry in milliseconds (0: none), and its proposals."""
     if entry.content[:1] in journal.APPLICATION_KINDS:
@@ -118,6 +128,9 @@ class Remains:
         else:
             self._disk = ReadOnlyDisk(LocalDisk(path))
             self._read_folder()
+        for each in self.snapshots:
+            for mark in each.store.landmarks(each.intact) if each.intact else ():
+                self.landmarks.setdefault(mark.index, mark)
 
     def has_committed(self, index: int) -> bool:
         return index <= self.commit_index and index not in self.doubtful
@@ -127,6 +140,33 @@ class Remains:
         # A backup that was salvaged from a damaged snapshot has no term.
         yield from ((s.intact.term, s.index) for s in self.snapshots if s.intact and s.intact.term)
         yield from ((e.term, i) for i, e in self.entries.items() if self.has_committed(i))
+        yield from ((mark.term, index) for index, mark in self.landmarks.items())
+
+    @cached_property
+    def last_committed(self) -> Fingerprint:
+        """The last committed entry that can be read and is no no-op, or a later snapshot; its index is 0 if none is."""
+        found = [Fingerprint(s.index, s.intact.term, None) for s in self.snapshots if s.intact]
+        for index, entry in reversed(self.entries.items()):
+            if self.has_committed(index) and entry.content != journal.NO_OP:
+                found.append(fingerprint(index, entry.term, entry.content))
+                break
+        return max(found, key=lambda each: each.index, default=Fingerprint(0, 0, None))
+
+    def fingerprint(self, index: int) -> Fingerprint | None:
+        """Returns that of an entry, if it is in the journal or is a landmark."""
+        if (entry := self.entries.get(index)) is None:
+            return self.landmarks.get(index)
+        return fingerprint(index, entry.term, entry.content)
+
+    def committed_state(self) -> tuple[int, StateMachine]:
+        """Returns the index up to which this copy alone has all committed entries, and that state. Raises OSError."""
+        base, machine = newest_state(self.snapshots)
+        index = 1 if base is None else base.index
+        while index + 1 in self.entries and self.has_committed(index + 1):
+            index += 1
+            if (content := self.entries[index].content)[:1] in journal.APPLICATION_KINDS:
+                machine.apply(content[1:])
+        return index, machine
 
     @property
     def position(self) -> tuple[int, int]:
@@ -217,13 +257,17 @@ class Remains:
         self.end = max((each.position for each in (end, lost) if each), default=(0, 0))
         if end is not None and end.frame == frame:
             self.commit_index = max(self.commit_index, end.commit_index)
+        self.snapshots = list(map(self._snapshot, SnapshotStore(disk).names()))
+        owner, members = self.identity, self.member_set
+        if owner and members and is_alone(owner.member_id, members, self.met):
+            # An entry on the disk of the only voter is committed, whether or not the journal has noted that.
+            self.commit_index = max([self.commit_index, *self.entries])
         marks = Landmarks()
         marks.load(disk, self.folder_id)
         for index, entry in self.entries.items():
             if self.has_committed(index):
                 marks.note(index, entry.term, entry.content)
         self.landmarks = {each.index: each for each in marks}
-        self.snapshots = list(map(self._snapshot, SnapshotStore(disk).names()))
 
     def _snapshot(self, name: str) -> FoundSnapshot:
         store, intact = SnapshotStore(self._disk), None

@@ -20,14 +20,15 @@ from coordinator.errors import ConfigError, DamageError
 from coordinator.state import commands
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Failure
+from coordinator.tools.recovery.differences import only_in
+from coordinator.tools.recovery.evidence import Evidence
 from coordinator.tools.recovery.fragments import Fragment
-from coordinator.tools.recovery.histories import History, conflict
+from coordinator.tools.recovery.histories import History, conflict, histories
 from coordinator.tools.recovery.remains import (
-    FoundSnapshot,
     Remains,
     decoded,
     in_use,
-    unless_damaged,
+    newest_state,
 )
 from coordinator.tools.recovery.stored_state import load_state
 
@@ -62,12 +63,19 @@ def salvage(sources: Sequence[Path], output: Path, *, stop_at_gap: bool = False)
     if os.path.lexists(output):
         raise ConfigError(f"{output} exists: name a new file")
     try:
-        history = _one_history([_read(path) for path in sources])
+        copies = [_read(path) for path in sources]
+        groups, history = _without_conflict(copies), History(copies)
         found = best_state(history, stop_at_gap=stop_at_gap)
         if found.index == 1:
             raise DamageError("nothing can be read there: restore a backup")
+        for group in groups:
+            if group.tip is not history.tip:
+                lacking = only_in(best_state(group).machine, found.machine)
+                found.losses += [
+                    f"if {group.tip.path} is of another history than {history.tip.path}, which can't be told: {lacking}"
+                ] * bool(lacking)
         member_set = history.member_set or member_set_of((Peer(1, "unknown", "unknown:0"),))
-        _write(found, member_set, output)
+        _write(found, history, member_set, output)
     except OSError as error:
         raise ConfigError(f"can't salvage: {error}") from error
     return found
@@ -75,7 +83,10 @@ def salvage(sources: Sequence[Path], output: Path, *, stop_at_gap: bool = False)
 
 def best_state(history: History, *, stop_at_gap: bool = False) -> Salvaged:
     """Returns the state with all that can be read; its index is 1 if that is nothing. Raises OSError."""
-    found = _begin(history.snapshots)
+    base, machine = newest_state(history.snapshots)
+    found = Salvaged(machine)
+    if base is not None and base.intact is not None:
+        found = Salvaged(machine, base.path, base.index, base.intact.term)
     last = max([found.index, *history.entries])
     joined = not stop_at_gap and _join_fragments(found, history)
     _replay(found, history, last, stop_at_gap=stop_at_gap, trusted=joined)
@@ -103,23 +114,15 @@ def _read(path: Path) -> Remains:
     return Remains(path)
 
 
-def _one_history(copies: list[Remains]) -> History:
+def _without_conflict(copies: list[Remains]) -> list[History]:
+    """Returns the groups of copies; there are several if it can't be told whether they are one history."""
     if all(each.is_backup for each in copies):
         raise ConfigError("name at least one data folder")
-    for one, other in combinations(copies, 2):
-        if reason := conflict(one, other):
+    groups = histories(copies, evidence := Evidence())
+    for one, other in combinations(groups, 2):
+        if reason := conflict(one, other, evidence):
             raise ConfigError(f"{reason}: `coordinator inspect` with the same paths groups them")
-    return History(copies)
-
-
-def _begin(snapshots: list[FoundSnapshot]) -> Salvaged:
-    """Returns the newest intact state. Raises NewerFormat."""
-    for each in sorted(snapshots, key=lambda each: each.index, reverse=True):
-        if each.intact is not None:
-            with unless_damaged():
-                machine = load_state(each.store.slices(each.intact))
-                return Salvaged(machine, each.path, each.index, each.intact.term)
-    return Salvaged()
+    return groups
 
 
 def _fragments(history: History, start: int) -> list[Fragment]:
@@ -233,12 +236,18 @@ def moment(word: str, time_ms: int) -> str:
     return ""
 
 
-def _write(found: Salvaged, member_set: MemberSet, output: Path) -> None:
+def _write(found: Salvaged, history: History, member_set: MemberSet, output: Path) -> None:
     """The file gets its name only after it was loaded again."""
     with TemporaryDirectory(dir=output.parent, prefix=".salvage-") as folder:
         store = SnapshotStore(LocalDisk(Path(folder)))
         description = Description(found.index, found.term, member_set)
-        snapshot = store.write(description, found.machine.capture().encode())
+        # A state with a loss is not the one that this log leads to.
+        marks = (
+            []
+            if found.losses
+            else [m for m in history.tip.landmarks.values() if m.index <= found.index]
+        )
+        snapshot = store.write(description, found.machine.capture().encode(), marks)
         load_state(store.slices(snapshot))
         os.rename(Path(folder) / snapshot.name, output)
     LocalDisk(output.parent).sync_folder()

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import shlex
+import subprocess
 
 import pytest
 
@@ -59,8 +61,11 @@ def test_damaged_folders_count_and_revocations_are_carried_over(tmp_path):
     (new / "revoked.json").write_text("{}")
     _, plan = compare([old, new])
     assert f"coordinator salvage {old} {new} " in plan.steps[0]
-    assert plan.steps[1] == f"Run `mv {old} {old}.before`"
-    assert f"Run `cp -p {new}.before/revoked.json {new}`" in plan.steps
+    for step in plan.steps:
+        words = shlex.split(step.partition("`")[2].partition("`")[0])
+        if words[:1] in (["mkdir"], ["find"]):
+            subprocess.run(words, check=True)
+    assert {each.name for each in new.iterdir()} == {"before", "revoked.json"}
 
 
 def test_the_only_voter_is_told_of_its_learner(tmp_path):
@@ -82,7 +87,8 @@ def test_the_operator_chooses_a_branch_of_a_fork(tmp_path):
 def test_a_backup_of_an_earlier_cluster_with_the_same_names_is_not_mixed_in(tmp_path):
     folder = write_folder(tmp_path / "d", contents=entries(2))
     backup = write_backup(tmp_path / "b", [bundle([LeaderElected(TERM, 6)]), *entries(9)])
-    assert f"The steps leave out {backup}" in compare([backup, folder])[1].notes
+    choices = "\n".join(compare([backup, folder])[1].choices)
+    assert f"the values of 7 keys ('/k8', '/k7', '/k6', ...) that {folder} lacks" in choices
     assert "different clusters" in run("salvage", folder, backup, "--output", tmp_path / "o").output
 
 
