@@ -40,7 +40,6 @@ PAGE_KEYS_MIN = 256
 """Size of the first page. Pages grow to PAGE_KEYS_MAX while their values take less than PAGE_SIZE_BYTES."""
 PAGE_KEYS_MAX = 16_384
 PAGE_SIZE_BYTES = 256 * 1024
-"""The prefixes of all keys."""
 KV_COLUMNS = ("key", "value", "revision", "version", "session")
 
 
