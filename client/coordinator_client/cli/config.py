@@ -373,7 +373,9 @@ def _refuse_to_undo(client: Client, document: KeyValue, revision: int, following
         return
     earlier = client.history(document.key, limit=1, before_revision=revision + 1)
     began = next((each.kv.value for each in earlier if not each.deleted), None)
-    if loses_changes(began, document.value, following.encode()):
+    place = place_of(document.key)
+    assert place is not None
+    if loses_changes(place.format, began, document.value, following.encode()):
         for line in show_difference(document.name, document.value, following.encode()):
             click.echo(visible(line), err=True)
         raise errors.RequestRefused(

@@ -280,7 +280,7 @@ async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) 
             operations.append(Put(key, following.document.encode()))
             if kv is not None and not body.overwrite:
                 now = call.node.state.get(key)
-                await _refuse_to_undo(call, key, now, kv.create_revision, following)
+                await _refuse_to_undo(call, key, place, now, kv.create_revision, following)
                 same.append(unchanged(key, 0 if now is None else now.mod_revision))
         revision = await run_all(call, same, operations)
         if revision is not None:
@@ -295,7 +295,12 @@ async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) 
 
 
 async def _refuse_to_undo(
-    call: HttpCall, key: bytes, now: KeyValue | None, revision: int, following: NextVersion
+    call: HttpCall,
+    key: bytes,
+    place: Place,
+    now: KeyValue | None,
+    revision: int,
+    following: NextVersion,
 ) -> None:
     """Raises RequestError if a next version lacks changes of its document since a revision."""
     if now is not None and now.mod_revision <= revision:
@@ -305,7 +310,7 @@ async def _refuse_to_undo(
         raise error_of(changes)
     began = next((kv.value if kv.version else None for kv, _ in changes), None)
     value = None if now is None else now.value
-    if await run(call, loses_changes, began, value, following.document.encode()):
+    if await run(call, loses_changes, place.format, began, value, following.document.encode()):
         raise RequestError(
             Status.FAILED_PRECONDITION,
             "DOCUMENT_CHANGED",

@@ -6,6 +6,8 @@ import difflib
 from collections.abc import Iterator, Mapping
 
 from coordinator_client._shared.budget import CHARACTERS_PER_STEP, spend
+from coordinator_client._shared.configuration.documents import read_properties
+from coordinator_client._shared.configuration.names import Name
 from coordinator_client._shared.configuration.text import InvalidDocument, decode
 from coordinator_client._shared.sizes import size_text
 
@@ -28,7 +30,7 @@ def show_difference(key: str, before: bytes | None, after: bytes | None) -> Iter
     )
 
 
-def loses_changes(began: bytes | None, now: bytes | None, following: bytes) -> bool:
+def loses_changes(format: str, began: bytes | None, now: bytes | None, following: bytes) -> bool:
     """Returns whether the next version of a document lacks a change that was made since its rollout began.
 
     `began`: the document at that time; None: there was none, or it is no longer known. `now`: None if it is deleted.
@@ -40,7 +42,24 @@ def loses_changes(began: bytes | None, now: bytes | None, following: bytes) -> b
     # Comparing takes up to the square of the number of lines.
     spend((len(began) + len(now) + len(following)) ** 2 // CHARACTERS_PER_STEP**2)
     old = _lines(began)
-    return not set(_edits(old, _lines(now))) <= set(_edits(old, _lines(following)))
+    if set(_edits(old, _lines(now))) <= set(_edits(old, _lines(following))):
+        return False
+    # Two changes in one line, or in adjacent ones, are a single edit of the text.
+    try:
+        first, fixed, wanted = (_values(format, each) for each in (began, now, following))
+    except InvalidDocument:
+        return True
+    changed = [name for name in first | fixed if first.get(name) != fixed.get(name)]
+    return not changed or any(wanted.get(name) != fixed.get(name) for name in changed)
+
+
+def _values(format: str, content: bytes) -> dict[tuple[int, str], str]:
+    """Returns the values of a document as they are written, by part and name. Raises InvalidDocument."""
+    return {
+        (number, name): (isinstance(name, Name) and name.written) or repr(value)
+        for number, part in enumerate(read_properties(format, content))
+        for name, value in part.items()
+    }
 
 
 def _edits(old: list[str], new: list[str]) -> Iterator[tuple[int, int, tuple[str, ...]]]:

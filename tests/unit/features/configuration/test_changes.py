@@ -131,6 +131,28 @@ async def test_the_end_of_a_rollout_undoes_no_later_change(rest: Rest) -> None:
     assert (await change(percent=100))["ended"]
 
 
+@pytest.mark.parametrize(
+    ("began", "fix", "following", "ends"),
+    [
+        ("a: 1", "a: 1\nb: 1", "a: 2\nb: 1", True),
+        ("a: 1\nb: 1", "a: 1", "a: 2", True),
+        ("{a: 1, b: 1}", "{a: 1, b: 2}", "{a: 2, b: 2}", True),
+        ("{a: 1, b: 1}", "{a: 1}", "{a: 2, b: 1}", False),
+        ("{a: 1, b: 1.1}", "{a: 2, b: 1.10}", "{a: 2, b: 1.1}", False),
+        ("a: 1", "a: 2", "a: 3", False),
+        ("a: 1", "a: 1 # at most 1", "a: 2", False),
+    ],
+)
+async def test_a_next_version_may_have_a_fix_beside_its_own_change(
+    rest: Rest, began: str, fix: str, following: str, ends: bool
+) -> None:
+    path, body = "/config/orders/rollout", {"key": KEY, "value": following}
+    await write(rest, KEY, began)
+    await rest.ask("POST", path, body | {"percent": 10})
+    await write(rest, KEY, fix)
+    assert (await rest.ask("POST", path, body | {"percent": 100})).status == (200 if ends else 400)
+
+
 async def test_faults_of_programs(rest: Rest) -> None:
     report = {"instance": "web-1", "profiles": ["prod"], "label": "main", "error": "port: no"}
     await write(rest, f"{faults_of('orders')}1", json.dumps(report))
