@@ -141,6 +141,12 @@ def _path(path: str) -> str:
     return name
 
 
+def _folder(path: str) -> str:
+    if not path:
+        raise InvalidArgument("the path is empty; for all keys, give /")
+    return path.rstrip("/")
+
+
 _SERVICE = services.ROOT + "{name}/"
 _NODES = f"{services.ROOT}{services.NODES}/"
 _OWN_KEYS = Part(READ_WRITE, "/{name}/*")
@@ -186,7 +192,7 @@ CONFIG = Purpose(
     "PATH",
     "Read the keys below this path.",
     _parts(READ, "{name}/*"),
-    lambda path: path.rstrip("/"),
+    _folder,
 )
 LOCKS = Purpose(
     "locks",

@@ -364,7 +364,8 @@ def revoke(name: str, access: str | None, key: str | None, **keys: Any) -> None:
         taken = revoked.to_revoke(held, layout) if revoked.named else named
         if not taken:
             raise errors.NotFound(
-                f"{name} has none of these permissions: revoke them as `coordctl role get` shows them"
+                f"{name} has none of these permissions, or only as parts of wider ones, which stay: revoke them as "
+                "`coordctl role get` shows them"
             )
         for permission in taken:
             client.revoke_permission(name, permission.key, range_end=permission.range_end or None)

@@ -146,7 +146,9 @@ async def change_role(call: HttpCall, query: AccountName, body: RoleChange) -> R
         case UnsetType(), Grant() as grant:
             if changes := await to_revoke(call, role, grant):
                 return RoleChanged(accounts_revision=(await _make(call, changes)).accounts_revision)
-            message = "the role has none of these permissions"
+            message = (
+                "the role has none of these permissions, or only as parts of wider ones, which stay"
+            )
             raise error_of(Failure(Code.PERMISSION_NOT_GRANTED, message))
     raise invalid("the body", "needs exactly one of grant and revoke")
 

@@ -190,6 +190,13 @@ def test_random_grants_by_purpose_never_lower_a_right(team: Team, seed: int) -> 
     assert results[0] == results[1]
 
 
+def test_an_unset_variable_does_not_let_a_role_read_everything(team: Team) -> None:
+    assert "is empty" in team.role("grant", "--config ''", code=2)
+    assert team.role("get") == ""
+    team.role("grant", "--config /")
+    assert team.role("get") == "read / --prefix\n"
+
+
 def test_a_right_is_not_lost_silently(team: Team) -> None:
     team.role("grant", "--settings shop")
     assert "role get" in team.role("revoke", "--config /config/shop", code=3)
