@@ -22,7 +22,7 @@ MUTATIONS = [
     Mutation(
         "deletion-stays-within-the-file",
         "coordinator/gateways/rest/subtrees.py",
-        "if reach != prefix:",
+        "if not all(key.startswith(reach) for key in missing):",
         "if False:",
         "tests/unit/subtrees/test_files.py",
     ),

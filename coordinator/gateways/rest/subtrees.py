@@ -44,7 +44,7 @@ from coordinator_client._shared.configuration.text import InvalidDocument, decod
 from coordinator_client._shared.subtrees.formats import ExportReader, ExportWriter
 from coordinator_client._shared.subtrees.items import Item
 from coordinator_client._shared.subtrees.kinds import TABLE, copy_of
-from coordinator_client._shared.subtrees.reach import Coverage
+from coordinator_client._shared.subtrees.reach import Coverage, in_consul
 
 JSON_LINES, CSV = "application/jsonl", "text/csv"
 
@@ -137,12 +137,6 @@ class Imported(Struct, kw_only=True):
     ) = UNSET
 
 
-def _may_import(node: UserNode, query: ImportQuery) -> None:
-    node.require_some(Access.WRITE, with_prefix(query.prefix or b""))
-    if query.replace and not query.prefix and node.rights.missing(Range(with_prefix(b""))):
-        raise permission_denied("without `prefix`, this would replace the keys of all users")
-
-
 class SubtreeApi:
     """The endpoints. They carry all that belongs to a key, or refuse."""
 
@@ -154,9 +148,18 @@ class SubtreeApi:
             Endpoint("POST", "/restore", self.restore),
             Endpoint("GET", "/export", self.export, media_types=formats),
             Endpoint(
-                "POST", "/import", self.import_keys, authorise=_may_import, media_types=formats
+                "POST", "/import", self.import_keys, authorise=self._may_import, media_types=formats
             ),
         )
+
+    def _may_import(self, node: UserNode, query: ImportQuery) -> None:
+        """Only the body shows whether the prefix is one of Consul's, so rights for either meaning pass."""
+        prefix = query.prefix or b""
+        placed = with_prefix(in_consul(prefix, self._store.consul_prefix))
+        if not node.rights.within(Access.WRITE, placed):
+            node.require_some(Access.WRITE, with_prefix(prefix))
+        if query.replace and not prefix and node.rights.missing(Range(with_prefix(b""))):
+            raise permission_denied("without `prefix`, this would replace the keys of all users")
 
     async def _plan(self, node: UserNode, changes: Sequence[Change], mode: Mode = _BLIND) -> Plan:
         plan = Plan(self._store, node, mode)
@@ -302,8 +305,10 @@ class SubtreeApi:
         It also reads the output of `consul kv export` and `etcdctl get -w json`. If root restores definitions that act
         for other users, each of these owners adds a revision.
         """
-        node, selector = call.node, with_prefix(query.prefix or b"")
-        items = await _parse(node, body, query, self._store.consul_prefix)
+        node = call.node
+        items, prefix, reach = await _parse(node, body, query, self._store.consul_prefix)
+        selector = with_prefix(prefix)
+        node.require_some(Access.WRITE, selector)
         left_out = {item.key for item in items if copy_of(item) is None}
         items = list(filter(None, map(copy_of, items)))
         keys = [item.key for item in items if not item.is_folder]
@@ -312,6 +317,11 @@ class SubtreeApi:
             revision, imported = node.state.revision, left_out.union(keys)
             present = read_all(node, selector) if query.replace else ()
             missing = [kv.key for kv in present if kv.key not in imported and self._is_pruned(kv)]
+            if not all(key.startswith(reach) for key in missing):
+                # A reply has no warnings. So where `coordctl` would spare keys and warn, this refuses.
+                raise invalid(
+                    "the file", f"covers only {_shown(reach)}, so delete only within that"
+                )
             plan = await self._plan(node, [Change(item) for item in items])
             if query.replace:
                 plan.compares.append(nothing_new(selector, revision))
@@ -329,14 +339,23 @@ class SubtreeApi:
 
 async def _parse(
     node: Node, content: bytes, query: ImportQuery, consul_prefix: bytes
-) -> list[Item]:
-    """Returns the items of an export, in order. Raises RequestError."""
+) -> tuple[list[Item], bytes, bytes]:
+    """Returns the items of an export in order, the prefix, and its part in which keys may be deleted.
+
+    Raises RequestError.
+    """
     prefix = query.prefix or b""
+
+    def begin_consul() -> bytes:
+        nonlocal prefix
+        prefix = prefix and in_consul(prefix, consul_prefix)
+        return consul_prefix
+
     items, pace = dict[tuple[bytes, bool], Item](), Pace(node.user)
     try:
         if not (text := decode(content)).strip():
             raise invalid("the body", "is empty")
-        reader = ExportReader(io.StringIO(text), lambda: consul_prefix)
+        reader = ExportReader(io.StringIO(text), begin_consul)
         for item in reader.items():
             if pace.due:
                 await pace.pause()
@@ -355,21 +374,19 @@ async def _parse(
     except InvalidDocument as error:
         field, _, reason = str(error).partition(": ")
         raise invalid(field, reason) from None
-    if query.replace:
-        _check_reach(reader.coverage, prefix)
+    reach = _reach(reader.coverage, prefix) if query.replace else prefix
     if (count := max(reader.keys, len(items) - reader.keys)) > node.limits.import_keys_max:
         raise too_large("the number of keys", count, node.limits.import_keys_max)
-    return [items[place] for place in sorted(items)]
+    return [items[place] for place in sorted(items)], prefix, reach
 
 
-def _check_reach(coverage: Coverage, prefix: bytes) -> None:
-    """A reply has no warnings. So where `coordctl` would delete less than it was asked to, this refuses."""
+def _reach(coverage: Coverage, prefix: bytes) -> bytes:
+    """Returns the part of a prefix that a file may replace. Raises RequestError if there is none."""
     if (reach := coverage.reach(prefix)) is None:
         raise invalid("the file", "has no keys, and does not show what was exported")
-    if reach != prefix:
-        raise invalid("the file", f"covers only {_shown(reach)}, so delete only within that")
     if coverage.common is not None and not coverage.copies_keys:
         raise invalid("the file", "has only keys that are left out, so it replaces none")
+    return reach
 
 
 def _shown(key: bytes) -> str:

@@ -104,6 +104,10 @@ def test_nothing_is_dropped_silently():
             read(text)
 
 
+def test_the_columns_of_a_table_may_have_any_order():
+    assert read("details,value,key\n,1,/a\n")[0] == [Item(b"/a", b"1")]
+
+
 def test_a_cut_is_noticed_except_between_the_rows_of_a_table():
     items = [Item(b"/a", b'one\n"two"'), Item(b"/b", b"three")]
     detailed = [*items, Item(b"/c/", None, Details(sequence=1))]
@@ -195,3 +199,22 @@ async def test_http_deletes_only_within_what_the_file_covers(here):
     await here.http("/import?replace=1", b'{"total":0}', status=400)
     reply = json.loads(await here.http("/import?replace=1&prefix=/shop/", ETCD.encode()))
     assert reply["deleted"] == 1 and here.state.get(b"/shop/old") is None
+
+
+async def test_http_takes_a_wider_prefix_if_that_deletes_no_more(here):
+    await here.put("/shop/k")
+    earlier = (await here.http("/export")).replace(b',"prefix":""', b"")
+    await here.put("/shop/new")
+    await here.http("/import?replace=1", earlier)
+    assert [*here.keys()] == ["/shop/k"]
+
+
+async def test_http_takes_the_prefix_of_a_file_of_consul_as_coordctl_does(here):
+    await here.put("/consul/shop/old", "/consul/till/k", "shop/k")
+    await here.add_user("ann", "/consul/shop/")
+    file = b'[{"key": "shop/db"}]'
+    await here.http("/import?prefix=till/", b'[{"key": "till/k"}]', user="ann", status=403)
+    await here.http("/import?prefix=shop/", {"key": "shop/k", "value": ""}, user="ann", status=403)
+    await here.http("/import?prefix=shop/&replace=1", b'{"total": 0}', user="ann", status=403)
+    await here.http("/import?prefix=shop/&replace=1", file, user="ann")
+    assert [*here.keys()] == ["/consul/shop/db", "/consul/till/k", "shop/k"]

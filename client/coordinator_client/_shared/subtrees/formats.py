@@ -25,7 +25,7 @@ _FORMULA = re.compile(r"'*[=+\-@\t\r]")
 _FRAGILE = re.compile("[\r\0]")
 """What does not survive in a text file whose line ends may be converted."""
 _SEPARATOR = re.compile(r"\s*sep=.\n", re.IGNORECASE)
-_HEADER = re.compile(r"""\s*"?(?:key|value)(?:_base64)?"? *([,;\t])""", re.IGNORECASE)
+_HEADER = re.compile(rf"""\s*"?(?:{"|".join(COLUMNS)})"? *([,;\t])""", re.IGNORECASE)
 _CONSUL = re.compile(r"\s*(?:\[\s*(?:[{\]]|$)|null\s*$)")
 _ETCD = re.compile(r'\s*\{\s*"(?:header|kvs|count)"')
 _TITLE = "CSV must begin with the header `key,value`, so delete any title row above that"

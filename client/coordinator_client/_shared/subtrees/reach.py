@@ -55,6 +55,11 @@ class Coverage:
         return covered
 
 
+def in_consul(name: bytes, consul_prefix: bytes) -> bytes:
+    """Returns the key that a name means beside a file of Consul: without a leading slash, it is one of Consul's."""
+    return name if name.startswith((b"/", consul_prefix)) else consul_prefix + name
+
+
 def common_start(key: bytes, other: bytes) -> bytes:
     """Returns what two keys begin with."""
     while not key.startswith(other):

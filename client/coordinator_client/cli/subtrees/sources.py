@@ -17,7 +17,7 @@ from coordinator_client._shared.purposes import LAYOUT
 from coordinator_client._shared.subtrees.formats import CELL_LENGTH_MAX, ExportReader
 from coordinator_client._shared.subtrees.items import Item, decode_details, encode_details
 from coordinator_client._shared.subtrees.messages import item_of
-from coordinator_client._shared.subtrees.reach import Coverage, common_start
+from coordinator_client._shared.subtrees.reach import Coverage, common_start, in_consul
 from coordinator_client.cli import output
 from coordinator_client.cli.calls import ask
 from coordinator_client.cli.options import warn
@@ -249,9 +249,7 @@ class FileKeys:
 
     def placed(self, selection: Selection) -> Selection:
         """Returns what a user means: beside a file of Consul, a name without a leading slash is one of Consul's."""
-        if selection.key.startswith((b"/", self._consul_prefix)):
-            return selection
-        return Selection(self._consul_prefix + selection.key, selection.prefix)
+        return Selection(in_consul(selection.key, self._consul_prefix), selection.prefix)
 
     def reach(self, *, renamed: bool) -> bytes:
         """Returns the part of the selection for which the file shows which keys belong there."""
