@@ -297,7 +297,7 @@ PACKAGES = {
     "tools.recovery": allow(
         "errors certificates.revoked_by_cluster features.backups.settings server.bootstrap "
         "server.gateways settings consensus state",
-        "click msgspec coordinator_client._shared.diagnosis.recovery coordinator_client._shared.printing",
+        "click msgspec structlog coordinator_client._shared.diagnosis.recovery coordinator_client._shared.printing",
     ),
     "server.logs": allow(
         "settings.core errors",
