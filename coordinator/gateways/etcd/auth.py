@@ -104,9 +104,8 @@ class AuthService:
         return pb.AuthenticateResponse(header=render.header(self._node), token=token)
 
     async def status(self, call: Call, request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
-        """Returns whether authentication is on."""
+        """Returns whether authentication is on. As in etcd 3.7, the caller needs no log-in."""
         await self._read(call)
-        self._node.require_root()
         accounts = self._node.state.accounts
         return pb.AuthStatusResponse(
             header=render.header(self._node),

@@ -239,6 +239,15 @@ async def test_logging_in_with_an_old_token(gated: Gated) -> None:
     assert (await gated.raw(old, method, authenticate, etcd_auth.AuthenticateResponse)).token
 
 
+async def test_etcd_tells_everybody_whether_authentication_is_on(gated: Gated) -> None:
+    method, request = "etcdserverpb.Auth/AuthStatus", etcd_auth.AuthStatusRequest()
+    valid = tokens.issue(gated.node.state.accounts, "ann", 60_000)
+    for metadata in [], [("token", valid)]:
+        assert (await gated.raw(metadata, method, request, etcd_auth.AuthStatusResponse)).enabled
+    with pytest.raises(grpc.RpcError, match="invalid auth token"):
+        await gated.raw([("token", "wrong")], method, request, etcd_auth.AuthStatusResponse)
+
+
 async def test_a_watch_ends_with_the_right_to_read(gated: Gated) -> None:
     stream = gated.stream("ann", "coordinator.v1.Watch/Watch", watch_pb2.WatchResponse)
     for watch_id, key in ((1, b"/a/"), (2, b"/b/"), (3, b"/")):
