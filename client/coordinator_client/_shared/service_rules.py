@@ -132,6 +132,15 @@ def split_check_key(key: bytes) -> tuple[str, str, str] | None:
     return parts[0], parts[2], parts[3]
 
 
+def service_of_foreign_key(key: bytes) -> str | None:
+    """Returns the service below whose prefix a key is, if it is none of the catalog's keys; None for any other key."""
+    if not key.startswith(_ROOT):
+        return None
+    name, slash, _ = key[len(_ROOT) :].decode("latin-1").partition("/")
+    below = slash and SERVICE_PATTERN.fullmatch(name)
+    return name if below and not (split_key(key) or split_check_key(key)) else None
+
+
 def service_fault(value: object) -> str | None:
     """Returns what is wrong with the name of a service."""
     if isinstance(value, str) and "/" in value:

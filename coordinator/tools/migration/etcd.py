@@ -7,6 +7,7 @@ import queue
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import islice
 
 from coordinator.gateways.etcd.pb import kv_pb2, mvcc_pb2
 from coordinator.tools.cluster_identity import SAME
@@ -27,6 +28,7 @@ from coordinator.tools.migration.systems import (
     write_in_groups,
 )
 from coordinator_client._shared.prefixes import prefix_end
+from coordinator_client._shared.service_rules import service_of_foreign_key
 
 OPS_MAX = 100
 """Operations in one transaction; etcd's limit is 128."""
@@ -36,6 +38,8 @@ IDLE_S = 0.1
 REVISIONS_AHEAD_MAX = 1000
 OWN_KEYS = b"/system/"
 """Coordinator's own keys, which an import only deletes if its prefix asks for them."""
+FOREIGN_SERVICES_MAX = 10
+"""Services whose foreign keys are named."""
 NOT_COMPARED = ("create_revision", "mod_revision", "version")
 
 Key = mvcc_pb2.KeyValue
@@ -69,6 +73,18 @@ def _put(kv: Key, old: Key | None) -> Step:
 def _delete(key: bytes, *, expected: bool) -> Step:
     op = kv_pb2.RequestOp(request_delete_range=kv_pb2.DeleteRangeRequest(key=key))
     return Step("key", _label(key), Action.DELETE, op, expected=expected)
+
+
+def _collisions(foreign: dict[str, list[bytes]]) -> Iterator[str]:
+    """Yields notes on keys that are below the prefixes of services, and are none of the catalog's."""
+    for name, keys in islice(foreign.items(), FOREIGN_SERVICES_MAX):
+        more = f" and {len(keys) - 1} more keys are" if keys[1:] else " is"
+        yield (
+            f"{_label(keys[0])}{more} below /services/{name}/, which is reserved: once a service of this name "
+            "registers, programs that read this prefix also get the catalog's JSON. Give them another prefix"
+        )
+    if (unnamed := len(foreign) - FOREIGN_SERVICES_MAX) > 0:
+        yield f"{unnamed} more prefixes below /services/ have such keys"
 
 
 def _size(step: Step) -> int:
@@ -132,12 +148,16 @@ class Stores:
         self._target.revision(*self._bounds)
         self.revision = self._source.revision(*self._bounds)
         survey, leased = Survey(), 0
+        foreign: dict[str, list[bytes]] = {}
         for key, wanted, found in self._pairs():
             step = _delete(key, expected=False) if wanted is None else _put(wanted, found)
             survey.steps.append(step)
             survey.occupied += found is not None
             leased += wanted is not None and bool(wanted.lease)
+            if self._importing and wanted is not None and (name := service_of_foreign_key(key)):
+                foreign.setdefault(name, []).append(key)
             advance(1)
+        survey.notes += _collisions(foreign)
         if self._prefix and all(step.action is Action.DELETE for step in survey.steps):
             survey.lacking["key"] = (
                 f"{self.source} has no keys that begin with {_label(self._prefix)}"

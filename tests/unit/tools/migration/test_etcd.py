@@ -288,3 +288,19 @@ async def test_later_edits_of_copies_stay(stores) -> None:
         stop.set()
         await moving
     assert await keys(other) == {b"changed": (b"own", 0)}
+
+
+async def test_keys_below_the_prefix_of_a_service_are_named(stores) -> None:
+    for key in (
+        "pay/a:1",
+        "pay/b:1",
+        "pay/instances/a",
+        "pay/checks/a/b",
+        "db/settings",
+        "db",
+        "A/a",
+    ):
+        await stores[0].put(f"/services/{key}".encode(), b"{}")
+    for options in {"dry_run": True}, {}:
+        (note,) = (line for line in await copy(stores, **options) if line.startswith("note:"))
+        assert "'/services/pay/a:1' and 1 more keys are below /services/pay/" in note
