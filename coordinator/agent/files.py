@@ -17,6 +17,8 @@ SIZE_BYTES_MAX = 1024 * 1024
 SUFFIXES = (".json", ".hcl")
 LISTS = ("service", "services", "check", "checks", "watches")
 """Names whose blocks are items of a list. Other blocks with one name are merged."""
+INNER_LISTS = (*LISTS, "ports")
+"""The same within such an item: the `ports` of a service are a list, unlike those of the agent."""
 
 
 class Source(NamedTuple):
@@ -107,14 +109,15 @@ def _read_hcl(text: str) -> Any:
         return whole["file"]
 
 
-def _normalised(block: dict[str, Any]) -> dict[str, Any]:
+def _normalised(block: dict[str, Any], lists: Sequence[str] = LISTS) -> dict[str, Any]:
     """HCL makes no difference between a block and a list of blocks."""
     found = {}
     for name, value in block.items():
         items = value if isinstance(value, list) else [value]
         if items and all(isinstance(item, dict) for item in items):
-            blocks = [*map(_normalised, items)]
-            value = blocks if name.lower() in LISTS else merged(blocks)
+            listed = name.lower() in lists
+            blocks = [_normalised(item, INNER_LISTS if listed else LISTS) for item in items]
+            value = blocks if listed else merged(blocks)
         found[name] = value
     return found
 

@@ -133,6 +133,7 @@ class Views:
             tagged_addresses={tag: TaggedAddress(each.address, each.port) for tag, each in tagged},
             meta=given.meta,
             port=given.port,
+            ports=given.named_ports(),
             weights=replies.Weights(passing=weights.passing, warning=weights.warning),
             enable_tag_override=given.enable_tag_override,
             connect=replies.Connect(),

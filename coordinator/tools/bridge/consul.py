@@ -36,6 +36,9 @@ REREAD_S = 30.0
 """An instance is read at least this often: no index tells that the address of its node has changed."""
 STATUSES = ("passing", "warning", "critical")
 
+NO_PORTS = 'unknown field "Ports"'
+"""How Consul before 1.22 refuses named ports, and Coordinator before it had them."""
+
 META_NAME = re.compile(r"(?!consul-)[A-Za-z0-9_-]{1,128}")
 META_VALUE_SIZE_BYTES_MAX = 512
 META_PAIRS_MAX = 64
@@ -66,6 +69,8 @@ class Consul(Registry):
         """Bodies for `catalog/deregister`, by service, address and port."""
         self._mesh: set[str] = set()
         """The services of the mesh that were named."""
+        self._takes_ports = True
+        """False once this side has refused named ports."""
 
     async def identify(self) -> Identity:
         def parse(answer: Answer) -> Identity:
@@ -164,6 +169,9 @@ class Consul(Registry):
         )
         return dict(islice(valid, META_PAIRS_MAX - 1))
 
+    def accepted_fields(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:
+        return fields if self._takes_ports else {**fields, "Ports": []}
+
     async def write(self, copy: Instance) -> None:
         ttl = f"{self._ttl_s}s"
         lease = {"CheckID": copy.id, "Name": "Bridge", "TTL": ttl, "Status": _lease_status(copy)}
@@ -173,10 +181,23 @@ class Consul(Registry):
             failed = {"CheckID": f"{copy.id}:original", "Name": "Health of the original"}
             checks.append(failed | {"TTL": ttl, "Status": "critical"})
         body = {"Name": copy.service, "ID": copy.id, "Meta": copy.metadata, "Checks": checks}
-        path = "agent/service/register?replace-existing-checks=true"
-        await self._servers.ask("PUT", path, {**copy.fields, **body})
+        await self._register({**self.accepted_fields(copy.fields), **body})
         # A check that exists already has kept its status.
         await self.renew(copy)
+
+    async def _register(self, body: Json) -> None:
+        # Consul takes either `Port` or `Ports`.
+        unsent = "Port" if body.get("Ports") else "Ports"
+        path = "agent/service/register?replace-existing-checks=true"
+        try:
+            await self._servers.ask("PUT", path, {n: v for n, v in body.items() if n != unsent})
+        except Refused as error:
+            if unsent == "Ports" or NO_PORTS not in str(error):
+                raise
+            if self._takes_ports:
+                self._takes_ports = False
+                self.say(f"{self.name} has no named ports, so copies get only the default port")
+            await self._register(body | {"Ports": []})
 
     async def renew(self, copy: Instance) -> None:
         body = {"Status": _lease_status(copy)}
@@ -205,6 +226,7 @@ def _instance(entry: Json) -> Instance:
     fields = {
         "Address": service["Address"] or node["Address"],
         "Port": service.get("Port", 0),
+        "Ports": service.get("Ports") or [],
         "Tags": service["Tags"] or [],
         **{n: service[n] for n in ("Weights", "TaggedAddresses") if service.get(n)},
     }

@@ -228,7 +228,8 @@ class Direction:
         pairs = {name: value for name, value in original.metadata.items() if name != BRIDGED}
         accepted = self._target.registry.accepted(pairs)
         metadata = {**accepted, BRIDGED: ",".join([*original.via, self._source.name])}
-        wanted = replace(original, id=id, node="", metadata=metadata)
+        fields = self._target.registry.accepted_fields(original.fields)
+        wanted = replace(original, id=id, node="", metadata=metadata, fields=fields)
         copy = self._copies.get(id)
         if copy is None:
             copy = self._copies[id] = _Copy(str(original), wanted)

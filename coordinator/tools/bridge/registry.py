@@ -111,6 +111,10 @@ class Registry(ABC):
         """Returns the pairs that a copy can have here, besides BRIDGED."""
         return metadata
 
+    def accepted_fields(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Returns the fields that a copy can have here."""
+        return fields
+
     async def sweep(self, copies: Collection[Instance]) -> None:
         """Removes those of these copies that no bridge renews, unless they end by themselves here."""
         return

@@ -32,7 +32,7 @@ RESERVED_CHECKS = (
 """Ids, up to a colon, of checks that the target makes itself. Those of the source get CHECK_PREFIX."""
 SERVICE_FIELDS = (
     *("ID", "Service", "Tags", "Address", "TaggedAddresses"),
-    *("Port", "Meta", "Weights", "EnableTagOverride"),
+    *("Port", "Ports", "Meta", "Weights", "EnableTagOverride"),
 )
 CHECK_FIELDS = ("Name", "Status", "Notes", "ServiceID", "Definition")
 NOT_COMPARED = ("CreateIndex", "ModifyIndex", "Datacenter", "Namespace", "Partition")

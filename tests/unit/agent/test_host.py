@@ -57,6 +57,23 @@ async def test_files_and_registrations_reach_the_catalog(consul, agent):
         assert (members[-1]["Name"], members[-1]["Status"]) == ("db1", 1)
 
 
+async def test_named_ports_reach_the_catalog(consul, agent):
+    ports = [
+        {"Name": "b", "Port": 81, "Default": False},
+        {"Name": "a", "Port": 80, "Default": True},
+    ]
+    agent.write("web", service={"name": "web", "ports": ports, "check": WEB["check"]})
+    agent.write("db", service={"name": "db", "ports": {"name": "a", "port": 80, "default": True}})
+    async with agent.running():
+        await until(shows(consul, PASSING))
+        await agent.put("agent/service/register", {"Name": "api", "Ports": ports})
+        assert (await agent.get("agent/service/db")).json["Ports"] == ports[1:]
+        for name in "web", "api":
+            (entry,) = (await consul.get(f"health/service/{name}")).json
+            for service in entry["Service"], (await agent.get(f"agent/service/{name}")).json:
+                assert (service["Port"], service["Ports"]) == (80, ports)
+
+
 async def test_a_service_that_its_check_removes_is_dead(consul, agent, monkeypatch):
     monkeypatch.setattr(declared_checks, "DEREGISTER_MS_MIN", 1)
     check = WEB["check"] | {"deregister_critical_service_after": "10ms"}

@@ -46,7 +46,12 @@ from coordinator.node.serving.requests import check_request_size, size_of_put
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn, unchanged
 from coordinator.state.model import SYSTEM, Cause
 from coordinator.state.view import with_prefix
-from coordinator_client._shared.service_rules import NOTE_SIZE_MAX, OPERATORS_STATUSES, id_fault
+from coordinator_client._shared.service_rules import (
+    NOTE_SIZE_MAX,
+    OPERATORS_STATUSES,
+    PORTS_MAX,
+    id_fault,
+)
 
 Operation = Put | DeleteRange
 
@@ -276,13 +281,16 @@ class NodeEdit:
         if portable(name) == NODES:
             raise ConsulError(400, f"Invalid service name: {NODES} is reserved")
         secure = service.port and marked_secure(service.meta, service.tags)
+        ports = {each.name: Port(each.port) for each in service.ports}
+        if secure and len(ports) < PORTS_MAX:
+            ports.setdefault(HTTPS, Port(service.port))
         node_address = self._node_for(portable(name))[1] or self._known_address() or service.address
         address = service.address or node_address
         fields = replace(
             self._fields(name, full_id(id, self._name), address, service.port),
             metadata=service.meta,
             tags=service.tags,
-            ports={HTTPS: Port(service.port)} if secure else {},
+            ports=ports,
             weight=None if weights is None else weights.passing,
             zone=word_in(service.meta, "zone"),
             version=word_in(service.meta, "version"),
@@ -296,6 +304,7 @@ class NodeEdit:
                 tag: TaggedAddress(each.address, each.port)
                 for tag, each in service.tagged_addresses.items()
             },
+            ports=service.named_ports(),
             warning_weight=1 if weights is None else weights.warning,
             enable_tag_override=service.enable_tag_override,
         )

@@ -28,6 +28,14 @@ class TaggedAddress(msgspec.Struct, frozen=True, rename="pascal"):
     port: int = 0
 
 
+class NamedPort(msgspec.Struct, frozen=True, rename="pascal"):
+    """One of the `Ports` of a service."""
+
+    name: str
+    port: int
+    default: bool
+
+
 class OwnCheck(msgspec.Struct, frozen=True, omit_defaults=True):
     """What Consul's clients know of a check besides its status."""
 
@@ -53,6 +61,8 @@ class Own(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     address: str = ""
     """Of the service, as it was sent; empty: that of its node."""
     tagged_addresses: dict[str, TaggedAddress] = {}
+    ports: tuple[NamedPort, ...] = ()
+    """As they were sent, with their order and their default."""
     warning_weight: int = 1
     enable_tag_override: bool = False
     checks: dict[str, OwnCheck] = {}

@@ -15,6 +15,7 @@ from coordinator.catalog.health import HOST_CHECK, NOT_REPORTED, has_agent
 from coordinator.catalog.instances import NODES, Instance, InstanceState
 from coordinator.gateways.consul.services.records import (
     NODE_CHECK,
+    NamedPort,
     Own,
     OwnCheck,
     TaggedAddress,
@@ -32,6 +33,8 @@ ALIVE = OwnCheck(NODE_ALIVE, "Serf Health Status")
 ALIVE_STATE = InstanceState("passing", "Agent alive and reachable")
 _LOST_STATE = InstanceState("critical", "Agent not live or unreachable")
 _NO_REASON = "Maintenance mode is enabled for this {}, but no reason was provided. This is a default message."
+_MAIN_PORT = "default"
+"""The name of a main port that has none."""
 _NODE_IDS = uuid.UUID("3f6a2c0e-5b1d-4c57-9a43-7d0c1e8b6f21")
 
 
@@ -68,6 +71,7 @@ class Service(Reply, kw_only=True, omit_defaults=True):
     tagged_addresses: dict[str, TaggedAddress] = {}
     meta: dict[str, str]
     port: int
+    ports: tuple[NamedPort, ...] = ()
     weights: Weights
     enable_tag_override: bool
     connect: Connect
@@ -101,7 +105,7 @@ class ServiceEntry(Reply, kw_only=True):
     checks: list[Check]
 
 
-class ServiceNode(Reply, kw_only=True):
+class ServiceNode(Reply, kw_only=True, omit_defaults=True):
     """An item of `catalog/service`."""
 
     id: str = field(name="ID")
@@ -119,6 +123,7 @@ class ServiceNode(Reply, kw_only=True):
     service_weights: Weights
     service_meta: dict[str, str]
     service_port: int
+    service_ports: tuple[NamedPort, ...] = ()
     service_enable_tag_override: bool
     service_connect: Connect
     create_index: int
@@ -173,6 +178,7 @@ def service_of(instance: Instance, own: Own | None, datacenter: str) -> Service:
         tagged_addresses=_further_ports(instance) if own is None else own.tagged_addresses,
         meta=full_metadata(instance) if own is None else dict(instance.metadata),
         port=instance.port,
+        ports=_named_ports(instance) if own is None else own.ports,
         weights=Weights(passing=passing, warning=warning),
         enable_tag_override=own is not None and own.enable_tag_override,
         connect=Connect(),
@@ -184,6 +190,20 @@ def service_of(instance: Instance, own: Own | None, datacenter: str) -> Service:
 
 def _further_ports(instance: Instance) -> dict[str, TaggedAddress]:
     return {name: TaggedAddress(instance.address, port) for name, port in instance.ports.items()}
+
+
+def _named_ports(instance: Instance) -> tuple[NamedPort, ...]:
+    """Returns the ports of an instance from another interface. Consul's clients expect the main port among them."""
+    if not instance.ports or not instance.port:
+        return ()
+    ports = dict(sorted(instance.ports.items()))
+    main = next((name for name, port in ports.items() if port == instance.port), None)
+    if main is None:
+        main = _MAIN_PORT
+        while main in ports:
+            main += "-port"
+        ports = {main: instance.port} | ports
+    return tuple(NamedPort(name, port, name == main) for name, port in ports.items())
 
 
 def checks_of(instance: Instance, own: Own | None) -> list[Check]:
@@ -297,6 +317,7 @@ def service_node_of(instance: Instance, record: Instance | None, datacenter: str
         service_weights=service.weights,
         service_meta=service.meta,
         service_port=service.port,
+        service_ports=service.ports,
         service_enable_tag_override=service.enable_tag_override,
         service_connect=service.connect,
         create_index=service.create_index,

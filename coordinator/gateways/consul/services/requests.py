@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from msgspec import field
@@ -10,8 +11,8 @@ from coordinator.catalog.instances import pack_address
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.durations import Duration
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator.gateways.consul.services.records import Definition
-from coordinator_client._shared.service_rules import CHECKS_MAX
+from coordinator.gateways.consul.services.records import Definition, NamedPort
+from coordinator_client._shared.service_rules import CHECKS_MAX, PORTS_MAX, label_fault, port_fault
 
 _NONE = Duration(0)
 
@@ -81,6 +82,12 @@ class Address(Document):
     port: int = 0
 
 
+class Port(Document):
+    name: str = ""
+    port: int = 0
+    default: bool = False
+
+
 class Connect(Document):
     native: bool = False
     sidecar_service: Any = None
@@ -90,6 +97,7 @@ class _Service(Document):
     id: str = ""
     address: str = ""
     port: int = 0
+    ports: list[Port] = field(default_factory=list)
     tags: list[str] = field(default_factory=list)
     meta: dict[str, str] = field(default_factory=dict)
     tagged_addresses: dict[str, Address] = field(default_factory=dict)
@@ -107,7 +115,7 @@ class _Service(Document):
             raise ConsulError(501, "SocketPath is not supported: set Address and Port")
 
     def validate(self) -> None:
-        """Raises ConsulError for what Consul refuses, and for the service mesh."""
+        """Raises ConsulError for what Consul refuses, and for the service mesh. Derives `port` from `ports`."""
         connect = self.connect or Connect()
         if self.kind not in ("", "typical") or connect.sidecar_service is not None:
             raise ConsulError(501, "The service mesh (Connect) is not supported")
@@ -117,10 +125,37 @@ class _Service(Document):
             raise ConsulError(400, "Invalid Weights: Passing must be greater than 0")
         if self.weights is not None and not 0 <= self.weights.warning <= 65_535:
             raise ConsulError(400, "Invalid Weights: Warning must be between 0 and 65535")
+        if self.ports:
+            if (fault := next(self._faults_of_ports(), None)) is not None:
+                raise ConsulError(400, f"Invalid Ports: {fault}")
+            self.port = next(each.port for each in self.ports if each.default)
+
+    def _faults_of_ports(self) -> Iterator[str]:
+        if len(self.ports) > PORTS_MAX:
+            yield f"a service may have {PORTS_MAX}"
+        names = set()
+        for each in self.ports:
+            if (fault := label_fault(each.name)) is not None:
+                yield f"the name {fault}"
+            if (fault := port_fault(each.port)) is not None:
+                yield f"{each.name}: {fault}"
+            if each.name in names:
+                yield f'the name "{each.name}" has to be unique'
+            names.add(each.name)
+        defaults = [each.port for each in self.ports if each.default]
+        if len(defaults) != 1:
+            yield "exactly one must be marked as Default"
+        # Consul refuses any `Port` here. But replies have both, and so has what an agent sends to the nodes.
+        elif self.port not in (0, defaults[0]):
+            yield "Port is not the default port: leave it out"
+
+    def named_ports(self) -> tuple[NamedPort, ...]:
+        """Returns `ports` as they are stored and shown."""
+        return tuple(NamedPort(each.name, each.port, each.default) for each in self.ports)
 
 
-class AgentService(_Service, forbid_unknown_fields=True):
-    """The body of `agent/service/register`."""
+class AgentService(_Service, forbid_unknown_fields=True, omit_defaults=True):
+    """The body of `agent/service/register`. An agent stores no unused fields, which older agents would refuse."""
 
     name: str = ""
     check: ServiceCheck | None = None
@@ -163,12 +198,6 @@ def too_many_checks() -> ConsulError:
 
 class CatalogService(_Service):
     service: str = ""
-    ports: list[Any] = field(default_factory=list)
-
-    def refuse_unsupported(self) -> None:
-        super().refuse_unsupported()
-        if self.ports:
-            raise ConsulError(501, "Ports is not supported: register a service for each port")
 
 
 class CatalogCheck(Document):

@@ -27,7 +27,6 @@ async def test_nothing_is_done_for_another_namespace_partition_or_peer(consul):
         ("agent/service/register", {"Name": "a", "Connect": {"Native": True}}, "mesh"),
         ("agent/service/register", {"Name": "a", "Check": GRPC}, "always verifies"),
         ("catalog/register", NODE | {"PeerName": "b"}, "peers"),
-        ("catalog/register", NODE | {"Service": {"Service": "a", "Ports": [{}]}}, "Ports"),
         ("catalog/deregister", {"Node": "a", "Namespace": "shop"}, "namespaces"),
     ],
 )

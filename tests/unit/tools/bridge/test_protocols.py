@@ -18,7 +18,7 @@ from coordinator.tools.cluster_identity import Identity
 from coordinator.tools.marks import BRIDGED
 from tests.eureka.api import instances_in, registration
 from tests.support.ports import NOWHERE
-from tests.support.waiting import until
+from tests.support.waiting import idle, until
 from tests.unit.gateways.consul.conftest import serving
 
 
@@ -86,6 +86,36 @@ async def becomes(ask, expected) -> None:
         return await ask() == expected
 
     await until(holds)
+
+
+@pytest.mark.parametrize("old", [False, True])
+async def test_named_ports_are_copied_if_the_consul_has_them(members, monkeypatch, old) -> None:
+    theirs, ours = members
+    ask, written = Servers.ask, []
+
+    async def as_consul(self, method, path, body=None, *more, **options):
+        if path.startswith("agent/service/register"):
+            assert not {"Port", "Ports"} <= body.keys()
+            if old and "Ports" in body:
+                raise Refused(400, 'Request decode failed: json: unknown field "Ports"')
+            written.append(body)
+        return await ask(self, method, path, body, *more, **options)
+
+    async def copies():
+        return [
+            (e["Service"]["Port"], e["Service"].get("Ports")) for e in await theirs.entries("a")
+        ]
+
+    monkeypatch.setattr(Servers, "ask", as_consul)
+    ports = [{"Name": "a", "Port": 1, "Default": True}, {"Name": "b", "Port": 2, "Default": False}]
+    await ours.register("a", Ports=ports)
+    async with running(Consul, theirs, ours) as said:
+        await becomes(copies, [(1, None if old else ports)])
+        await idle(0.2)
+        assert len(written) <= 1 + old
+        assert any("has no named ports" in line for line in said) == old
+        await ours.register("a")
+        await becomes(copies, [(1, None)])
 
 
 @pytest.mark.ci
