@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 import zlib
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain, groupby, islice
 from typing import Annotated
@@ -68,9 +68,9 @@ class Landmarks:
         while self._marks and self._marks[-1].index >= index:
             self._marks.pop()
 
-    def up_to(self, index: int) -> list[Fingerprint]:
-        """Returns those up to an index, in ascending order."""
-        found = {mark.index: mark for mark in self if mark.index <= index}
+    def up_to(self, index: int, further: Iterable[Fingerprint] = ()) -> list[Fingerprint]:
+        """Returns those up to an index, in ascending order, together with `further` ones of the same log."""
+        found = {mark.index: mark for mark in chain(self, further) if mark.index <= index}
         # After a start, the first entries in the journal are usually not the first of their term.
         terms = groupby(map(found.__getitem__, sorted(found)), key=lambda mark: mark.term)
         return [mark for _, marks in terms for mark in islice(marks, 2)][-LANDMARKS_MAX:]

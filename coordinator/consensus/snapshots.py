@@ -66,6 +66,8 @@ class Snapshot(msgspec.Struct, frozen=True):
     description: Description
     size: int
     """In bytes."""
+    landmarks: tuple[Fingerprint, ...]
+    """Those of the log up to the snapshot. Files of earlier releases have none."""
 
     @property
     def index(self) -> int:
@@ -124,16 +126,6 @@ class SnapshotStore:
         """Yields the slices as they were written. Raises DamageError or OSError."""
         return self._slices(snapshot.name, snapshot.size)
 
-    def landmarks(self, snapshot: Snapshot) -> list[Fingerprint]:
-        """Returns the landmarks of the log up to the snapshot; none in files of earlier releases. Raises OSError."""
-        reader = _FileReader(self._disk, snapshot.name, snapshot.size)
-        magic, size = _SKIPPABLE.unpack(
-            (reader.read(_SKIPPABLE.size) or b"").ljust(_SKIPPABLE.size)
-        )
-        if magic != _SKIPPABLE_MAGIC or size > _DESCRIPTION_SIZE_BYTES_MAX:
-            return []
-        return decode_landmarks(reader.read(size) or b"")
-
     def unchecked_slices(self, name: str) -> Iterator[bytes]:
         """Like `slices`, for a file that has failed the `check`. Their content may be wrong."""
         if (size := self._disk.size(name)) < HEADER.size + TRAILER.size:
@@ -154,7 +146,7 @@ class SnapshotStore:
         """Yields the content of a file like this one, with changed slices. Raises DamageError or OSError."""
         # The new checksum would hide damage.
         self.check(snapshot.name)
-        encoder = _Encoder(snapshot.description, self.landmarks(snapshot))
+        encoder = _Encoder(snapshot.description, snapshot.landmarks)
         yield encoder.header
         yield from map(encoder.add, change(self.slices(snapshot)))
         yield encoder.end()
@@ -195,7 +187,7 @@ class SnapshotStore:
         except DamageError:
             self._disk.remove(_RECEIVED)
             raise
-        return _put(self._disk, _RECEIVED, received.description, received.size)
+        return _put(self._disk, received)
 
     def _remove_all(self, names: Iterable[str]) -> None:
         removed = False
@@ -225,7 +217,16 @@ class SnapshotStore:
             description = msgspec.msgpack.decode(about, type=Description)
         except (ValueError, RecursionError) as error:
             raise _damage(name, str(error)) from None
-        return Snapshot(name, description, size)
+        return Snapshot(name, description, size, self._landmarks(name, size))
+
+    def _landmarks(self, name: str, file_size: int) -> tuple[Fingerprint, ...]:
+        reader = _FileReader(self._disk, name, file_size)
+        magic, size = _SKIPPABLE.unpack(
+            (reader.read(_SKIPPABLE.size) or b"").ljust(_SKIPPABLE.size)
+        )
+        if magic != _SKIPPABLE_MAGIC or size > _DESCRIPTION_SIZE_BYTES_MAX:
+            return ()
+        return tuple(decode_landmarks(reader.read(size) or b""))
 
 
 class _Encoder:
@@ -260,6 +261,7 @@ class SnapshotWriter:
     ) -> None:
         self._disk = disk
         self._description = description
+        self._landmarks = tuple(landmarks)
         self._encoder = _Encoder(description, landmarks)
         self._pending = bytearray()
         self._size = 0
@@ -276,7 +278,9 @@ class SnapshotWriter:
         self._pending += self._encoder.end()
         self._flush()
         self._disk.sync(_UNFINISHED)
-        return _put(self._disk, _UNFINISHED, self._description, self._size)
+        return _put(
+            self._disk, Snapshot(_UNFINISHED, self._description, self._size, self._landmarks)
+        )
 
     def cancel(self) -> None:
         """Removes the unfinished file."""
@@ -298,9 +302,9 @@ class SnapshotWriter:
             self._disk.sync(_UNFINISHED)
 
 
-def _put(disk: Disk, temporary: str, description: Description, size: int) -> Snapshot:
-    snapshot = Snapshot(_name(description.index), description, size)
-    disk.rename(temporary, snapshot.name)
+def _put(disk: Disk, temporary: Snapshot) -> Snapshot:
+    snapshot = msgspec.structs.replace(temporary, name=_name(temporary.index))
+    disk.rename(temporary.name, snapshot.name)
     disk.sync_folder()
     return snapshot
 

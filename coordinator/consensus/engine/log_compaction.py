@@ -355,7 +355,9 @@ class LogCompaction:
 
     async def _write_slices(self, description: Description, capture: Capture) -> Snapshot | None:
         """Reads slices on the event loop; encodes, compresses and writes them on the thread. None: it was cancelled."""
-        landmarks = self._journal.landmarks.up_to(description.index)
+        # Only a snapshot from a leader has the landmarks of the entries that this member has never had.
+        inherited = self.newest.landmarks if self.newest is not None else ()
+        landmarks = self._journal.landmarks.up_to(description.index, inherited)
         writer = await self._on_thread(self._store.begin, description, landmarks)
         size = 0
         try:

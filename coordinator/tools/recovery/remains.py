@@ -129,7 +129,7 @@ class Remains:
             self._disk = ReadOnlyDisk(LocalDisk(path))
             self._read_folder()
         for each in self.snapshots:
-            for mark in each.store.landmarks(each.intact) if each.intact else ():
+            for mark in each.intact.landmarks if each.intact else ():
                 self.landmarks.setdefault(mark.index, mark)
 
     def has_committed(self, index: int) -> bool:

@@ -200,6 +200,9 @@ async def test_a_member_far_behind_catches_up_by_snapshot(tmp_path: Path) -> Non
         behind = next(member for member in (1, 2, 3) if member != leader)
         await cluster.put(leader, b"first")
         await cluster.stop(behind)
+        await cluster.stop(leader)
+        await cluster.start(leader)
+        leader = await cluster.leader()
         for number in range(100):
             cluster.engines[leader].propose(b"%d" % number)
         await cluster.put(leader, b"last")
@@ -213,6 +216,10 @@ async def test_a_member_far_behind_catches_up_by_snapshot(tmp_path: Path) -> Non
         await cluster.stop(behind)
         await cluster.start(behind)
         assert await cluster.agreement() == contents
+        # Its own snapshots have the landmarks of the entries that it has skipped.
+        await cluster.engines[behind].compact_now()
+        own, theirs = (cluster.engines[m].replica.log_compaction.newest for m in (behind, leader))
+        assert own.index > theirs.index and set(own.landmarks) >= set(theirs.landmarks) != set()
         assert not cluster.failures
 
 
