@@ -120,7 +120,7 @@ MUTATIONS = [
     Mutation(
         "copies-are-joined-only-by-evidence",
         "coordinator/tools/recovery/evidence.py",
-        "return state_index >= index and _has_state(new, old)",
+        "return old.index >= index and self._has_state(new, old)",
         "return True",
         "tests/unit/tools/recovery/test_evidence.py",
     ),
@@ -130,6 +130,13 @@ MUTATIONS = [
         "conflict_of_logs(one, other) or self._of_states(one, other)",
         "conflict_of_logs(one, other)",
         "tests/unit/tools/recovery/test_evidence.py",
+    ),
+    Mutation(
+        "snapshots-inherit-landmarks",
+        "coordinator/consensus/engine/log_compaction.py",
+        "up_to(description.index, inherited)",
+        "up_to(description.index)",
+        "tests/unit/consensus/test_engine.py::test_a_member_far_behind_catches_up_by_snapshot",
     ),
     Mutation(
         "the-force-flag-spares-a-restored-folder",

@@ -6,7 +6,7 @@ import os
 from itertools import chain
 
 from coordinator.state.machine import StateMachine
-from coordinator.tools.recovery.evidence import accounts_of, version_of
+from coordinator.tools.recovery.outline import accounts_of, version_of
 
 NAMES_MAX = 3
 

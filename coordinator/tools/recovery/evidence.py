@@ -6,21 +6,13 @@ Terms and indexes alone prove nothing: a member that was started from an old cop
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import lru_cache
-from itertools import chain, pairwise
+from functools import cache, lru_cache
+from itertools import pairwise
 
 from coordinator.consensus.journal import Entry
 from coordinator.consensus.landmarks import Fingerprint
-from coordinator.state.archive import Scope
-from coordinator.state.machine import StateMachine
-from coordinator.state.model import KeyValue, Role, Stamp, User
+from coordinator.tools.recovery.outline import Outline
 from coordinator.tools.recovery.remains import Remains, decoded
-
-STATES_KEPT = 3
-"""How many states a comparison holds in memory, however many backups it is given."""
-
-Version = tuple[bytes, int, bytes | None, Stamp | None]
-"""The key, the revision, the value (None: deleted) and the stamp of a change."""
 
 
 class Terms:
@@ -47,7 +39,8 @@ class Evidence:
     """Compares copies in pairs. Its methods raise OSError."""
 
     def __init__(self) -> None:
-        self._state = lru_cache(STATES_KEPT)(Remains.committed_state)
+        self._outline = cache(Outline)
+        self._versions_at = lru_cache(4)(Outline.versions_at)
         self._conflicts: dict[frozenset[Remains], str] = {}
 
     def conflict(self, one: Remains, other: Remains) -> str:
@@ -64,29 +57,37 @@ class Evidence:
             return False
         if not index or _share_entry(later, earlier) or _share_leader(later, earlier):
             return True
-        (state_index, old), (_, new) = self._state(earlier), self._state(later)
+        old, new = self._outline(earlier), self._outline(later)
         if _share_time(later, new, earlier):
             return True
-        return state_index >= index and _has_state(new, old)
+        return old.index >= index and self._has_state(new, old)
 
     def was_restored_from(self, copy: Remains, backup: Remains) -> bool:
         """Returns whether a copy's cluster was created from the state in a backup, or from a later state."""
-        old, new = self._state(backup)[1], self._state(copy)[1]
-        jumps = list(new.archive.gaps_within(Scope.RESTORE))
+        old, new = self._outline(backup), self._outline(copy)
         return (
-            any(old.revision < each.first_revision for each in jumps)
-            and not any(each.covers(old.revision) for each in jumps)
-            and bool(kept := _versions_kept(new, old.revision))
-            and kept <= _versions_kept(old, old.revision)
+            any(old.revision < each.first_revision for each in new.restores)
+            and not any(each.covers(old.revision) for each in new.restores)
+            and bool(kept := self._versions_at(new, old.revision))
+            and kept <= self._versions_at(old, old.revision)
         )
+
+    def _has_state(self, new: Outline, old: Outline) -> bool:
+        """Returns whether a state that does not contradict an earlier one shows that it has had all of it."""
+        if old.revision > new.revision or not old.accounts <= new.accounts:
+            return False
+        if old.auth_revision == new.auth_revision and old.accounts != new.accounts:
+            return False
+        kept = self._versions_at(new, old.revision)
+        return kept == self._versions_at(old, old.revision) or new.has_version_of(old.revision)
 
     def _of_states(self, one: Remains, other: Remains) -> str:
         earlier, later = sorted((one, other), key=lambda each: each.last_committed.index)
         if _share_entry(later, earlier):
             return ""
-        (_, old), (_, new) = sorted(map(self._state, (one, other)), key=lambda each: each[0])
+        old, new = sorted(map(self._outline, (one, other)), key=lambda each: each.index)
         if old.revision <= new.revision:
-            theirs, own = _versions_kept(new, old.revision), _versions_kept(old, old.revision)
+            theirs, own = self._versions_at(new, old.revision), self._versions_at(old, old.revision)
             if theirs == own or (theirs < own and new.compacted_revision > old.revision):
                 return ""
         return f"{one.path} and {other.path} have different histories: their keys differ at revision {old.revision}"
@@ -150,38 +151,10 @@ def _share_leader(later: Remains, earlier: Remains) -> bool:
     return term == last.term or (opening is not None and opening.checksum is None)
 
 
-def _share_time(later: Remains, state: StateMachine, earlier: Remains) -> bool:
+def _share_time(later: Remains, state: Outline, earlier: Remains) -> bool:
     """Returns whether `later` has an entry or a change of the millisecond in which `earlier` ends."""
     last = earlier.last_committed.index
     heads = (s.head.time_ms for s in earlier.snapshots if s.intact and s.head and s.index == last)
     time_ms = decoded(earlier.entries[last])[0] if last in earlier.entries else next(heads, 0)
     times = (decoded(each)[0] for each in reversed(later.entries.values()) if each.index <= last)
-    if time_ms and time_ms in (next(filter(None, times), 0), state.head.time_ms):
-        return True
-    with state.freeze() as frozen:
-        return any(each.stamp and each.stamp.time_ms == time_ms for each in frozen.batches())
-
-
-def _has_state(new: StateMachine, old: StateMachine) -> bool:
-    """Returns whether a state that does not contradict an earlier one shows that it has had all of it."""
-    if old.revision > new.revision or not accounts_of(old) <= accounts_of(new):
-        return False
-    if old.head.auth_revision == new.head.auth_revision and accounts_of(old) != accounts_of(new):
-        return False
-    kept = _versions_kept(new, old.revision)
-    return kept == _versions_kept(old, old.revision) or any(v[1] == old.revision for v in kept)
-
-
-def _versions_kept(state: StateMachine, revision: int) -> set[Version]:
-    """Returns the keys at a revision. If history no longer has it, these are only the keys that outlasted it."""
-    with state.freeze() as frozen:
-        kvs = chain.from_iterable(frozen.keys_at(max(revision, state.compacted_revision)))
-        return {version_of(each) for each in kvs if each.mod_revision <= revision}
-
-
-def version_of(kv: KeyValue) -> Version:
-    return kv.key, kv.mod_revision, kv.value, kv.stamp
-
-
-def accounts_of(state: StateMachine) -> set[User | Role]:
-    return {*state.accounts.users(), *state.accounts.roles()}
+    return time_ms > 0 and (time_ms == next(filter(None, times), 0) or time_ms in state.times_ms)

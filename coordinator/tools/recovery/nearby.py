@@ -68,7 +68,7 @@ def _other_history(own: Remains, history: History, evidence: Evidence) -> str:
     lacking = only_in(best_state(history).machine, best_state(alone).machine)
     return lacking and (
         f"{own.path} may be of another history than {history.tip.path}, so the new cluster will lack {lacking}. To "
-        f"keep that, {compare_copies(history.paths)}"
+        f"keep that, {compare_copies(f'--plan {history.paths}')}"
     )
 
 
@@ -83,6 +83,8 @@ def _newer_writes(own: Remains, history: History) -> str:
         return ""
     # A folder that is converted belongs to the new cluster afterwards.
     paths = shlex.join(str(each.path) for each in (*newer, *[own] * own.is_backup))
+    if len(newer) == 1 and not own.is_backup:
+        paths = f"--plan {paths}"
     return (
         f"{own.path} ends at entry {own.position[1]}, revision {kept}, but {newer[0].path} has newer writes, up to "
         f"entry {best.index}, which the new cluster will lack. To keep them, {compare_copies(paths)}"

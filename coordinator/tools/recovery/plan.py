@@ -49,6 +49,11 @@ def plan(copies: Sequence[Remains]) -> Plan:
         each.folders or not evidence.was_restored_from(history.tip, each.tip) for each in others
     ):
         notes.append("Choose one history, and keep the nodes of the others stopped")
+        if not any(reasons):
+            notes.append(
+                "If no member was ever started from an old copy of its folder, take the latest history, or the "
+                "choice that fills the gaps if there is one"
+            )
         return Plan(notes=notes, choices=list(_choices(groups, evidence)))
     best = best_state(history)
     if best.index == 1:

@@ -21,8 +21,10 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import VERSION
+from coordinator.tools.recovery import remains
 from coordinator.tools.recovery.inspection import compare
 from coordinator.tools.recovery.new_cluster import restore
+from coordinator.tools.recovery.outline import Outline, version_of
 from coordinator.tools.recovery.salvage import salvage
 from tests.unit.state.workload import bundle
 from tests.unit.tools.recovery.stage import CONFIGURATION, TERM, entries, state_after
@@ -67,9 +69,8 @@ def test_salvage_refuses_two_histories_and_names_what_it_cannot_tell(tmp_path):
     backup = write_backup(tmp_path / "compacted", compacted(before))
     (loss,) = salvage([folder, backup], tmp_path / "out").losses
     assert "can't be told" in loss and "'/after'" in loss
-    assert (
-        "another history" in run("restore", tmp_path / "b", "--data-dir", tmp_path / "new").output
-    )
+    warning = run("restore", tmp_path / "b", "--data-dir", tmp_path / "new").output
+    assert "another history" in warning and f"inspect --plan {folder}`" in warning
 
 
 @pytest.mark.parametrize("landmarks", [False, True])
@@ -83,6 +84,29 @@ def test_landmarks_place_a_backup_that_is_older_than_all_history(tmp_path, landm
         paths.append(tmp_path / snapshot.name)
     plan = compare(paths)[1]
     assert bool(plan.steps) == landmarks != bool(plan.choices)
+
+
+def test_many_backups_that_nothing_places_are_not_loaded_for_each_pair(tmp_path, monkeypatch):
+    log, paths, loads, load = COMMON, [], [], remains.load_state
+    for n in range(10):
+        log = [*log, *puts(b"/busy", 1, 10_000 * (n + 1))]
+        log.append(bundle([Compact(state_after(log).revision)]))
+        paths.append(write_backup(tmp_path / str(n), log))
+    monkeypatch.setattr(remains, "load_state", lambda slices: loads.append(1) or load(slices))
+    plan = compare(paths)[1]
+    assert len(plan.choices) == len(paths) and "take the latest history" in plan.notes[-1]
+    assert len(loads) <= 3 * len(paths)
+
+
+def test_an_outline_has_the_keys_of_each_revision(tmp_path):
+    delete = bundle([Write(DeleteRange(Selector(b"/k1")))])
+    log = [*compacted([*COMMON, *puts(b"/a", 2, 1_000)]), delete, *puts(b"/a", 2, 10_000)]
+    outline, state = Outline(remains.Remains(write_backup(tmp_path / "b", log))), state_after(log)
+    with state.freeze() as frozen:
+        for revision in range(state.revision + 1):
+            pages = frozen.keys_at(max(revision, state.compacted_revision))
+            kept = (kv for page in pages for kv in page if kv.mod_revision <= revision)
+            assert outline.versions_at(revision) == {hash(version_of(kv)) for kv in kept}
 
 
 @pytest.mark.parametrize(("count", "offered"), [(1, False), (2, False), (3, True)])

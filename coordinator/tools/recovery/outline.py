@@ -1,0 +1,59 @@
+"""Reduces a copy's state to what a comparison needs, so that each is loaded once and only one is in memory."""
+
+from __future__ import annotations
+
+from array import array
+from itertools import chain
+
+from coordinator.state.archive import Scope
+from coordinator.state.machine import StateMachine
+from coordinator.state.model import KeyValue, Role, Stamp, User
+from coordinator.tools.recovery.remains import Remains
+
+Version = tuple[bytes, int, bytes | None, Stamp | None]
+"""The key, the revision, the value (None: deleted) and the stamp of a change."""
+
+
+class Outline:
+    """The committed state of a copy, with a hash in place of each version of a key."""
+
+    def __init__(self, copy: Remains) -> None:
+        """Raises OSError."""
+        self.index, state = copy.committed_state()
+        self.revision, self.compacted_revision = state.revision, state.compacted_revision
+        self.accounts, self.auth_revision = accounts_of(state), state.head.auth_revision
+        self.restores = list(state.archive.gaps_within(Scope.RESTORE))
+        self.times_ms = {state.head.time_ms}
+        """Those of the last command, and of the changes in history."""
+        self._versions = array("q")
+        """Three numbers for each version: its hash, and the first and the last revision that have it."""
+        with state.freeze() as frozen:
+            for batch in frozen.batches():
+                if batch.stamp:
+                    self.times_ms.add(batch.stamp.time_ms)
+                for event in batch.events:
+                    if event.prev:
+                        self._add(event.prev, batch.revision - 1)
+            for kv in chain.from_iterable(frozen.keys_now()):
+                self._add(kv, self.revision)
+
+    def _add(self, kv: KeyValue, last: int) -> None:
+        self._versions.extend((hash(version_of(kv)), kv.mod_revision, last))
+
+    def versions_at(self, revision: int) -> set[int]:
+        """Returns the hashes of the keys at a revision. If history no longer has it, of those that outlasted it."""
+        numbers = iter(self._versions)
+        triples = zip(numbers, numbers, numbers, strict=True)
+        return {each for each, first, last in triples if first <= revision <= last}
+
+    def has_version_of(self, revision: int) -> bool:
+        """Returns whether the state still has a value that a revision has written."""
+        return revision in self._versions[1::3]
+
+
+def version_of(kv: KeyValue) -> Version:
+    return kv.key, kv.mod_revision, kv.value, kv.stamp
+
+
+def accounts_of(state: StateMachine) -> set[User | Role]:
+    return {*state.accounts.users(), *state.accounts.roles()}
