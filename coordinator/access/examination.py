@@ -23,7 +23,8 @@ VitalsT = TypeVar("VitalsT", Vitals, messages.Vitals)
 def without_details(vitals: VitalsT) -> VitalsT:
     """Returns vitals without the error of a backup, which may name a folder of the machine, and without keys."""
     hidden = tuple(replace(each, start="") for each in vitals.large_ranges)
-    vitals = replace(vitals, large_ranges=hidden)
+    skipped = tuple(replace(each, key="", reason="") for each in vitals.skipped_keys[:1])
+    vitals = replace(vitals, large_ranges=hidden, skipped_keys=skipped)
     if vitals.backups is None or not vitals.backups.error:
         return vitals
     return replace(vitals, backups=replace(vitals.backups, error="its log says why"))

@@ -91,6 +91,7 @@ ValueT = TypeVar("ValueT")
 BACKUP_ROLE = "backup"
 """Users with a role of this name may save snapshots, if they may also read all keys."""
 WEBHOOKS = b"/system/webhooks/"
+REGISTRIES = b"/system/registries/"
 EVERY_KEY = Selector(b"\0", b"")
 
 
@@ -138,8 +139,11 @@ def _always_on() -> RequestError:
 
 def _needs_root(put: Put) -> bool:
     # A revocation can't be undone, and could lock out root and the members. The end of a session can write its keys
-    # again in the cluster's name, and a webhook in that name is trusted to say who owns it.
-    return put.key.startswith((REVOKED, WEBHOOKS) if put.session else REVOKED)
+    # again in the cluster's name, and a webhook in that name is trusted to say who owns it. An entry for a registry
+    # publishes the keys of other users.
+    return put.key.startswith(
+        (REVOKED, REGISTRIES, WEBHOOKS) if put.session else (REVOKED, REGISTRIES)
+    )
 
 
 class _Recorded:

@@ -84,6 +84,15 @@ class LargeRange:
     assumed: bool = False
 
 
+@dataclass(frozen=True)
+class SkippedKey:
+    """A registry's key that has no effect on the catalog. `ExamineResponse` in cluster.proto describes the fields."""
+
+    key: str
+    reason: str
+    total: int
+
+
 POSTPONEMENT_CAUSES = ("overload", "reconnects", "silent_member", "leader_change", "outage")
 
 
@@ -189,6 +198,8 @@ class Measures:
         """Returns where this node listens for members, if its stored address does not lead there."""
         self.large_ranges: Callable[[], Sequence[LargeRange]] = tuple
         """Returns those that are close to their limits."""
+        self.skipped_keys: Callable[[], Sequence[SkippedKey]] = tuple
+        """Returns the first few."""
         self.settings: dict[str, str] = {}
         """Those that must be the same on all members."""
         self.backups: BackupStatus | None = None

@@ -216,6 +216,14 @@ class LargeRange(msgspec.Struct, frozen=True, kw_only=True):
     limit: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
 
 
+class SkippedKey(msgspec.Struct, frozen=True, kw_only=True):
+    """A key of a registry built on etcd, or an entry that names such a registry, which has no effect on the catalog."""
+
+    key: str = ""
+    reason: str = ""
+    total: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
+
+
 class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """What a member says of itself. `ExamineResponse` in cluster.proto describes the fields."""
 
@@ -234,6 +242,7 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     backups: Backups | None = None
     postponements: tuple[Postponement, ...] = ()
     large_ranges: tuple[LargeRange, ...] = ()
+    skipped_keys: tuple[SkippedKey, ...] = ()
     staleness_s: Seconds | None = None
     trouble: str = ""
     waiting_share: Annotated[float, msgspec.Meta(ge=0, le=1e12)] = 0.0

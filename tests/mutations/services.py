@@ -36,7 +36,7 @@ MUTATIONS = [
     ),
     Mutation(
         "curator-keeps-its-state-at-a-reconnect",
-        "coordinator/gateways/zookeeper/instances.py",
+        "coordinator/catalog/mirror.py",
         "deletes=True",
         "deletes=False",
         "tests/unit/gateways/zookeeper/test_instances.py",
@@ -134,10 +134,24 @@ MUTATIONS = [
     ),
     Mutation(
         "a-deregistered-znode-stays-away",
-        "coordinator/gateways/zookeeper/instances.py",
-        "deregistered.mod_revision > znode.mod_revision",
+        "coordinator/catalog/mirror.py",
+        "deregistered.mod_revision > source.mod_revision",
         "False",
         "tests/unit/gateways/zookeeper/test_instances.py",
+    ),
+    Mutation(
+        "a-new-lease-ends-a-drain",
+        "coordinator/catalog/mirror.py",
+        "uncertain=not (certain or layout.start_of)",
+        "uncertain=False",
+        "tests/unit/gateways/etcd/test_registries.py",
+    ),
+    Mutation(
+        "a-copy-is-written-as-the-author-of-its-source",
+        "coordinator/catalog/mirror.py",
+        "node = self._node_of(author)",
+        "node = self._node",
+        "tests/unit/gateways/etcd/test_registries.py",
     ),
     Mutation(
         "local-callers-are-not-taken-for-a-proxy",

@@ -157,7 +157,7 @@ class ExamineResponse(_message.Message):
         error: str
         def __init__(self, interval_s: _Optional[float] = ..., newest_s: _Optional[float] = ..., error: _Optional[str] = ...) -> None: ...
     class Vitals(_message.Message):
-        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups", "staleness_s", "trouble", "waiting_share", "postponements", "settings", "revocations_revision", "listens_elsewhere", "stamps_ahead_s", "large_ranges")
+        __slots__ = ("version", "format", "format_max", "format_held", "time_s", "uptime_s", "connected", "sync_s", "disk_free_bytes", "disk_free_bytes_min", "certificates", "backups", "staleness_s", "trouble", "waiting_share", "postponements", "settings", "revocations_revision", "listens_elsewhere", "stamps_ahead_s", "large_ranges", "skipped_keys")
         class SettingsEntry(_message.Message):
             __slots__ = ("key", "value")
             KEY_FIELD_NUMBER: _ClassVar[int]
@@ -186,6 +186,7 @@ class ExamineResponse(_message.Message):
         LISTENS_ELSEWHERE_FIELD_NUMBER: _ClassVar[int]
         STAMPS_AHEAD_S_FIELD_NUMBER: _ClassVar[int]
         LARGE_RANGES_FIELD_NUMBER: _ClassVar[int]
+        SKIPPED_KEYS_FIELD_NUMBER: _ClassVar[int]
         version: str
         format: int
         format_max: int
@@ -207,7 +208,8 @@ class ExamineResponse(_message.Message):
         listens_elsewhere: str
         stamps_ahead_s: float
         large_ranges: _containers.RepeatedCompositeFieldContainer[ExamineResponse.LargeRange]
-        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., revocations_revision: _Optional[int] = ..., listens_elsewhere: _Optional[str] = ..., stamps_ahead_s: _Optional[float] = ..., large_ranges: _Optional[_Iterable[_Union[ExamineResponse.LargeRange, _Mapping]]] = ...) -> None: ...
+        skipped_keys: _containers.RepeatedCompositeFieldContainer[ExamineResponse.SkippedKey]
+        def __init__(self, version: _Optional[str] = ..., format: _Optional[int] = ..., format_max: _Optional[int] = ..., format_held: bool = ..., time_s: _Optional[float] = ..., uptime_s: _Optional[float] = ..., connected: _Optional[_Iterable[int]] = ..., sync_s: _Optional[float] = ..., disk_free_bytes: _Optional[int] = ..., disk_free_bytes_min: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[ExamineResponse.Certificate, _Mapping]]] = ..., backups: _Optional[_Union[ExamineResponse.Backups, _Mapping]] = ..., staleness_s: _Optional[float] = ..., trouble: _Optional[str] = ..., waiting_share: _Optional[float] = ..., postponements: _Optional[_Iterable[_Union[ExamineResponse.Postponement, _Mapping]]] = ..., settings: _Optional[_Mapping[str, str]] = ..., revocations_revision: _Optional[int] = ..., listens_elsewhere: _Optional[str] = ..., stamps_ahead_s: _Optional[float] = ..., large_ranges: _Optional[_Iterable[_Union[ExamineResponse.LargeRange, _Mapping]]] = ..., skipped_keys: _Optional[_Iterable[_Union[ExamineResponse.SkippedKey, _Mapping]]] = ...) -> None: ...
     class LargeRange(_message.Message):
         __slots__ = ("start", "deleted", "used", "limit", "assumed")
         START_FIELD_NUMBER: _ClassVar[int]
@@ -221,6 +223,15 @@ class ExamineResponse(_message.Message):
         limit: int
         assumed: bool
         def __init__(self, start: _Optional[str] = ..., deleted: bool = ..., used: _Optional[int] = ..., limit: _Optional[int] = ..., assumed: bool = ...) -> None: ...
+    class SkippedKey(_message.Message):
+        __slots__ = ("key", "reason", "total")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        REASON_FIELD_NUMBER: _ClassVar[int]
+        TOTAL_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        reason: str
+        total: int
+        def __init__(self, key: _Optional[str] = ..., reason: _Optional[str] = ..., total: _Optional[int] = ...) -> None: ...
     class Postponement(_message.Message):
         __slots__ = ("cause", "member", "sessions", "delay_s")
         CAUSE_FIELD_NUMBER: _ClassVar[int]

@@ -14,6 +14,7 @@ from coordinator.gateways.etcd.lease import LeaseService
 from coordinator.gateways.etcd.lock import LockService
 from coordinator.gateways.etcd.maintenance import MaintenanceService
 from coordinator.gateways.etcd.metrics import EtcdCollector
+from coordinator.gateways.etcd.registries import Registries
 from coordinator.gateways.etcd.watch import WatchService
 from coordinator.gateways.etcd.whole_ranges import WholeRanges
 from coordinator.gateways.interface import Host
@@ -35,6 +36,9 @@ def setup(host: Host) -> None:
     )
     as_json.register(host.http())
     host.measures.large_ranges = etcd.whole_ranges.large
+    registries = Registries(host)
+    host.task("etcd: list instances", registries.run, leader_only=True)
+    host.measures.skipped_keys = registries.skipped
     host.metrics(EtcdCollector(host.node, host.measures, etcd.handled))
 
 

@@ -78,7 +78,7 @@ class InstanceDetails(Struct, kw_only=True):
     interface: Annotated[
         str | None,
         Meta(
-            description="Which one registered it: `native`, `http`, `consul`, `eureka` or `zookeeper`; null: "
+            description="Which one registered it: `native`, `http`, `consul`, `eureka`, `zookeeper` or `etcd`; null: "
             "`native` or `http`, and its session is gone."
         ),
     ]

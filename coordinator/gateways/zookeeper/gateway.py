@@ -6,7 +6,7 @@ from functools import partial
 
 from coordinator.gateways.interface import Host
 from coordinator.gateways.zookeeper.connection import Connection
-from coordinator.gateways.zookeeper.instances import Instances
+from coordinator.gateways.zookeeper.instances import list_instances
 from coordinator.gateways.zookeeper.metrics import ZooKeeperMetrics
 from coordinator.gateways.zookeeper.service import Service
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
@@ -28,6 +28,5 @@ def setup(host: Host) -> None:
     host.task("ZooKeeper: send events", service.watches.run)
     host.task("ZooKeeper: check connections", service.check_regularly)
     if settings.zookeeper_services_path:
-        instances = Instances(system, host.acting_as, settings)
-        host.task("ZooKeeper: list instances", instances.run, leader_only=True)
+        list_instances(host, settings)
     host.metrics(ZooKeeperMetrics(service))

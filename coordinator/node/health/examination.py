@@ -10,7 +10,14 @@ import msgspec
 from coordinator.metrics.measures import Measures
 from coordinator.node.health.polls import MemberPolls
 from coordinator.node.interface import MemberStatus, Node
-from coordinator.node.messages import Backups, Certificate, LargeRange, Postponement, Vitals
+from coordinator.node.messages import (
+    Backups,
+    Certificate,
+    LargeRange,
+    Postponement,
+    SkippedKey,
+    Vitals,
+)
 from coordinator.state.model import VERSION
 from coordinator.version import BUILD
 from coordinator_client._shared.diagnosis import facts
@@ -40,6 +47,9 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         ),
         large_ranges=msgspec.convert(
             measures.large_ranges(), tuple[LargeRange, ...], from_attributes=True
+        ),
+        skipped_keys=msgspec.convert(
+            measures.skipped_keys(), tuple[SkippedKey, ...], from_attributes=True
         ),
         staleness_s=node.freshness.age_s,
         trouble=node.trouble,

@@ -20,7 +20,7 @@ from structlog.testing import capture_logs
 from coordinator.api import cluster as cluster_api
 from coordinator.consensus.interface import Condition, Incident
 from coordinator.features.doctor import addresses, gateway
-from coordinator.metrics.measures import BackupStatus, CertificateStatus, LargeRange
+from coordinator.metrics.measures import BackupStatus, CertificateStatus, LargeRange, SkippedKey
 from coordinator.node.messages import ProgressQuestion, decode_message, encode_message
 from coordinator.settings.core import Limits
 from coordinator.state.commands import (
@@ -130,7 +130,7 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> Iterator[Patient]:
 
 def test_a_healthy_cluster(patient: Patient) -> None:
     patient.finds(0)
-    assert patient.run("doctor").stdout == "OK: 17 of 17 checks passed\n"
+    assert patient.run("doctor").stdout == "OK: 18 of 18 checks passed\n"
     header, first, *others = map(str.split, patient.run("status", "--digest").stdout.splitlines())
     released = "NAME ENDPOINT ROLE TERM REVISION APPLIED KEYS SESSIONS DIGEST"
     assert " ".join(header) == f"{released} VERSION FORMAT" and len(others) == 2
@@ -159,7 +159,7 @@ def test_dead_members_and_a_lost_majority(patient: Patient) -> None:
     assert shown["majority"] is False
     assert shown["members"][1].keys() == {"endpoint", "name", "error"}
     first_line = patient.run("doctor", code=2).stdout.splitlines()[0]
-    assert first_line == "CRITICAL: 15 of 17 checks passed; see majority, members"
+    assert first_line == "CRITICAL: 16 of 18 checks passed; see majority, members"
 
 
 def test_a_member_whose_address_is_not_known_has_a_row(patient: Patient) -> None:
@@ -370,6 +370,20 @@ def test_large_ranges_are_named_once_and_only_to_root(patient: Patient) -> None:
         client.grant_role("root", "root")
         client.enable_auth()
     assert "/apps/" not in patient.finds(1, "warning large-ranges", "warning large-ranges")
+
+
+def test_skipped_keys_of_registries_are_named_only_to_root(patient: Patient) -> None:
+    keys = "/system/registries/x", "pay.rpc/1"
+    for node in patient.a, patient.b, patient.c:
+        node.measures.skipped_keys = lambda: [SkippedKey(key, "it is odd", 3) for key in keys]
+    text = patient.finds(1, *["warning registries"] * 3)
+    assert "The entry /system/registries/x has no effect: it is odd." in text
+    assert "The key pay.rpc/1 is not in the catalog" in text and "3 in all" in text
+    with patient.client(user="root", password="top") as client:
+        client.add_user("root", "top")
+        client.grant_role("root", "root")
+        client.enable_auth()
+    assert "odd" not in patient.finds(1, "warning registries")
 
 
 def test_a_diverged_member(patient: Patient) -> None:

@@ -47,6 +47,14 @@ class LargeRange(Struct, frozen=True, kw_only=True):
     limit: int = 0
 
 
+class SkippedKey(Struct, frozen=True, kw_only=True):
+    """A key of a registry built on etcd, or an entry that names such a registry, which has no effect on the catalog."""
+
+    key: str = ""
+    reason: str = ""
+    total: int = 0
+
+
 class Vitals(Struct, frozen=True, kw_only=True):
     """What a member says of itself."""
 
@@ -65,6 +73,7 @@ class Vitals(Struct, frozen=True, kw_only=True):
     backups: Backups | None = None
     postponements: tuple[Postponement, ...] = ()
     large_ranges: tuple[LargeRange, ...] = ()
+    skipped_keys: tuple[SkippedKey, ...] = ()
     staleness_s: float | None = None
     trouble: str = ""
     waiting_share: float = 0.0

@@ -384,6 +384,35 @@ def _large_ranges(case: _Case) -> _Found:
         yield "info" if each.assumed else "warning", "", problem, advice
 
 
+def _registries(case: _Case) -> _Found:
+    # A former leader may still have some.
+    reports = (
+        vitals.skipped_keys for each, vitals in case.running if each.name == case.cluster.leader
+    )
+    skipped = next(reports, ())
+    named = [each for each in skipped if each.key]
+    for each in named:
+        if each.key.startswith("/system/registries/"):
+            problem = f"The entry {each.key} has no effect: {each.reason}."
+            advice = "Correct it with `coordctl put`, or delete it."
+        else:
+            problem = f"The key {each.key} is not in the catalog of services: {each.reason}."
+            advice = (
+                "Correct the program that writes it, or the layout in `/system/registries/`. If a right is missing, "
+                "give it with `coordctl role grant`, and `--register` for the service."
+            )
+        yield "warning", "", problem, advice
+    if skipped and skipped[0].total > len(named):
+        yield (
+            "warning",
+            "",
+            f"Keys of registries that have no effect on the catalog of services: {skipped[0].total:,} in all.",
+            "Correct those above to see the next ones."
+            if named
+            else "Run `coordctl doctor` as `root` to see them.",
+        )
+
+
 _INTEGRITY_ADVICE = {
     "diverged": "Don't just restart it: check its memory and disk, then run `coordctl member replace {member}`.",
     "disagreement": "Stop writing, compare important keys with `coordctl get --local` on each member, and replace all "
@@ -665,6 +694,7 @@ CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
     "disk-space": _disk_space,
     "quotas": _quotas,
     "large-ranges": _large_ranges,
+    "registries": _registries,
     "integrity": _integrity,
     "certificates": _certificates,
     "authorities": _authorities,

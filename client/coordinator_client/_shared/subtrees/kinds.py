@@ -75,6 +75,7 @@ RESERVED = {
     b"/system/deliveries/": Kind.RECORD,
     b"/system/machines/": Kind.DATA,
     b"/system/quotas/": Kind.DATA,
+    b"/system/registries/": Kind.DATA,
     b"/system/revoked/": Kind.REVOCATION,
     SCHEMAS: Kind.DATA,
     WEBHOOKS + b"progress/": Kind.RECORD,

@@ -1,0 +1,351 @@
+"""Lists in the catalog the instances that other registries keep as keys, such as Curator's znodes or go-zero's keys.
+
+The client library reads the catalog's keys itself, so the leader keeps a definition there for each such key, its
+*source*. The definition is derived data: written as the source's author, under the source's session, and only while the
+source is unchanged.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+import msgspec
+import structlog
+
+from coordinator.catalog import past, registration, writes
+from coordinator.catalog.encoding import (
+    definition_key,
+    is_successor,
+    state_kept,
+    state_key,
+)
+from coordinator.catalog.guard import is_guards
+from coordinator.catalog.instances import ROOT, parse_object
+from coordinator.catalog.interface import Services
+from coordinator.catalog.ownership import author_at
+from coordinator.catalog.registration import Registration
+from coordinator.errors import OutcomeUnknown, RequestError, Status
+from coordinator.node.interface import Node
+from coordinator.node.reads.watches import Snapshot
+from coordinator.node.serving.feed import Reload, follow_prefix
+from coordinator.state.commands import DeleteRange, Put, Selector, Txn
+from coordinator.state.model import SYSTEM, Cause, KeyValue
+from coordinator.state.view import with_prefix
+from coordinator.work.steps import Pace
+from coordinator_client._shared import runs
+
+TOGETHER = 64
+"""Writes that are proposed at a time."""
+RETRY_S = 0.2
+REFUSED_RETRY_S = 2.0
+"""The pause before refused writes are tried again, as an author may have got the right to them."""
+REFUSED_RETRIES_PER_S = 100
+
+_DEREGISTERED = b'{"state":"passing","deregistered":true}'
+"""The value of the state key while an operator has removed the instance of a source. It outlasts compaction."""
+
+_Keys = tuple[bytes, bytes]
+"""The keys of an instance's definition and state."""
+
+log = structlog.get_logger()
+
+
+class Layout(NamedTuple):
+    """How a registry stores its instances below a prefix."""
+
+    prefix: bytes
+    read: Callable[[str, bytes], Registration | None]
+    """Takes a key without the prefix, and its value. None: it is not meant as an instance. Raises ValueError."""
+    start_of: Callable[[bytes], object] | None = None
+    """Returns what tells the runs of a program apart in a value. None: a restart looks like a return after a break."""
+
+
+class Mirror:
+    """The leader's task that keeps the copies of one interface in step with their sources."""
+
+    def __init__(
+        self,
+        interface: str,
+        node_of: Callable[[str], Node],
+        catalog: Services,
+        root: bytes = b"",
+    ) -> None:
+        """`node_of`: returns the node of a user. The field `own` of a copy is the key of its source, without `root`."""
+        self._interface, self._root = interface, root
+        self._node_of, self._node, self._catalog = node_of, node_of(SYSTEM), catalog
+        self._layouts: Sequence[Layout] = ()
+        self._last_refusal = ""
+        self.skipped: dict[bytes, str] = {}
+        """The sources that have no copy, each with the reason. It is empty while the task does not run."""
+        self._refused: dict[bytes, None] = {}
+        """Those of them that are tried again."""
+        self._sources: dict[bytes, dict[bytes, None]] = {}
+        """By the key of a definition: the sources that have it or wait for it."""
+        self._copies: dict[bytes, dict[_Keys, None]] = {}
+        """The reverse. A source has several until the copies of its former values are removed."""
+        self._has_sources, self._has_refused = asyncio.Event(), asyncio.Event()
+
+    async def run(self, layouts: Sequence[Layout]) -> None:
+        """Copies the sources below prefixes that don't overlap, for ever. Removes the copies of all other keys."""
+        self._layouts = layouts
+        try:
+            await self._find_copies()
+            prefixes = tuple(each.prefix for each in layouts)
+            await self._update_all(key for key in self._copies if not key.startswith(prefixes))
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._follow_definitions())
+                for layout in layouts:
+                    tasks.create_task(self._follow_sources(layout.prefix))
+                await self._retry_refused()
+        finally:
+            self.skipped, self._refused = {}, {}
+
+    def _deadline(self) -> float:
+        return self._node.timing.deadline()
+
+    # --- which sources to look at -----------------------------------------------------------------
+
+    async def _find_copies(self) -> None:
+        """Takes note of the copies in the catalog, whose sources may be gone."""
+        catalog, pace = self._catalog, Pace(self._node.user)
+        while True:
+            try:
+                await self._node.read(local=False, min_revision=0, deadline=self._deadline())
+                await catalog.reach(self._node.state.revision, self._deadline())
+                break
+            except RequestError:
+                # There is no majority now. The task is cancelled if this member has lost its leadership.
+                await asyncio.sleep(RETRY_S)
+        for service in catalog.services():
+            for each in catalog.service(service):
+                if each.interface == self._interface:
+                    with suppress(ValueError, msgspec.DecodeError):
+                        source = self._root + msgspec.json.decode(each.own, type=str).encode()
+                        self._track(source, _keys_of(service, each.id))
+                    await pace.step()
+            await pace.step()
+
+    async def _follow_sources(self, prefix: bytes) -> None:
+        with follow_prefix(self._node, with_prefix(prefix), snapshot=True) as follower:
+            while True:
+                update = await follower.next()
+                if isinstance(update, Reload):
+                    keys = [k for k in (*self._copies, *self.skipped) if k.startswith(prefix)]
+                elif isinstance(update, Snapshot):
+                    keys = [kv.key for kv in update.kvs]
+                else:
+                    keys = [event.key for batch in update for event in batch.events]
+                await self._update_all(keys)
+
+    async def _follow_definitions(self) -> None:
+        """Looks at a source again when its definition changes, as when another program with its id ends."""
+        await self._has_sources.wait()
+        with follow_prefix(self._node, with_prefix(ROOT)) as follower:
+            while True:
+                update = await follower.next()
+                if isinstance(update, list):
+                    changed = [event.key for batch in update for event in batch.events]
+                else:
+                    changed = list(self._sources)
+                await self._update_all(k for each in changed for k in self._sources.get(each, ()))
+
+    async def _retry_refused(self) -> None:
+        while True:
+            await self._has_refused.wait()
+            await asyncio.sleep(REFUSED_RETRY_S + len(self._refused) / REFUSED_RETRIES_PER_S)
+            self._has_refused.clear()
+            await self._update_all(self._refused)
+
+    def _track(self, source: bytes, keys: _Keys) -> None:
+        self._sources.setdefault(keys[0], {})[source] = None
+        self._copies.setdefault(source, {})[keys] = None
+        self._has_sources.set()
+
+    def _forget(self, source: bytes, keys: _Keys) -> None:
+        del self._sources[keys[0]][source], self._copies[source][keys]
+        if not self._sources[keys[0]]:
+            del self._sources[keys[0]]
+        if not self._copies[source]:
+            del self._copies[source]
+
+    # --- one source -------------------------------------------------------------------------------
+
+    async def _update_all(self, keys: Iterable[bytes]) -> None:
+        waiting = list(dict.fromkeys(keys))
+        while waiting:
+            some = waiting[-TOGETHER:]
+            del waiting[-TOGETHER:]
+            done = await asyncio.gather(*map(self._update, some))
+            if not all(done):
+                waiting += [key for key, finished in zip(some, done, strict=True) if not finished]
+                await asyncio.sleep(RETRY_S)
+
+    async def _update(self, key: bytes) -> bool:
+        """Makes the catalog show what a source says now; returns False if that has to be tried again at once."""
+        await Pace(self._node.user).pause()
+        try:
+            while write := self._next_write(key):
+                node, txn = write
+                if not (await writes.run(node, txn, None, self._deadline())).result.succeeded:
+                    return False
+                if isinstance(txn.success[0], Put):
+                    break
+        except RequestError as error:
+            if isinstance(error, OutcomeUnknown) or error.status is Status.UNAVAILABLE:
+                return False
+            if error.reason != "SESSION_NOT_FOUND":
+                self._skip(key, error.message, refusal=error.reason)
+        return True
+
+    def _skip(self, key: bytes, why: str, *, refusal: str = "") -> None:
+        self.skipped[key] = why
+        if refusal:
+            self._refused[key] = None
+            self._has_refused.set()
+            if refusal != self._last_refusal:
+                self._last_refusal = refusal
+                log.warning("the instance of a key is not in the catalog", key=key, reason=why)
+
+    def _next_write(self, key: bytes) -> tuple[Node, Txn] | None:
+        """Returns who writes what next: the removal of an outdated copy of a source, or else its present copy."""
+        state = self._node.state
+        self.skipped.pop(key, None)
+        self._refused.pop(key, None)
+        layout = next((each for each in self._layouts if key.startswith(each.prefix)), None)
+        source, write, present = state.get(key), None, None
+        if layout and source and (wanted := self._read(layout, source)):
+            present = _keys_of(wanted.service, wanted.id)
+            self._track(key, present)
+            author = "" if source.stamp is None else source.stamp.author
+            if author and state.accounts.enabled:
+                author = author_at(state, key, source.mod_revision)
+            node = self._node_of(author)
+            if changes := self._changes(node.user, layout, source, wanted, present):
+                write = node, self._if_unchanged(key, present, changes)
+            # The node would refuse it, too, but would also record each attempt in the audit log.
+            if write and state.accounts.rights(author).missing(write[1]):
+                why = (
+                    f"its author may not read it, or may not register the service {wanted.service}"
+                )
+                self._skip(key, why, refusal="PERMISSION_DENIED")
+                write = present = None
+        for keys in [each for each in self._copies.get(key, ()) if each != present]:
+            if self._has_left_behind(key, keys, mirrored=layout is not None):
+                deletes = tuple(DeleteRange(Selector(each)) for each in keys)
+                return self._node, self._if_unchanged(key, keys, deletes)
+            self._forget(key, keys)
+        return write
+
+    def _if_unchanged(self, key: bytes, keys: _Keys, changes: tuple[Put | DeleteRange, ...]) -> Txn:
+        found = (writes.as_found(each, self._node.state.get(each)) for each in (key, *keys))
+        return Txn(tuple(found), changes)
+
+    def _read(self, layout: Layout, source: KeyValue) -> Registration | None:
+        """Returns the valid instance in a source; None, with an entry in `skipped` if it was meant as one."""
+        try:
+            if found := layout.read(source.key[len(layout.prefix) :].decode(), source.value):
+                own = source.key[len(self._root) :].decode()
+                found = msgspec.structs.replace(found, interface=self._interface, own=own)
+                registration.puts(self._node, found)
+            return found
+        except UnicodeError:
+            self._skip(source.key, "its name or its value is not UTF-8")
+        except ValueError as error:
+            self._skip(source.key, str(error))
+        except RequestError as error:
+            self._skip(source.key, error.message)
+        return None
+
+    def _source_of(self, definition: bytes) -> bytes | None:
+        """Returns the key of which a definition is the copy; None: it has come another way."""
+        fields = parse_object(definition) or {}
+        if fields.get("interface") != self._interface or type(own := fields.get("own")) is not str:
+            return None
+        return self._root + own.encode(errors="replace")
+
+    def _has_left_behind(self, key: bytes, keys: _Keys, *, mirrored: bool) -> bool:
+        """Returns whether an instance's keys must be deleted, as a source no longer stands for that instance."""
+        old, state = map(self._node.state.get, keys)
+        if old is None:
+            return bool(state and state.value == _DEREGISTERED) and len(self._sources[keys[0]]) == 1
+        # The guard removes what it keeps.
+        kept = mirrored and is_guards(self._node.state.session(old.session))
+        return not kept and self._source_of(old.value) == key
+
+    # --- the rule for states ----------------------------------------------------------------------
+
+    def _changes(
+        self, user: str, layout: Layout, source: KeyValue, wanted: Registration, keys: _Keys
+    ) -> tuple[Put, ...]:
+        """Returns the writes that make the catalog show a source. `user`: its author."""
+        old, state = map(self._node.state.get, keys)
+        if old is not None and not is_guards(self._node.state.session(old.session)):
+            if (holder := self._source_of(old.value)) != source.key:
+                # Of two sources with one id, the newer is listed. An instance of another interface keeps its id.
+                other = self._node.state.get(holder) if holder else None
+                if other is None or other.create_revision >= source.create_revision:
+                    return ()
+            elif old.session == source.session and old.mod_revision > source.mod_revision:
+                return ()  # It is current, and an operator may have set its state.
+        deregistered = state if old is None and state and state.value == _DEREGISTERED else None
+        if deregistered is not None and deregistered.mod_revision > source.mod_revision:
+            return ()
+        run = past.run_of(self._node, keys, lambda v: self._source_of(v.kv.value) == source.key)
+        if run is None and layout.start_of is None:
+            # Such a program may come back under another key, as go-zero does with each new lease.
+            run = past.run_of(self._node, keys, lambda v: self._source_of(v.kv.value) is not None)
+        removal = run.later[0] if run and run.removal == Cause.DEREGISTERED.name else None
+        if removal is not None and removal.kv.mod_revision > source.mod_revision:
+            return () if old else (Put(keys[1], _DEREGISTERED, source.session),)
+        definition, own = registration.puts(self._node, wanted)
+        then = run and self._source_in(run)
+        certain = then is not None and _life_of(then) == _life_of(source)
+        same = False
+        if run and then and (certain or self._is_presumed(run, layout, then, source, user)):
+            same = _is_unchanged(layout, then, wanted, run)
+        # A deregistration ends the run's state. What history has after it is only `_DEREGISTERED`.
+        kept = run if same and removal is None else None
+        value = state_kept(None, own.value, kept, uncertain=not (certain or layout.start_of))
+        # A run that was listed before keeps its place, so that a newer program can take the id back.
+        listed_before = run and (same or run.definition.kv.mod_revision > source.create_revision)
+        rank = runs.rank_of(run.definition.kv) if run and listed_before else 0
+        ranked = runs.with_rank(definition.value, rank)
+        return Put(keys[0], ranked, source.session), Put(keys[1], value, source.session)
+
+    def _source_in(self, run: runs.Memory) -> KeyValue | None:
+        """Returns the version of the source from which the last definition of a run was made."""
+        key = self._source_of(run.definition.kv.value) or b""
+        return past.version_before(self._node, key, run.definition.kv.mod_revision)
+
+    def _is_presumed(
+        self, run: runs.Memory, layout: Layout, then: KeyValue, source: KeyValue, user: str
+    ) -> bool:
+        """Returns whether a source that was created again, or has a new session, counts as the run that history has."""
+        now_ms = self._node.state.time.time_ms
+        if layout.start_of is None:
+            return run.is_presumed_for(user, now_ms)
+        # After each reconnect, Curator deletes its znode and creates it again.
+        presumed = run.is_presumed_for(user, now_ms, deletes=True)
+        return presumed and layout.start_of(then.value) == layout.start_of(source.value)
+
+
+def _keys_of(service: str, id: str) -> _Keys:
+    return definition_key(service, id), state_key(service, id)
+
+
+def _life_of(source: KeyValue) -> tuple[bytes, int, int]:
+    """Returns what all versions of a source have in common until it is deleted, or gets another session."""
+    return source.key, source.create_revision, source.session
+
+
+def _is_unchanged(layout: Layout, then: KeyValue, wanted: Registration, run: runs.Memory) -> bool:
+    """Returns whether a program has neither moved nor set another state since it wrote the source `then`."""
+    try:
+        before = layout.read(then.key[len(layout.prefix) :].decode(), then.value)
+    except ValueError:
+        return False
+    moved = is_successor(run.definition.kv.value, wanted.definition())
+    return not moved and before is not None and before.status == wanted.status

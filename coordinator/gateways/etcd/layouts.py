@@ -1,0 +1,144 @@
+"""Reads the instances that registries built on etcd store. docs/clients/etcd-registries.md describes the layouts.
+
+Each function of `LAYOUTS` takes the service and the id that a key names, and the key's value. It raises ValueError with
+the reason why that is no instance.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Annotated, Any, NamedTuple, TypeVar
+from urllib.parse import urlsplit
+
+import msgspec
+
+from coordinator.catalog.conventions import weight_in, word_in
+from coordinator.catalog.registration import Port, Registration
+
+SIZE_BYTES_MAX = 256 * 1024
+"""A larger value is no instance. Those of go-micro describe all methods of their service."""
+ADDRESS_LENGTH_MAX = 2_048
+ENDPOINTS_MAX = 32
+
+_DEFAULT_PORTS = {"http": 80, "https": 443}
+
+ValueT = TypeVar("ValueT")
+
+
+class _Address(NamedTuple):
+    host: str
+    port: int
+    scheme: str
+
+
+class _Update(msgspec.Struct, rename="pascal"):
+    addr: str
+    op: int = 0
+    metadata: Any = None
+
+
+class _Kratos(msgspec.Struct):
+    endpoints: Annotated[list[str], msgspec.Meta(min_length=1, max_length=ENDPOINTS_MAX)]
+    version: str = ""
+    metadata: dict[str, str] | None = None
+
+
+class _MicroNode(msgspec.Struct):
+    address: str
+    metadata: dict[str, str] | None = None
+
+
+class _Micro(msgspec.Struct):
+    nodes: tuple[_MicroNode]
+    version: str = ""
+    metadata: dict[str, str] | None = None
+
+
+def _address(service: str, id: str, value: bytes) -> Registration:
+    # The id in a key of go-zero is its lease, so an operator's state would not outlast a break under that id.
+    found = _split(value.decode())
+    host = f"[{found.host}]" if ":" in found.host else found.host
+    return _instance(service, f"{host}:{found.port}", [found], {})
+
+
+def _endpoints(service: str, id: str, value: bytes) -> Registration:
+    update = _decode(value, _Update)
+    if update.op:
+        raise ValueError(f"its `Op` is {update.op}, and only 0 adds an endpoint")
+    given = update.metadata if isinstance(update.metadata, dict) else {}
+    metadata = {name: str(each) for name, each in given.items() if type(each) in (str, int)}
+    return _instance(service, id, [_split(update.addr)], metadata)
+
+
+def _kratos(service: str, id: str, value: bytes) -> Registration:
+    found = _decode(value, _Kratos)
+    addresses = [_split(each) for each in found.endpoints]
+    return _instance(service, id, addresses, found.metadata or {}, found.version)
+
+
+def _micro(service: str, id: str, value: bytes) -> Registration:
+    found = _decode(value, _Micro)
+    (node,) = found.nodes
+    metadata = (found.metadata or {}) | (node.metadata or {})
+    return _instance(service, id, [_split(node.address)], metadata, found.version)
+
+
+LAYOUTS: dict[str, Callable[[str, str, bytes], Registration]] = {
+    "address": _address,
+    "endpoints": _endpoints,
+    "kratos": _kratos,
+    "micro": _micro,
+}
+
+
+def registration_of(layout: str, prefix: str, rest: str, value: bytes) -> Registration:
+    """Returns the instance of a key, which is `prefix` and `rest`. Raises ValueError."""
+    if len(value) > SIZE_BYTES_MAX:
+        raise ValueError(f"its value is larger than {SIZE_BYTES_MAX // 1024} KiB")
+    # An id may be a URL, whose slashes separate nothing.
+    folder = rest.partition("://")[0].rpartition("/")[0]
+    id = rest[len(folder) :].removeprefix("/")
+    service = folder.replace("/", "-") or prefix[:-1].rpartition("/")[2]
+    return LAYOUTS[layout](service, id, value)
+
+
+def _decode(value: bytes, kind: type[ValueT]) -> ValueT:
+    try:
+        return msgspec.json.decode(value, type=kind)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise ValueError(f"its value is not the JSON of this layout ({error})") from None
+
+
+def _split(text: str) -> _Address:
+    """Reads `host:port` or a URL."""
+    try:
+        if len(text) > ADDRESS_LENGTH_MAX or any(map(str.isspace, text)):
+            raise ValueError
+        url = urlsplit(text if "://" in text else f"//{text}")
+        # Older versions of Kratos mark TLS in the query.
+        scheme = url.scheme + "s" * (url.query == "isSecure=true" and url.scheme[-1:] != "s")
+        port = _DEFAULT_PORTS.get(scheme) if url.port is None else url.port
+        if not url.hostname or not port or (not url.scheme and url.netloc != text):
+            raise ValueError
+    except ValueError:
+        raise ValueError(f"{text[:80]!r} is neither host:port nor a URL with both") from None
+    return _Address(url.hostname, port, scheme.replace("+", "-"))
+
+
+def _instance(
+    service: str, id: str, addresses: list[_Address], metadata: Mapping[str, str], version: str = ""
+) -> Registration:
+    """The first address is the instance's. Each scheme on the same host names a port."""
+    main = addresses[0]
+    named = (each for each in reversed(addresses) if each.scheme and each.host == main.host)
+    return Registration(
+        service=service,
+        id=id,
+        address=main.host,
+        port=main.port,
+        ports={each.scheme: Port(each.port) for each in named},
+        metadata=metadata,
+        weight=weight_in(metadata),
+        zone=word_in(metadata, "zone"),
+        version=word_in({"version": version} if version else metadata, "version"),
+    )

@@ -1,0 +1,110 @@
+"""Copies into the catalog the instances below the prefixes that an operator has named in `/system/registries/`."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from itertools import chain, islice
+
+import msgspec
+
+from coordinator.access.user_node import REGISTRIES
+from coordinator.catalog.instances import ROOT
+from coordinator.catalog.mirror import Layout, Mirror
+from coordinator.gateways.etcd.layouts import LAYOUTS, registration_of
+from coordinator.gateways.interface import Host
+from coordinator.metrics.measures import SkippedKey
+from coordinator.node.serving.feed import follow_prefix
+from coordinator.state.commands import Range
+from coordinator.state.model import SYSTEM
+from coordinator.state.results import RangeResult
+from coordinator.state.view import with_prefix
+from coordinator_client._shared.printing import spell_key
+
+ENTRIES_MAX = 256
+ENTRY_SIZE_BYTES_MAX = 1_024
+REPORTED_MAX = 10
+REASON_LENGTH_MAX = 400
+
+_RESERVED = ((b"", ROOT), (b"", b"/system/"))
+"""The prefixes that are taken without an entry."""
+
+
+class _Entry(msgspec.Struct, forbid_unknown_fields=True):
+    layout: str
+    prefix: str
+
+
+class Registries:
+    """The leader's task that runs the mirror with the layouts of the present entries."""
+
+    def __init__(self, host: Host) -> None:
+        system = host.acting_as(SYSTEM)
+        self._node = system.node
+        self._mirror = Mirror("etcd", lambda user: host.acting_as(user).node, system.catalog)
+        self._ignored: dict[bytes, str] = {}
+        """The entries that have no effect, each with the reason."""
+
+    async def run(self) -> None:
+        """Starts the mirror again whenever the entries change, for ever."""
+        try:
+            with follow_prefix(self._node, with_prefix(REGISTRIES)) as entries:
+                await entries.changed()
+                while True:
+                    async with asyncio.TaskGroup() as tasks:
+                        found = self._entries()
+                        mirroring = tasks.create_task(self._mirror.run(self._layouts(found)))
+                        while self._entries() == found:
+                            await entries.changed()
+                        mirroring.cancel()
+        finally:
+            self._ignored = {}
+
+    def skipped(self) -> list[SkippedKey]:
+        """Returns the first entries and sources that have no effect. Only the leader has any."""
+        found = islice(chain(self._ignored.items(), self._mirror.skipped.items()), REPORTED_MAX)
+        total = len(self._ignored) + len(self._mirror.skipped)
+        return [SkippedKey(spell_key(key), why[:REASON_LENGTH_MAX], total) for key, why in found]
+
+    def _entries(self) -> list[tuple[int, bytes, bytes]]:
+        """Returns the revision, key and value of the entries, in the order in which they were last written."""
+        found = self._node.state.range(
+            Range(with_prefix(REGISTRIES), 0, ENTRIES_MAX + 1), counted=False
+        )
+        assert isinstance(found, RangeResult)
+        return sorted((kv.mod_revision, kv.key, kv.value) for kv in found.kvs)
+
+    def _layouts(self, entries: list[tuple[int, bytes, bytes]]) -> list[Layout]:
+        layouts: dict[bytes, Layout] = {}
+        self._ignored = {}
+        if len(entries) > ENTRIES_MAX:
+            last = max(key for _, key, _ in entries)
+            self._ignored[last] = f"only the first {ENTRIES_MAX} entries are read"
+        for _, key, value in entries:
+            try:
+                if key not in self._ignored:
+                    layouts[key] = _layout_in(value, layouts)
+            except ValueError as error:
+                self._ignored[key] = str(error)
+        return list(layouts.values())
+
+
+def _layout_in(value: bytes, others: dict[bytes, Layout]) -> Layout:
+    """Reads the value of an entry. `others`: the layouts of earlier ones, by their keys. Raises ValueError."""
+    if len(value) > ENTRY_SIZE_BYTES_MAX:
+        raise ValueError(f"its value is larger than {ENTRY_SIZE_BYTES_MAX} bytes")
+    try:
+        entry = msgspec.json.decode(value, type=_Entry)
+    except (msgspec.DecodeError, ValueError) as error:
+        example = '{"layout": "address", "prefix": "pay.rpc/"}'
+        raise ValueError(f"its value must be like {example} ({error})") from None
+    if entry.layout not in LAYOUTS:
+        raise ValueError(f"its layout {entry.layout!r} is none of {', '.join(LAYOUTS)}")
+    prefix = entry.prefix.encode()
+    if not prefix.endswith(b"/"):
+        raise ValueError("its prefix must end with /")
+    for key, other in chain(_RESERVED, ((key, each.prefix) for key, each in others.items())):
+        if prefix.startswith(other) or other.startswith(prefix):
+            what = f"that of {spell_key(key)}" if key else f"{other.decode()}, which is reserved"
+            raise ValueError(f"its prefix overlaps {what}")
+    return Layout(prefix, partial(registration_of, entry.layout, entry.prefix))
