@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from tests.cluster.registrants import (
     Consul,
+    Etcd,
     Eureka,
     GrpcHold,
     GrpcRegister,
@@ -34,6 +35,7 @@ class Row(NamedTuple):
     """`waits`: it is listed again when a newer run has ended.
     `presumed`: it counts as a new run if it was replaced in a break, and a new state ends an operator's.
     `retries`: a state is written late if the call times out. `no-checks`: it reports its health as its state.
+    `no-state`: it can't report a state either.
     `overrides`: only an operator ends an operator's state, and a successor inherits maintenance and reports.
     `believed`: while it says that it can't serve, that is listed in place of an operator's state.
     `no-session`: it stays listed in a break, and only its TTL check fails."""
@@ -54,6 +56,7 @@ ROWS = {
     Consul:         Row("services/edits", "fields", UPDATES, "", "retries overrides no-session"),
     Eureka:         Row("eureka/leases", "begun", "renewal", "changed", "retries overrides believed no-checks"),
     Spring:         Row("zookeeper/instances", "named", RECONNECTS, "", "waits presumed retries no-checks"),
+    Etcd:           Row("etcd/registries", "fields", RECONNECTS, "break", "waits presumed no-checks no-state"),
 }
 # fmt: on
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 import struct
 import time
@@ -573,6 +574,44 @@ class Spring(Curator):
         payload = {"metadata": self.metadata | {"instance_status": status}}
         fields = {"address": HOST, "port": self.port, "registrationTimeUTC": self.started_ms}
         return json.dumps(fields | {"payload": payload}).encode()
+
+
+class Etcd(Renewing):
+    """Writes the key of etcd's endpoints manager, and writes it again with a new lease once the old one has expired."""
+
+    PREFIX = "endpoints/"
+    written = 0
+    """The lease with which the key was written."""
+
+    async def _call(self, method: str, lease: int = 0, **fields: str) -> dict[str, Any]:
+        body = {name: base64.b64encode(text.encode()).decode() for name, text in fields.items()}
+        numbers = {"lease": lease} if fields else {"ID": lease, "TTL": self.ttl_s * (not lease)}
+        body |= {name: number for name, number in numbers.items() if number}
+        return json.loads(await self.send("POST", f"/v3/{method}", body))
+
+    @property
+    def key(self) -> str:
+        return f"{self.PREFIX}{self.service}/{self.id}"
+
+    async def renew(self) -> None:
+        if not (self.session and await self._lives()):
+            self.session = int((await self._call("lease/grant"))["ID"])
+        if self.written != self.session:
+            await self.register_again()
+
+    async def _lives(self) -> bool:
+        reply = await self._call("lease/keepalive", self.session)
+        if "result" not in reply:
+            raise ConnectionError(reply)
+        return int(reply["result"].get("TTL", 0)) > 0
+
+    async def register_again(self) -> None:
+        value = json.dumps({"Op": 0, "Addr": f"{HOST}:{self.port}", "Metadata": self.metadata})
+        await self._call("kv/put", self.session, key=self.key, value=value)
+        self.written = self.session
+
+    async def deregister(self) -> None:
+        await self._call("kv/deleterange", key=self.key)
 
 
 YIELDING = (Python, HttpHold, GrpcHold)

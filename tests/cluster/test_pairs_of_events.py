@@ -31,6 +31,7 @@ from tests.cluster.registrants import (
     FAILURES,
     PAUSE_S,
     SETTLE_S,
+    Etcd,
     GrpcRegister,
     Holding,
     HttpHold,
@@ -49,6 +50,7 @@ EVENTS = (
 """`reload` is an update that changes nothing."""
 STARTS = ("passing", "starting", "failing", "draining", "maintenance")
 CHECKS = ("ttl", "http")
+NEED_A_STATE = {"starting", "failing", "timeout", "check"}
 
 CELLS_AT_ONCE_MIN, CELLS_AT_ONCE_MAX = 4, 50
 TICK_S, CALM_TICKS = 0.04, 3
@@ -82,6 +84,8 @@ class Cell(NamedTuple):
 
 def all_cells() -> Iterator[Cell]:
     for (kind, row), start, first, second in product(ROWS.items(), STARTS, EVENTS, EVENTS):
+        if row.has("no-state") and {start, first, second} & NEED_A_STATE:
+            continue
         lasts = first in ("break", "guard") and second not in ("break", "guard")
         lasts |= first == "replacement" and row.has("waits")
         for check in ("unchecked",) if row.has("no-checks") else CHECKS:
@@ -135,6 +139,8 @@ class Stage(AsyncExitStack):
     async def play(self, cells: list[Cell]) -> dict[Cell, str]:
         """Returns the wrong cells. Only a stall, or an unplanned loss of a session or leader, repeats a cell."""
         await (await self.enter_async_context(self.probes)).start()
+        entry = json.dumps({"layout": "endpoints", "prefix": Etcd.PREFIX})
+        await insist(lambda: self.operator.put("/system/registries/test", entry))
         wrong: dict[Cell, str] = {}
         for _ in range(1 + REPEATS_MAX):
             plays, calm = await self._play_once(cells)
@@ -301,7 +307,7 @@ class Play(AsyncExitStack):
     ) -> None:
         """A new run gets no calls until it has passed its check, or else has said that it is ready."""
         checked = self.cell.check in CHECKS
-        state = "passing" if ready and checked else "starting"
+        state = "passing" if (ready and checked) or ROWS[kind].has("no-state") else "starting"
         run = Run(name, ROWS[kind], state, "" if checked else "passing", self.cell.check == "http")
         self.model.begin(run, alone=alone)
         self.show(run, "")
@@ -311,7 +317,7 @@ class Play(AsyncExitStack):
         self.story.append("getting ready")
         if checked:
             await self.report(run, "passing")
-        elif ready:
+        elif ready and state != "passing":
             await self.say(run, "passing")
         await self.judge()
 
@@ -448,8 +454,8 @@ class Play(AsyncExitStack):
         """The new program has another address, and starts while the old one is listed."""
         kind, name = type(self.programs[run]), ("second", "third")[run.name == "second"]
         if self.cell.link == "during" and run.row.has("waits"):
-            # Two programs of Curator would take the znode from each other.
-            await self.start(HttpHold if kind is Spring else kind, name, alone=False)
+            # Two programs of Curator or etcd would take the key from each other.
+            await self.start(HttpHold if kind in (Spring, Etcd) else kind, name, alone=False)
         else:
             await self.programs.pop(run).exit()
             if not run.row.has("overrides"):
@@ -557,7 +563,7 @@ class Play(AsyncExitStack):
 
 
 def test_every_interface_has_a_row() -> None:
-    writes = re.compile(r"registration\.(register\w*|puts)\(|holds\.hold\(")
+    writes = re.compile(r"registration\.(register\w*|puts)\(|holds\.hold\(|\bMirror\(")
     found = {
         f"{path.parent.name}/{path.stem}"
         for folder, pattern in (
