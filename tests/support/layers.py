@@ -90,7 +90,8 @@ PACKAGES = {
     "catalog": allow(
         "audit.entries net.naming node.messages state.former_rights "
         f"errors settings.core node.sessions.expiry state.accounts state.machine state.past state.view work {NODE}",
-        "msgspec structlog coordinator_client._shared.validation",
+        "msgspec structlog coordinator_client._shared.validation coordinator_client._shared.diagnosis.facts "
+        "coordinator_client._shared.printing",
     ),
     "checks": allow(
         f"net.outbound {GATEWAY}",
@@ -276,7 +277,8 @@ PACKAGES = {
         "gateways.consul.rules state.digest state.znodes.acls state.znodes.paths tools.marks tools.tls_options "
         "catalog.interface tools.cluster_identity",
         "click grpc kazoo msgspec coordinator_client._shared.prefixes "
-        "coordinator_client._shared.tls coordinator_client.errors coordinator_client._shared.printing",
+        "coordinator_client._shared.tls coordinator_client.errors coordinator_client._shared.printing "
+        "coordinator_client._shared.service_rules",
     ),
     "tools.tls_options": allow("", "click coordinator_client._shared.tls"),
     "tools.bridge": allow(
