@@ -23,6 +23,7 @@ from coordinator.state.commands import Range, Selector
 from coordinator.state.model import SYSTEM, Access
 from coordinator.state.view import bounds, with_prefix
 from coordinator.work.steps import Pace
+from coordinator_client._shared.diagnosis.facts import ForeignKeys
 from coordinator_client._shared.service_rules import SERVICE_PATTERN
 
 
@@ -115,6 +116,9 @@ class UserCatalog:
 
     def gone(self) -> list[str]:
         return self.among(self._catalog.gone())
+
+    async def foreign_keys(self) -> tuple[ForeignKeys, ...]:
+        return await self._catalog.foreign_keys(self.shows, self._user.user)
 
     def display_name(self, name: str) -> str:
         registered = self._catalog.display_name(name)

@@ -8,6 +8,7 @@ import msgspec
 
 from coordinator.api import render
 from coordinator.api.membership import MembershipMethods, member_message
+from coordinator.catalog.interface import Services
 from coordinator.consensus.interface import ConsensusStatus, Role
 from coordinator.net.rpc import Bidi, Call, Service, Stream, Unary, deadline_of, send_in_time
 from coordinator.node.health.polls import member_lags
@@ -40,8 +41,9 @@ _ALARMS = {
 class ClusterService:
     """The methods for operators."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, node: Node, catalog: Services) -> None:
         self._node = node
+        self._catalog = catalog
 
     def service(self) -> Service:
         """Returns the service for a gRPC server."""
@@ -120,6 +122,7 @@ class ClusterService:
         """Returns what all members say of themselves."""
         left_s = deadline_of(call, self._node.timing) - asyncio.get_running_loop().time()
         found = await self._node.examine(min(EXAMINE_S, left_s / 2))
+        found.foreign_keys = await self._catalog.foreign_keys()
         header = render.header(self._node, local=True)
         return cluster_pb2.ExamineResponse(header=header, **msgspec.to_builtins(found))
 

@@ -38,7 +38,7 @@ def native_services(
         WatchService(node).service(),
         SessionService(node, renewing).service(),
         RegistryService(node, catalog, encoded_keys, held).service(),
-        ClusterService(node).service(),
+        ClusterService(node, catalog).service(),
         ChannelService(node).service(),
     ]
     return [*services, PipelineService(services, node).service()]

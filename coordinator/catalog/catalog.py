@@ -9,7 +9,7 @@ seen.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 
 from coordinator.catalog.dead_services import DeadServices, recorded_name
@@ -31,11 +31,15 @@ from coordinator.state.commands import Selector
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
 from coordinator.work.steps import Pace
+from coordinator_client._shared.diagnosis.facts import ForeignKeys
+from coordinator_client._shared.printing import spell_key
 
 RETRY_S = 0.1
 """The pause after a linearizable read that found no quorum in time."""
 RECALLED_REVISIONS = 64
 """Revisions that are taken from history at a time."""
+FOREIGN_SERVICES_MAX = 10
+"""Services whose foreign keys are reported."""
 
 
 class Catalog:
@@ -115,6 +119,34 @@ class Catalog:
         """Returns the services that ceased to exist since compaction, ascending."""
         compacted = self._node.state.compacted_revision
         return sorted(name for name, at in self._index.emptied.items() if at > compacted)
+
+    async def foreign_keys(
+        self, shows: Callable[[str], bool] | None = None, user: str = SYSTEM
+    ) -> tuple[ForeignKeys, ...]:
+        """Returns some services that have keys of other programs below their prefix; those that exist come first.
+
+        `shows`: whether `user` may read all keys of a service.
+        """
+        index, pace = self._index, Pace(user)
+        existing: list[str] = []
+        others: list[str] = []
+        for name in list(index.foreign):
+            names = existing if index.revision_of(name) else others
+            if len(names) < FOREIGN_SERVICES_MAX and (shows or self.shows)(name):
+                names.append(name)
+            if pace.due:
+                await pace.pause()
+        return tuple(
+            ForeignKeys(
+                service=name,
+                exists=name in existing,
+                count=len(keys),
+                example=spell_key(next(iter(keys))[:200]),
+            )
+            for name in (sorted(existing) + sorted(others))[:FOREIGN_SERVICES_MAX]
+            # Keys and rights may have changed during a pause.
+            if (keys := index.foreign.get(name)) and (shows or self.shows)(name)
+        )
 
     def dead(self) -> DeadServices:
         """Returns the services that have lost all their instances through failures."""

@@ -23,6 +23,7 @@ from coordinator.catalog.instances import (
 )
 from coordinator.catalog.service_settings import NO_SETTINGS, ServiceSettings, parse_settings
 from coordinator.state.model import Event, KeyValue
+from coordinator_client._shared.service_rules import service_of_foreign_key
 
 EMPTIED_MAX = 1_000
 """Services that are remembered after they have lost their last instance."""
@@ -104,6 +105,8 @@ class Index:
         """The revision at which a definition or settings were last written or deleted."""
         self.down: set[str] = set()
         """Services with a critical instance and no healthy one."""
+        self.foreign: dict[str, dict[bytes, None]] = {}
+        """The keys of other programs below the prefix of a service, by that service, which need not exist."""
         services = self._services  # A reference to the index would be a cycle.
         self.departures = Departures(lambda name: name in services and bool(services[name].order))
 
@@ -210,7 +213,7 @@ class Index:
                 self._note_emptied(name, revision)
 
     def put(self, kv: KeyValue, revision: int) -> None:
-        """Applies the write of a key. Keys that have nothing to do with instances are ignored."""
+        """Applies the write of a key."""
         parts = split_key(kv.key)
         if parts is None:
             self._put_result(kv, revision)
@@ -238,6 +241,8 @@ class Index:
             service.results.setdefault(id, {})[check] = parse_result(kv)
             self._update_health(service, id)
             self._update_names(name, service)
+        elif (above := service_of_foreign_key(kv.key)) is not None:
+            self.foreign.setdefault(above, {})[kv.key] = None
 
     def delete(self, key: bytes, revision: int) -> None:
         """Applies the deletion of a key."""
@@ -260,6 +265,10 @@ class Index:
     def _delete_result(self, key: bytes, revision: int) -> None:
         parts = split_check_key(key)
         if parts is None:
+            if (above := service_of_foreign_key(key)) in self.foreign:
+                self.foreign[above].pop(key, None)
+                if not self.foreign[above]:
+                    del self.foreign[above]
             return
         name, id, check = parts
         service = self._services.setdefault(name, _Service())

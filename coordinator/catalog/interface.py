@@ -11,6 +11,7 @@ from coordinator.catalog.health import CheckResult
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.service_settings import ServiceSettings
 from coordinator.catalog.subscriptions import Subscription
+from coordinator_client._shared.diagnosis.facts import ForeignKeys
 
 PARTIAL_VIEW = "X-Coordinator-Partial-View"
 """In the APIs of Consul and Eureka, this header is `true` in the lists of a user who may not see every service."""
@@ -40,6 +41,8 @@ class Services(Protocol):
     def services(self) -> tuple[str, ...]: ...
 
     def gone(self) -> list[str]: ...
+
+    async def foreign_keys(self) -> tuple[ForeignKeys, ...]: ...
 
     def display_name(self, name: str) -> str: ...
 

@@ -126,7 +126,8 @@ def doctor() -> None:
 
     It checks the majority, members and their troubles, lag, versions, clocks, disk latency and space, quotas,
     the expiry of sessions, integrity, certificates, authorities, settings that must agree, backups, advertised
-    addresses, the keys of registries built on etcd, and that the endpoints belong to one cluster.
+    addresses, the keys of registries built on etcd, keys of other programs below /services/, and that the
+    endpoints belong to one cluster.
 
     Unlike other commands, it exits as a plugin of Nagios does: 0 all is well, 1 there are warnings, 2 a problem is
     critical or no node answers, 3 it can't check, as with a wrong password or certificate.

@@ -129,7 +129,7 @@ class ExamineRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ExamineResponse(_message.Message):
-    __slots__ = ("header", "node", "leader", "members", "alarms", "state_size_bytes", "state_size_bytes_max", "quotas")
+    __slots__ = ("header", "node", "leader", "members", "alarms", "state_size_bytes", "state_size_bytes_max", "quotas", "foreign_keys")
     class Certificate(_message.Message):
         __slots__ = ("setting", "expires_s", "warn_s", "missing_host", "authorities", "id", "revoked")
         SETTING_FIELD_NUMBER: _ClassVar[int]
@@ -286,6 +286,17 @@ class ExamineResponse(_message.Message):
         used: int
         limit: int
         def __init__(self, prefix: _Optional[str] = ..., user: _Optional[str] = ..., resource: _Optional[str] = ..., used: _Optional[int] = ..., limit: _Optional[int] = ...) -> None: ...
+    class ForeignKeys(_message.Message):
+        __slots__ = ("service", "exists", "count", "example")
+        SERVICE_FIELD_NUMBER: _ClassVar[int]
+        EXISTS_FIELD_NUMBER: _ClassVar[int]
+        COUNT_FIELD_NUMBER: _ClassVar[int]
+        EXAMPLE_FIELD_NUMBER: _ClassVar[int]
+        service: str
+        exists: bool
+        count: int
+        example: str
+        def __init__(self, service: _Optional[str] = ..., exists: bool = ..., count: _Optional[int] = ..., example: _Optional[str] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
@@ -294,6 +305,7 @@ class ExamineResponse(_message.Message):
     STATE_SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
     STATE_SIZE_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     QUOTAS_FIELD_NUMBER: _ClassVar[int]
+    FOREIGN_KEYS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     node: str
     leader: str
@@ -302,7 +314,8 @@ class ExamineResponse(_message.Message):
     state_size_bytes: int
     state_size_bytes_max: int
     quotas: _containers.RepeatedCompositeFieldContainer[ExamineResponse.QuotaUse]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., node: _Optional[str] = ..., leader: _Optional[str] = ..., members: _Optional[_Iterable[_Union[ExamineResponse.ExaminedMember, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[ExamineResponse.RaisedAlarm, _Mapping]]] = ..., state_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., quotas: _Optional[_Iterable[_Union[ExamineResponse.QuotaUse, _Mapping]]] = ...) -> None: ...
+    foreign_keys: _containers.RepeatedCompositeFieldContainer[ExamineResponse.ForeignKeys]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., node: _Optional[str] = ..., leader: _Optional[str] = ..., members: _Optional[_Iterable[_Union[ExamineResponse.ExaminedMember, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[ExamineResponse.RaisedAlarm, _Mapping]]] = ..., state_size_bytes: _Optional[int] = ..., state_size_bytes_max: _Optional[int] = ..., quotas: _Optional[_Iterable[_Union[ExamineResponse.QuotaUse, _Mapping]]] = ..., foreign_keys: _Optional[_Iterable[_Union[ExamineResponse.ForeignKeys, _Mapping]]] = ...) -> None: ...
 
 class MemberListRequest(_message.Message):
     __slots__ = ("linearizable", "lag")

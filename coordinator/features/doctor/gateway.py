@@ -22,6 +22,7 @@ def setup(host: Host) -> None:
         Needs no leader. The node that replies asks the other members, and connects to their advertised addresses.
         """
         cluster = await call.node.examine(EXAMINE_S)
+        cluster.foreign_keys = await call.caller.catalog.foreign_keys()
         running = (each for each in cluster.members if each.vitals and each.client_address)
         failures = await probes.failures({each.name: each.client_address for each in running})
         return diagnose(

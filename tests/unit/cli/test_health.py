@@ -130,7 +130,7 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> Iterator[Patient]:
 
 def test_a_healthy_cluster(patient: Patient) -> None:
     patient.finds(0)
-    assert patient.run("doctor").stdout == "OK: 18 of 18 checks passed\n"
+    assert patient.run("doctor").stdout == "OK: 19 of 19 checks passed\n"
     header, first, *others = map(str.split, patient.run("status", "--digest").stdout.splitlines())
     released = "NAME ENDPOINT ROLE TERM REVISION APPLIED KEYS SESSIONS DIGEST"
     assert " ".join(header) == f"{released} VERSION FORMAT" and len(others) == 2
@@ -159,7 +159,7 @@ def test_dead_members_and_a_lost_majority(patient: Patient) -> None:
     assert shown["majority"] is False
     assert shown["members"][1].keys() == {"endpoint", "name", "error"}
     first_line = patient.run("doctor", code=2).stdout.splitlines()[0]
-    assert first_line == "CRITICAL: 16 of 18 checks passed; see majority, members"
+    assert first_line == "CRITICAL: 17 of 19 checks passed; see majority, members"
 
 
 def test_a_member_whose_address_is_not_known_has_a_row(patient: Patient) -> None:

@@ -119,6 +119,15 @@ class QuotaUse(Struct, frozen=True, kw_only=True):
     limit: int = 0
 
 
+class ForeignKeys(Struct, frozen=True, kw_only=True):
+    """The keys of other programs below the prefix of a service."""
+
+    service: str = ""
+    exists: bool = False
+    count: int = 0
+    example: str = ""
+
+
 class Examination(Struct, kw_only=True):
     """The cluster, as one member has found it."""
 
@@ -129,3 +138,4 @@ class Examination(Struct, kw_only=True):
     state_size_bytes: int = 0
     state_size_bytes_max: int = 0
     quotas: tuple[QuotaUse, ...] = ()
+    foreign_keys: tuple[ForeignKeys, ...] = ()

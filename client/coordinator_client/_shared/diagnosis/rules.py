@@ -413,6 +413,19 @@ def _registries(case: _Case) -> _Found:
         )
 
 
+def _foreign_keys(case: _Case) -> _Found:
+    for each in case.cluster.foreign_keys:
+        keys = "a key" if each.count == 1 else f"{each.count:,} keys"
+        problem = f"The prefix /services/{each.service}/ has {keys} of another program, such as {each.example}. "
+        problem += (
+            "A program that reads this prefix also gets the catalog's JSON, and may take it for addresses."
+            if each.exists
+            else "Once a service of this name registers, a program that reads this prefix also gets the catalog's JSON."
+        )
+        advice = "Give that program a prefix outside `/services/`, and delete the keys that it leaves behind."
+        yield "warning" if each.exists else "info", "", problem, advice
+
+
 _INTEGRITY_ADVICE = {
     "diverged": "Don't just restart it: check its memory and disk, then run `coordctl member replace {member}`.",
     "disagreement": "Stop writing, compare important keys with `coordctl get --local` on each member, and replace all "
@@ -694,6 +707,7 @@ CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
     "disk-space": _disk_space,
     "quotas": _quotas,
     "large-ranges": _large_ranges,
+    "foreign-keys": _foreign_keys,
     "registries": _registries,
     "integrity": _integrity,
     "certificates": _certificates,
