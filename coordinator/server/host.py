@@ -259,6 +259,12 @@ class NodeHost:
         """The HTTP server of the client port and of `http_address`."""
         return self._http[HTTP_ADDRESS].listener
 
+    @property
+    def connection_count(self) -> int:
+        """The number of connections to all gateways, with those of HTTP/1 at the client port."""
+        others = (port for name, port in self._tcp.items() if name != HTTP_ADDRESS)
+        return self.listener.connection_count + sum(len(port.connections) for port in others)
+
     def addresses(self) -> Iterator[tuple[str, str]]:
         """Yields the addresses of all gateways: the name without `_address`, and the value."""
         for name, (setting, value) in self._declarations.items():

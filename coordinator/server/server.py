@@ -452,9 +452,8 @@ class Server:
     async def _freeze_objects(self) -> None:
         while True:
             node, now = self.node, asyncio.get_running_loop().time()
-            self._gc_freezer.update(
-                node.state.key_count, node.watch_count + node.load.connections(), now
-            )
+            connections = node.load.connections() + self._host.connection_count
+            self._gc_freezer.update(node.state.key_count, node.watch_count + connections, now)
             await asyncio.sleep(FREEZE_CHECK_RESTING_S if node.resting else FREEZE_CHECK_S)
 
     async def _follow(self) -> None:

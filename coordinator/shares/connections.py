@@ -35,6 +35,11 @@ class Connections:
         """With the addresses of their clients."""
         self._users: dict[Connection, str] = {}
 
+    @property
+    def count(self) -> int:
+        """The number of connections."""
+        return len(self._anonymous) + len(self._users)
+
     def opened(self, connection: Connection, client: str) -> None:
         """Adds a connection, whose user is not known yet."""
         self._anonymous[connection] = client

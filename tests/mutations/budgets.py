@@ -197,4 +197,11 @@ MUTATIONS = [
         "False",
         "tests/unit/gateways/test_floods.py::test_a_flooded_gateway_accepts_slowly_while_requests_wait",
     ),
+    Mutation(
+        "connections-of-gateways-are-frozen",
+        "coordinator/server/server.py",
+        " + self._host.connection_count",
+        "",
+        "tests/unit/server/test_host.py::test_the_connections_of_every_port_count_for_the_garbage_collector",
+    ),
 ]

@@ -90,8 +90,8 @@ class HttpListener:
     @property
     def connection_count(self) -> int:
         """The number of open connections."""
-        server = None if self._runner is None else self._runner.server
-        return 0 if server is None else len(server.connections)
+        # Not from aiohttp, which would copy the list of all connections for each new one.
+        return self.connections.count
 
     def transports(self) -> list[asyncio.Transport]:
         """Returns those of the open connections."""

@@ -14,6 +14,7 @@ from coordinator.gateways.redis import connection
 from coordinator.gateways.redis.requests import RequestReader
 from coordinator.gateways.zookeeper import requests
 from coordinator.gateways.zookeeper.protocol import Op
+from coordinator.net.http.listener import HttpListener
 from coordinator.net.listening import waiting_connections
 from coordinator.server.sites import HttpSite
 from coordinator.settings.core import Limits
@@ -29,6 +30,7 @@ from tests.support.waiting import until, wait_until
 from tests.unit.gateways.consul import conftest as consul
 from tests.unit.gateways.redis import conftest as redis
 from tests.unit.gateways.zookeeper import conftest as zookeeper
+from tests.unit.work.costs import MIB, measured
 from tests.zookeeper.messages import read
 
 TURN_S_MAX = 2 * (OVERRUN_S + TURN_S)
@@ -62,6 +64,58 @@ async def test_refusals_over_http_leave_most_time_to_admitted_work(work_clock, m
             each.cancel()
         await asyncio.wait(callers)
     assert share >= 0.5 and refusals
+
+
+async def test_a_refusal_takes_less_than_half_of_the_calls_of_an_answer(monkeypatch):
+    async def calls_until(status: bytes) -> int:
+        with measured(calls_max=math.inf, bytes_max=10 * MIB) as cost:
+            writer.write(b"GET /v1/health/service/web?index=1 HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+            head = await reader.readuntil(b"\r\n\r\n")
+        assert head.split()[1] == status
+        await reader.readexactly(int(head.split(b"Content-Length:")[1].split()[0]))
+        return cost.calls
+
+    async with consul.serving() as member:
+        await member.put("agent/service/register", {"Name": "web", "Port": 80})
+        reader, writer = await asyncio.open_connection("127.0.0.1", member.port)
+        with contextlib.closing(writer):
+            # The least of several, as timers and caches add calls to some.
+            answer = min([await calls_until(b"200") for _ in range(5)])
+            scheduler = current_scheduler()
+            monkeypatch.setattr(scheduler, "retry_after_ms", lambda *_, **__: 1_000)
+            # A request is only checked for an overload while some work is queued.
+            monkeypatch.setattr(
+                HttpSite, "_check", lambda *_, **__: scheduler.turn("", Kind.EVENTS)
+            )
+            refusal = min([await calls_until(b"500") for _ in range(5)])
+    assert refusal < answer / 2
+
+
+async def test_accepting_over_http_costs_the_same_with_many_connections():
+    def accept() -> int:
+        with measured(calls_max=1_000, bytes_max=MIB) as cost:
+            protocols.append(listener.accept())
+        return cost.peak_bytes
+
+    listener, protocols = HttpListener(100, 10_000, 60), []
+    await listener.start()
+    with_few = min(accept() for _ in range(5))
+    protocols += [listener.accept() for _ in range(2_000)]
+    for protocol in protocols[5:]:
+        protocol.connection_made(Unconnected())
+    with_many = min(accept() for _ in range(5))
+    assert with_many < with_few + 2_000 and listener.connection_count == 2_000
+    for protocol in protocols[5:-5]:
+        protocol.connection_lost(None)
+    assert listener.connection_count == 0
+    await listener.stop(0)
+
+
+class Unconnected(asyncio.Transport):
+    """A transport without a socket."""
+
+    def close(self) -> None:
+        pass
 
 
 async def test_many_redis_clients_make_no_turn_long(work_clock, monkeypatch, tmp_path):

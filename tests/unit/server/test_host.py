@@ -21,6 +21,7 @@ from coordinator.errors import ConfigError
 from coordinator.gateways.interface import Gateway
 from coordinator.server import host as host_module
 from coordinator.server.bootstrap import find_initial_cluster
+from coordinator.server.garbage_collection import GcFreezer
 from coordinator.server.host import NodeHost
 from coordinator.server.server import Server
 from coordinator.settings.core import Settings
@@ -126,6 +127,21 @@ async def running(
         await toy.server.stop()
         for line in toy.lines:
             line.writer.transport.abort()
+
+
+@pytest.mark.ci
+@pytest.mark.usefixtures("front_only")
+async def test_the_connections_of_every_port_count_for_the_garbage_collector(tmp_path, monkeypatch):
+    counts = [0]
+    monkeypatch.setattr(GcFreezer, "update", lambda _, keys, watches, now: counts.append(watches))
+    async with running(tmp_path) as toy:
+        await (await toy.connect()).ask("/a/1")
+        for port in ("client", "http", "toy_web"):
+            line = await toy.connect(port=port)
+            await line.ask("GET /metrics HTTP/1.1\r\nHost: 127.0.0.1\r\n\r")
+        counts[:] = [0]
+        await until(lambda: len(counts) > 1)
+        assert counts[-1] == toy.server.node.watch_count + 4
 
 
 def tls_flags(authority: Authority) -> dict[str, str]:
