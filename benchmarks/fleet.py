@@ -2,9 +2,10 @@
 
 `comparison/programs.py` describes the programs. They run in two processes, on the same machine as the nodes. The study
 measures their cost at rest, and the time until all have seen a new instance, with the processor time that the nodes and
-the programs each need for that. Then it counts the live instances that are removed, or marked by the guard, when the
-leader is killed, when it is paused, when all three nodes are killed and started, and when all connections break at
-once. It exits with 1 if Coordinator removes one, and prints why the leader did, and what the program did meanwhile.
+the programs each need for that. Then the leader is killed, the leader is paused, all connections break at once, and
+all three nodes are killed and started. Each fault is followed at once by a change. The study reports the time from the
+fault until all programs have seen it, and counts the live instances that are removed, or marked by the guard.
+It exits with 1 if Coordinator removes one, and prints why the leader did, and what the program did meanwhile.
 It also fails if a program does not see a change within two minutes.
 
     --reconnects   instead: 100 programs with a disconnect grace of 0.25 s, whose connections are broken 10,000 times
@@ -95,9 +96,13 @@ class Study:
         self._system, self._fleet, self._folder = system, fleet, folder
         self._processes = [Process(fleet) for _ in range(PROCESSES)]
         self._observer = EtcdProgram(fleet.endpoints)
+        self._writer = EtcdProgram(fleet.endpoints)
+        self._written_s = 0.0
+        """When the last change was acknowledged."""
         self._removed: dict[int, tuple[float, int]] = {}
         """By program: when its removal was seen, and the revision."""
         self._changes = 0
+        self._reviving: Awaitable[object] = asyncio.gather()
         self.missed = False
         """Whether a target was missed."""
 
@@ -152,7 +157,8 @@ class Study:
         self._changes += 1
         began = time.monotonic()
         key = f"/services/{SHARED}/instances/c{self._changes}"
-        await asyncio.wait_for(self._observer.put([key]), STEP_S_MAX)
+        await asyncio.wait_for(self._writer.create(key), STEP_S_MAX)
+        self._written_s = time.monotonic()
         last, number = max(await self._all("last_to_see", STEP_S_MAX))
         if last - began > LATE_S and self._fleet.system != "etcd":
             print(f"  i{number} is the last to see the change:", flush=True)
@@ -204,12 +210,16 @@ class Study:
     async def count_removals(
         self, when: str, fault: Awaitable[object], seconds: float = FAULT_S
     ) -> None:
-        """Causes a fault, and reports how many instances were removed since the last report."""
+        """Causes a fault, and reports the recovery and the instances that were removed since the last report."""
         began = time.monotonic()
         await asyncio.wait_for(fault, STEP_S_MAX)
-        await asyncio.sleep(seconds)
-        # This also shows that the observer has caught up.
-        self._report(f"all see a change after {when} (s)", round(await self._time_change(), 2))
+        current_s = time.monotonic() - began + await self._time_change()
+        self._report(f"writes resume after {when} (s)", round(self._written_s - began, 2))
+        self._report(f"all views are current after {when} (s)", round(current_s, 2))
+        await asyncio.sleep(max(0.0, began + seconds - time.monotonic()))
+        # A read moves the observer away from a member that hangs. It catches up during one more change.
+        await asyncio.wait_for(self._observer.read(f"/services/{SHARED}/"), STEP_S_MAX)
+        await self._time_change()
         self._report(f"live instances removed when {when}", len(self._removed))
         self.missed |= bool(self._removed)
         removed, self._removed = self._removed, {}
@@ -241,14 +251,9 @@ class Study:
 
     async def _restart_all(self) -> None:
         await self._signal(list(range(MEMBERS)), signal.SIGKILL)
-        began = time.monotonic()
-        await asyncio.gather(
+        # Some systems return from `revive` only when the member serves, and a write needs just two of them.
+        self._reviving = asyncio.gather(
             *(asyncio.to_thread(self._system.revive, each) for each in range(MEMBERS))
-        )
-        await self._observer.put(["/restarted"])
-        self._report(
-            "writes resume after all nodes are killed and started (s)",
-            round(time.monotonic() - began, 1),
         )
 
     async def faults(self, spread_s: float) -> None:
@@ -263,6 +268,7 @@ class Study:
         await self.count_removals("it resumes", self._signal([leader], signal.SIGCONT))
         await self.count_removals("all connections break", self._all("cut", sys.maxsize, 0.0))
         await self.count_removals("all nodes restart", self._restart_all(), 2 * FAULT_S)
+        await self._reviving
 
     async def reconnects(self) -> None:
         """Breaks connections, one at a time."""
@@ -274,6 +280,7 @@ class Study:
         for process in self._processes:
             process.kill()
         await self._observer.close()
+        await self._writer.close()
 
 
 @contextlib.asynccontextmanager

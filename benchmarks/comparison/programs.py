@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import itertools
 import json
 import logging
 import math
@@ -37,6 +38,7 @@ TTL_S = 10
 CONNECT_S = 20.0
 """How long a program waits for a connection to etcd; gRPC's default."""
 CALL_S = 10.0
+ATTEMPT_PAUSE_S = 0.05
 STARTING_MAX = 16
 """Programs of one process that start at the same time."""
 SHARED = "shared"
@@ -115,6 +117,23 @@ class EtcdProgram:
         await self._call(
             TXN, kv_pb2.TxnRequest(success=[kv_pb2.RequestOp(request_put=p) for p in puts])
         )
+
+    async def create(self, key: str) -> None:
+        """Writes a key once. It tries the members in turn, and waits for none that hangs or has no leader."""
+        absent = kv_pb2.Compare(key=key.encode(), target=kv_pb2.Compare.CREATE, create_revision=0)
+        put = kv_pb2.RequestOp(request_put=kv_pb2.PutRequest(key=key.encode(), value=INSTANCE))
+        request, done = kv_pb2.TxnRequest(compare=[absent], success=[put]), asyncio.Event()
+
+        async def attempt(link: Link) -> None:
+            with contextlib.suppress(CallFailed):
+                await link.call(TXN, request, CALL_S)
+                done.set()
+
+        for link in itertools.cycle(self._links):
+            self._spawn(attempt(link))
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(done.wait(), ATTEMPT_PAUSE_S)
+                return
 
     async def register(self, keys: Sequence[str]) -> None:
         """Writes keys under a lease, keeps that alive, and writes them again if it ends."""
