@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import compileall
 import contextlib
 import os
 import signal
@@ -13,6 +14,8 @@ from pathlib import Path
 from typing import Protocol, TypeVar
 from unittest.mock import patch
 
+import coordinator
+import coordinator_client
 from benchmarks.comparison.clients import Client, CoordinatorClient, CoordinatorSessions, Sessions
 from benchmarks.comparison.etcd_client import EtcdClient, EtcdSessions
 from benchmarks.comparison.zookeeper_adapter import ZooKeeperAdapter, ZooKeeperSessions
@@ -96,6 +99,9 @@ class Coordinator:
     grpc_host = "front"
 
     def __init__(self, folder: Path) -> None:
+        # An installation has its bytecode. Without that, as with PYTHONDONTWRITEBYTECODE, each start would compile.
+        for package in (coordinator, coordinator_client):
+            compileall.compile_dir(package.__path__[0], quiet=1)
         self._cluster = LocalCluster(folder)
         with patch.dict(os.environ, {HOST_VARIABLE: self.grpc_host}):
             self._cluster.start(MEMBERS, find_base_port(MEMBERS))
