@@ -250,7 +250,11 @@ class Connection:
         io.Worker(search, "coordinator-look-for-leader")
 
     async def _find_new_leader(self, silent: str) -> None:
-        """Asks other nodes which one leads; if it is another one, calls that wait for the silent one are made there."""
+        """Asks other nodes which one leads; if it is another one, calls that wait for the silent one are made there.
+
+        If the silent node was the leader, its watches follow, instead of waiting for their own timeout.
+        """
+        led, since_s = silent == self._leader, io.now_s()
         at = self.endpoints.index(silent) if silent in self.endpoints else 0
         for endpoint in (*self.endpoints[at + 1 :], *self.endpoints[:at]):
             try:
@@ -259,6 +263,9 @@ class Connection:
                     self.note_leader(leader)
                     self._direct = True
                     self._link(silent).give_up()
+                    if led:
+                        self.leave(silent)
+                        self.note_overtaken(silent, since_s, io.now_s() - since_s, elected=True)
             except CallFailed:
                 continue
             except errors.Closed:
@@ -303,11 +310,12 @@ class Connection:
             stream.vouch_for(member_id)
         if self.crowd.expects_delays:
             self._reconnects.forget_failures()
-        self.release_held_back()
+        if self._held_back:
+            self.release_held_back()
         self.tidy()
 
     def note_overtaken(self, endpoint: str, since_s: float, answer_s: float, elected: bool) -> None:
-        """Called when a node still owes the answer to a keep-alive that another one has given."""
+        """Called when a node still owes the answer to a request that another one has given."""
         stream = self._watch_streams.get(endpoint)
         if stream is not None and endpoint != self._current:
             stream.overtaken(since_s, answer_s, elected=elected)
