@@ -39,3 +39,6 @@ class Deadline:
         """Returns `wait_s`, or what is left if that is less."""
         left_s = self.left_s()
         return wait_s if left_s is None else min(wait_s, left_s)
+
+
+NEVER = Deadline(None)

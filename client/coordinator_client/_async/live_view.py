@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 from coordinator_client import errors
 from coordinator_client._async import callbacks
 from coordinator_client._async.blocks import Iterating, Opening
-from coordinator_client._async.deadline import Deadline
-from coordinator_client._async.watch import Watch, cleanup_of, defer_progress
+from coordinator_client._async.deadline import NEVER, Deadline
+from coordinator_client._async.watch import Watch, cleanup_of, defer_progress, next_batch
 from coordinator_client._model.values import EventBatch
 from coordinator_client._process import forks, uwsgi
 from coordinator_client._shared import lazy
@@ -85,7 +85,7 @@ class Reader(io.LoopBound, Iterating[Item]):
         Raises DeadlineExceeded after `timeout_s`, and Closed when this iterator, the view or the client is closed.
         While the view has an `error`, it keeps waiting.
         """
-        deadline = Deadline(timeout_s)
+        deadline = NEVER if timeout_s is None else Deadline(timeout_s)
         while True:
             with self._mutex:
                 self._changed.clear()
@@ -217,7 +217,8 @@ class LiveView(Opening, Generic[Item]):
 
     async def _follow(self) -> None:
         try:
-            async for batch in self._watch:
+            while True:
+                batch = await next_batch(self._watch, None)
                 with self._mutex:
                     changes = self._apply(batch)
                     if self._outdated and batch.snapshot:
@@ -226,6 +227,8 @@ class LiveView(Opening, Generic[Item]):
                     for reader in list(self._readers) if changes else ():
                         reader.add(changes)
                 self._report(changes)
+        except errors.Closed:
+            pass
         finally:
             self._ended = True
             self._wake_all()

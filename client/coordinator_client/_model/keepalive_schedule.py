@@ -41,6 +41,8 @@ class Lifetime:
     def __init__(self, ttl_s: float, confirmed_s: float) -> None:
         self.ttl_s = ttl_s
         self._confirmed_s = confirmed_s
+        self.ends_s = confirmed_s + ttl_s
+        """Until when the session certainly lives."""
         self.sent_s = confirmed_s
         """When the last keep-alive was sent."""
 
@@ -63,11 +65,7 @@ class Lifetime:
         self._confirmed_s = max(self._confirmed_s, sent_s)
         if ttl_s > 0:
             self.ttl_s = ttl_s
-
-    @property
-    def ends_s(self) -> float:
-        """Until when the session certainly lives."""
-        return self._confirmed_s + self.ttl_s
+        self.ends_s = self._confirmed_s + self.ttl_s
 
     @property
     def ends_at_best_s(self) -> float:
@@ -80,7 +78,7 @@ class Lifetime:
 
     def until_next_s(self, now_s: float) -> float:
         """How long it takes until the next keep-alive is due."""
-        return max(0.0, min(self.sent_s + self.ttl_s / 3 - now_s, self.remaining_s(now_s)))
+        return max(0.0, min(self.sent_s + self.ttl_s / 3, self.ends_s) - now_s)
 
 
 class PresumedLifetime(Lifetime):
@@ -139,11 +137,6 @@ class _Entry:
     def lost_s(self) -> float:
         """When the session is lost without an answer."""
         return max(self.life.ends_s, self.last_look_s)
-
-    @property
-    def next_s(self) -> float:
-        """When something has to be done for the session."""
-        return self.lost_s if self.pending else min(self.due_s, self.life.ends_s)
 
 
 class _Request:
@@ -229,7 +222,7 @@ class KeepAliveSchedule:
         due_s = now_s if tied else now_s + life.until_next_s(now_s)
         entry = self._entries[session_id] = _Entry(life, due_s, tied, self._sent_count)
         self._queue(session_id, entry)
-        return entry.next_s < before_s
+        return entry.queued_s < before_s
 
     def remove(self, session_id: int) -> None:
         """Removes a session. Idempotent."""
@@ -238,7 +231,8 @@ class KeepAliveSchedule:
         self._ready.pop(session_id, None)
 
     def _queue(self, session_id: int, entry: _Entry) -> None:
-        next_s = entry.next_s
+        """Notes when something has to be done next for a session."""
+        next_s = entry.lost_s if entry.pending else min(entry.due_s, entry.life.ends_s)
         if next_s != entry.queued_s:
             entry.queued_s = next_s
             heapq.heappush(self._heap, (next_s, session_id))
@@ -255,11 +249,13 @@ class KeepAliveSchedule:
         return math.inf
 
     def _collect_ready(self, now_s: float) -> None:
-        while self._next_s() <= now_s:
-            _, session_id = heapq.heappop(self._heap)
-            entry = self._entries[session_id]
-            entry.queued_s = math.inf
-            self._ready[session_id] = entry
+        heap = self._heap
+        while heap and heap[0][0] <= now_s:
+            at_s, session_id = heapq.heappop(heap)
+            entry = self._entries.get(session_id)
+            if entry is not None and entry.queued_s == at_s:
+                entry.queued_s = math.inf
+                self._ready[session_id] = entry
 
     def _requeue(self, session_id: int, entry: _Entry) -> None:
         """Called when everything was done for a session that was ready."""
@@ -349,7 +345,7 @@ class KeepAliveSchedule:
 
     def late(self, now_s: float) -> bool:
         """Whether an answer is overdue. Pauses of the program don't count."""
-        return not self._answer_wait_s(now_s)
+        return bool(self._requests) and not self._answer_wait_s(now_s)
 
     def _answer_wait_s(self, now_s: float) -> float:
         wait_s = math.inf
@@ -413,11 +409,13 @@ class KeepAliveSchedule:
                 entry.last_look_s = now_s + LAST_LOOK_S
             if entry.lost_s <= now_s:
                 lost.append(session_id)
-        return self._with_followers(lost)
+        return lost and self._with_followers(lost)
 
     def wait_s(self, now_s: float) -> float | None:
         """Returns in how many seconds something has to be done; None: not before an answer arrives."""
         if self._ready:
             return 0.0
-        wait_s = min(self._answer_wait_s(now_s), self._next_s() - now_s)
+        wait_s = self._next_s() - now_s
+        if self._requests:
+            wait_s = min(wait_s, self._answer_wait_s(now_s))
         return None if wait_s == math.inf else max(0.0, wait_s)

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 from coordinator_client import errors
 from coordinator_client._model.values import EventBatch
-from coordinator_client._process import forks, uwsgi
+from coordinator_client._process import forks, signals, uwsgi
 from coordinator_client._shared import lazy
 from coordinator_client._shared.logs import log as _log
 from coordinator_client._sync import callbacks
 from coordinator_client._sync.blocks import Iterating, Opening
-from coordinator_client._sync.deadline import Deadline
-from coordinator_client._sync.watch import Watch, cleanup_of, defer_progress
+from coordinator_client._sync.deadline import NEVER, Deadline
+from coordinator_client._sync.watch import Watch, cleanup_of, defer_progress, next_batch
 from coordinator_client._transport import io_sync as io
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ class Reader(io.LoopBound, Iterating[Item]):
         Raises DeadlineExceeded after `timeout_s`, and Closed when this iterator, the view or the client is closed.
         While the view has an `error`, it keeps waiting.
         """
-        deadline = Deadline(timeout_s)
+        deadline = NEVER if timeout_s is None else Deadline(timeout_s)
         while True:
             with self._mutex:
                 self._changed.clear()
@@ -218,7 +218,8 @@ class LiveView(Opening, Generic[Item]):
 
     def _follow(self) -> None:
         try:
-            for batch in self._watch:
+            while True:
+                batch = next_batch(self._watch, None)
                 with self._mutex:
                     changes = self._apply(batch)
                     if self._outdated and batch.snapshot:
@@ -227,6 +228,8 @@ class LiveView(Opening, Generic[Item]):
                     for reader in list(self._readers) if changes else ():
                         reader.add(changes)
                 self._report(changes)
+        except errors.Closed:
+            signals.pass_on()
         finally:
             self._ended = True
             self._wake_all()
