@@ -86,10 +86,10 @@ def crate(name: str, version: str) -> Path:
 def go(
     source: Path, name: str = "go", module: str = f"go.etcd.io/etcd/client/v3@{GO_CLIENT_VERSION}"
 ) -> str:
-    """Builds a program that uses a module; returns its path. `name` is that of the folder for the module."""
+    """Builds a program that uses modules, separated by spaces; returns its path. `name` is that of their folder."""
     need("go")
     folder = CACHE / name
-    install(["go", "mod", "init", "program"], ["go", "get", module], into=folder)
+    install(["go", "mod", "init", "program"], ["go", "get", *module.split()], into=folder)
     program = folder / source.stem
     shutil.copy(source, folder)
     _build("go", "build", "-o", program.name, source.name, folder=folder)

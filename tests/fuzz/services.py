@@ -7,6 +7,7 @@ import contextlib
 import dns.exception
 import dns.message
 
+from coordinator.catalog.encoding import FieldError
 from coordinator.catalog.health import parse_result, with_health
 from coordinator.catalog.instances import (
     STATUSES,
@@ -20,6 +21,7 @@ from coordinator.catalog.service_settings import parse_settings
 from coordinator.gateways.dns.forwarding import is_reply
 from coordinator.gateways.dns.queries import InvalidQuery, read_query
 from coordinator.gateways.dns.responder import Forward
+from coordinator.gateways.etcd.layouts import LAYOUTS, registration_of
 from coordinator.settings.core import Limits
 from coordinator.state.model import KeyValue
 from coordinator_client import KeyValue as ClientKeyValue
@@ -29,6 +31,7 @@ from coordinator_client._shared.check_definitions import InvalidCheck, parse_che
 from coordinator_client._shared.service_rules import PROXIES_MAX
 from tests.fuzz.target import Target, pack, unpack
 from tests.unit.gateways.dns.stage import CLIENT, Stock, make_responder, query
+from tests.unit.gateways.etcd.test_registries import KRATOS, MICRO
 
 DEFINITIONS = [
     b'{"address": "10.0.0.7", "port": 80, "tags": ["a.b"], "ports": {"admin": 81}, "weight": 3}',
@@ -157,6 +160,14 @@ def _packets() -> list[bytes]:
     ]
 
 
+def check_layouts(value: bytes) -> None:
+    for layout in LAYOUTS:
+        with contextlib.suppress(ValueError, FieldError):
+            registration_of(layout, "pay/", "1", value).definition()
+
+
+_REGISTERED = ("[::1]:80", "https://h/x", '{"Addr":"h:1","Metadata":{"a":1}}', KRATOS, MICRO)
+
 TARGETS = [
     Target(
         "service-key",
@@ -164,6 +175,7 @@ TARGETS = [
         lambda: [pack((key, value)) for key in _KEYS for value in (*DEFINITIONS, *_STATES)],
     ),
     Target("service-settings", check_settings, lambda: [*_SETTINGS, *DEFINITIONS]),
+    Target("etcd-registries", check_layouts, lambda: [each.encode() for each in _REGISTERED]),
     Target("stored-view", check_stored_view, _stored_views),
     Target("dns", check_packet, _packets),
     Target(

@@ -18,6 +18,7 @@ LONG = (
     "tests/cluster/test_calls_arrive.py::test_calls_reach_what_the_model_allows[long]",
     "tests/cluster/test_pairs_of_events.py::test_pairs_of_events_follow_the_rule[all]",
     "tests/etcd/test_kubernetes.py::test_its_api_server_restarts_with_200_mb_of_secrets",
+    "tests/cluster/test_etcd_registries.py",
     "tests/faults/test_rounds.py::test_many_rounds",
     "tests/faults/test_memory.py",
 )
