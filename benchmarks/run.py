@@ -16,7 +16,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 import msgspec
 
-from benchmarks.comparison.document import SUMMARY, machine, version_of, write
+from benchmarks.comparison.crashes import CRASHED
+from benchmarks.comparison.document import SUMMARY, machine, version_of, write, write_crashes
 from benchmarks.comparison.plan import Scale, cells, measure, units
 from benchmarks.comparison.registries import INSTALLERS, install
 from benchmarks.comparison.report import OURS, table
@@ -123,12 +124,20 @@ def measure_rounds(run: Run, rows: list[str]) -> None:
                 run.samples.setdefault(row, {}).setdefault(system, []).extend(samples)
 
 
+def only_crashes(runs: list[Run], rows: list[str]) -> bool:
+    """Returns whether the runs, with `rows`, measure only crashed programs, whose table can be written alone."""
+    return {*rows, *(row for run in runs for row in run.samples)} == {CRASHED}
+
+
 def check_writable(runs: list[Run], rows: list[str]) -> None:
     """Raises ValueError unless the runs will fill the manual's tables once the last has measured `rows`."""
     possible = cells(False, runs[0].conditions.keys)
     planned = [(row, name) for row, name in possible if row in rows and name in runs[-1].versions]
     # Some rows of the summary are not possible without h2load.
-    check_publishable(runs, [*((row, OURS) for row in SUMMARY), *possible], planned)
+    needed = [*((row, OURS) for row in SUMMARY), *possible]
+    if only_crashes(runs, rows):
+        needed = [(row, name) for row, name in needed if row == CRASHED]
+    check_publishable(runs, needed, planned)
 
 
 def main() -> None:
@@ -165,7 +174,9 @@ def main() -> None:
     print("\n" + "\n".join(facts) + "\n")
     print(table(results, unit_of))
     if options.write:
-        write(results, unit_of, facts, ROOT)
+        write_crashes(runs, ROOT)
+        if not only_crashes(runs, rows):
+            write(results, unit_of, facts, ROOT)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 """Writes the results of a run into the manual: headline figures, a summary with two plots, and the full table.
 
-Each has its place in a written page, between the comments `BEGIN` and `END`.
+Each has its place in a written page, between the comments `BEGIN` and `END`. The table of crashed programs begins with
+`BEGIN_CRASHES` and states its own run, so that it can be measured and written alone.
 """
 
 from __future__ import annotations
@@ -11,20 +12,22 @@ import re
 import subprocess
 import sys
 import sysconfig
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from statistics import median
 
-from benchmarks.comparison.report import Results, shown_spread, table
-from benchmarks.comparison.runs import KEYS
+from benchmarks.comparison.crashes import CRASHED, KILLS, WAYS
+from benchmarks.comparison.report import OURS, Results, shown_spread, table
+from benchmarks.comparison.runs import KEYS, Run, joined
 from benchmarks.comparison.systems import JAR, etcd_program
 from coordinator import __version__
 from tests.clients.packages import CACHE
 from tests.consul.servers import VERSION as CONSUL_VERSION
 
 BEGIN, END = "<!-- `make bench ARGS=--write` writes this. -->\n", "<!-- End of the figures. -->\n"
+BEGIN_CRASHES = "<!-- `make bench ARGS='--workloads crashed --write'` writes this. -->\n"
 PLOTS = Path("docs/images/benchmarks")
 LIBRARIES = ("grpcio", "uvloop", "kazoo")
 SYSTEMS = {"coordinator": "Coordinator", "etcd": "etcd", "zookeeper": "ZooKeeper"}
@@ -195,10 +198,40 @@ def write_pages(results: Results, units: Mapping[str, str], facts: list[str], ro
         "docs/operate/performance.md": [caption, summary(results, units, SUMMARY), *plots, run],
         "docs/reference/benchmarks.md": [caption, table(results, units, targets=False)],
     }.items():
-        before, rest = (root / name).read_text(encoding="utf-8").split(BEGIN)
-        figures = "".join(f"\n{part}\n" for part in parts)
-        text = f"{before}{BEGIN}{figures}\n{rest[rest.index(END) :]}"
-        (root / name).write_text(text, encoding="utf-8")
+        _replace(root / name, BEGIN, parts)
+
+
+def write_crashes(runs: Sequence[Run], root: Path) -> None:
+    """Replaces the table of crashed programs in the pages below the root of the project."""
+    runs = [run for run in runs if CRASHED in run.samples]
+    samples = joined(runs, [CRASHED])[CRASHED]
+    versions = {name: version for run in runs for name, version in run.versions.items()}
+    rounds = len(samples[OURS])
+    rows = {
+        "": [versions[name] for name in WAYS],
+        "Callers stop getting a crashed program (s)": [
+            shown_spread(samples[name]) for name in WAYS
+        ],
+        "The program's client": [way.client for way in WAYS.values()],
+        "Its settings": [way.settings for way in WAYS.values()],
+    }
+    lines = [f"| {title} | {' | '.join(cells)} |" for title, cells in rows.items()]
+    lines.insert(1, "|---|" + "---|" * len(WAYS))
+    caption = (
+        f"Measured on {max(run.date for run in runs)}, `make bench ARGS='--workloads crashed --rounds {rounds}'`: "
+        f"the median of {KILLS} crashes in each round,\nwith the lowest and the highest of the {rounds} rounds."
+    )
+    machine = "\n".join(f"- {fact}" for fact in runs[0].conditions.machine)
+    _replace(root / "README.md", BEGIN_CRASHES, ["\n".join(lines), caption])
+    _replace(
+        root / "docs/operate/performance.md", BEGIN_CRASHES, ["\n".join(lines), caption, machine]
+    )
+
+
+def _replace(page: Path, begin: str, parts: list[str]) -> None:
+    before, rest = page.read_text(encoding="utf-8").split(begin)
+    figures = "".join(f"\n{part}\n" for part in parts)
+    page.write_text(f"{before}{begin}{figures}\n{rest[rest.index(END) :]}", encoding="utf-8")
 
 
 def write(results: Results, units: Mapping[str, str], facts: list[str], root: Path) -> None:

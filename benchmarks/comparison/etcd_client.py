@@ -120,6 +120,18 @@ class EtcdClient(Background):
         )
         await self._follow(create, [{}, 0, 1], take)
 
+    async def watch_names(self, prefix: str, changed: Callable[[set[str]], None]) -> None:
+        """Starts to call `changed` with the names of the keys below an empty prefix, after each change."""
+        names: set[str] = set()
+
+        def take(_: int, event: Any) -> None:
+            note = names.discard if event.type == mvcc_pb2.Event.DELETE else names.add
+            note(event.kv.key.decode().removeprefix(prefix))
+            changed(set(names))
+
+        create = watch_pb2.WatchCreateRequest(key=prefix.encode(), range_end=_end_of(prefix))
+        await self._follow(create, [{}, 0, 1], take)
+
     async def _follow(
         self, create: watch_pb2.WatchCreateRequest, wanted: Any, take: Callable[[int, Any], None]
     ) -> None:

@@ -16,6 +16,7 @@ import uvloop
 
 from benchmarks.comparison import lifecycle, sick_disk
 from benchmarks.comparison.bare_streams import BareWatched
+from benchmarks.comparison.crashes import CRASHED, WAYS, measure_crashes
 from benchmarks.comparison.fanout import FanOut
 from benchmarks.comparison.holding import Holding
 from benchmarks.comparison.kazoo_loop import kazoo_puts
@@ -174,6 +175,10 @@ async def run_sessions(system: System, scale: Scale, rows: list[str]) -> Found:
     return found
 
 
+async def run_crashes(servers: Servers, scale: Scale, rows: list[str]) -> Found:
+    return {(CRASHED, servers.name): [await measure_crashes(servers)]}
+
+
 KILLED = "gap of writes, leader killed"
 PAUSED = "gap of writes, leader paused"
 OUTAGES = {KILLED: signal.SIGKILL, PAUSED: signal.SIGSTOP}
@@ -260,12 +265,15 @@ def groups(quick: bool, many_keys: int) -> list[Group]:
     lifetime = {START: "s", IDLE: "% of a core", MEMORY.format(some_keys(quick)): "MiB"}
     if not quick:
         lifetime |= {MEMORY.format(many_keys): "MiB", RECOVERY.format(many_keys): "s"}
+    # The time of a crash depends on the settings of each system, so no shorter run can measure it.
+    crashes = Group({CRASHED: "s"}, run_crashes, {name: way.start for name, way in WAYS.items()})
     return [
         Group(dict.fromkeys(LOOPS, "ops/s"), run_loops),
         Group(unary_rows() | {APART: "events/s"}, run_unary_calls),
         Group(dict.fromkeys(user_rows(), "ops/s"), run_users),
         Group(watching, run_watching),
         Group(sessions, run_sessions),
+        *([] if quick else [crashes]),
         Group(dict.fromkeys(OUTAGES, "s"), run_outages),
         # A cluster for each, as a system may remember which member was sick.
         *(Group({row: "s"}, run_sick_disk, sick_disk.ON_DELAYED_DISKS) for row in SICK_DISKS),

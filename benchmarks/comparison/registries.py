@@ -11,6 +11,7 @@ import pytest
 
 from benchmarks.comparison.http_client import Connection
 from benchmarks.comparison.systems import MEMBERS, Coordinator, Servers, Spawned, until
+from tests.clients.packages import python_with
 from tests.consul.servers import consul_program
 from tests.eureka.reference import NO_DNS, server_command
 from tests.support.ports import find_free_ports
@@ -32,6 +33,11 @@ async def _get(address: str, path: str) -> bytes:
         return (await connection.ask("GET", path)).content
     finally:
         connection.close()
+
+
+def consul_client_python() -> str:
+    """Returns a Python that has Consul's usual client, which is installed at the first call."""
+    return python_with("py-consul")
 
 
 class Consul(Spawned):
@@ -89,7 +95,7 @@ Systems = dict[str, Callable[[Path], Registry]]
 OF_CONSUL: Systems = {Coordinator.name: Coordinator, Consul.name: Consul}
 OF_EUREKA: Systems = {Coordinator.name: Coordinator, Eureka.name: Eureka}
 INSTALLERS: dict[str, Callable[[], object]] = {
-    Consul.name: consul_program,
+    Consul.name: lambda: (consul_program(), consul_client_python()),
     Eureka.name: lambda: server_command(0),
 }
 

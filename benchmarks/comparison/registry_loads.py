@@ -116,7 +116,8 @@ async def _register_services(address: str, health: Request) -> None:
     await until(listed)
 
 
-def _index_of(response: Response) -> int:
+def index_of(response: Response) -> int:
+    """Returns the index of an answer of Consul."""
     found = re.search(rb"x-consul-index: *(\d+)", response.head)
     assert found is not None
     return int(found[1])
@@ -128,13 +129,13 @@ async def _wake_queries(system: Registry, address: str, changes: int) -> Sample:
     spent = 0.0
 
     async def returned(connection: Connection, index: int) -> float:
-        if _index_of(await connection.receive()) <= index:
+        if index_of(await connection.receive()) <= index:
             raise RuntimeError("a query returned without a change")
         return time.perf_counter()
 
     async with _connected(address, QUERIES + 1) as (writer, *readers):
         for change in range(changes):
-            index = _index_of(await writer.ask("GET", "/v1/kv/watched"))
+            index = index_of(await writer.ask("GET", "/v1/kv/watched"))
             for reader in readers:
                 reader.send("GET", f"/v1/kv/watched?index={index}&wait=60s")
             waiting = asyncio.gather(*(returned(reader, index) for reader in readers))

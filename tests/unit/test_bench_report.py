@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from benchmarks.comparison.document import BEGIN, END, write_pages
+from benchmarks.comparison.crashes import CRASHED
+from benchmarks.comparison.document import BEGIN, BEGIN_CRASHES, END, write_crashes, write_pages
 from benchmarks.comparison.plan import cells, units
 from benchmarks.comparison.report import TARGETS, Sample, median, shown_median, verdict
 from benchmarks.comparison.runs import KEYS, SECONDS, Conditions, Run, check_alike, facts_of, joined
@@ -142,3 +143,22 @@ def test_pages_state_the_run_the_spread_and_both_rows_of_the_same_client(rounds,
     pages = [(tmp_path / name).read_text() for name in names]
     assert all("3 rounds, 5 s for each loop" in page and "200 (100-400)" in page for page in pages)
     assert [page.count("the same client") for page in pages[:2]] == [2, 2]
+
+
+def test_crashed_programs_are_published_alone_with_their_own_run(rounds, tmp_path) -> None:
+    runs = [
+        replace(run, date="2026-02-02", samples={CRASHED: run.samples[CRASHED]}) for run in rounds
+    ]
+    check_writable(runs, [])
+    check_writable([replace(runs[0], rounds=3, samples={})], [CRASHED])
+    with pytest.raises(ValueError, match="on coordinator has 2"):
+        check_writable(runs[:2], [])
+    others = f"{BEGIN}other rows\n{END}"
+    pages = tmp_path / "README.md", tmp_path / "docs/operate/performance.md"
+    for page in pages:
+        page.parent.mkdir(parents=True, exist_ok=True)
+        page.write_text(BEGIN_CRASHES + END + others)
+    write_crashes(runs, tmp_path)
+    for text in (page.read_text() for page in pages):
+        assert text.endswith(END + others) and text.count("200 (100-400)") == 4
+        assert "2026-02-02, `make bench ARGS='--workloads crashed --rounds 3'`" in text
