@@ -175,7 +175,7 @@ MUTATIONS = [
     of_client(
         "sessions-in-doubt-wait-for-a-slow-node",
         "_async/keepalive",
-        "if late and in_doubt:",
+        "if late and self.in_doubt():",
         "if False:",
         COPIES,
     ),

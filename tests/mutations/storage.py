@@ -240,8 +240,8 @@ SNAPSHOTS = [
     of_consensus(
         "snapshots-durable-before-others-are-removed",
         "snapshots",
-        "disk.rename(temporary, snapshot.name)\n    disk.sync_folder()",
-        "disk.rename(temporary, snapshot.name)",
+        "disk.rename(temporary.name, snapshot.name)\n    disk.sync_folder()",
+        "disk.rename(temporary.name, snapshot.name)",
         "snapshots",
     ),
     of_consensus(
