@@ -7,11 +7,11 @@ from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
-PACKAGE = Path(__file__).parent / "coordinator_client"
+PACKAGE = Path(__file__).parent / "coordinator_common"
 
 
 class BuiltFiles(BuildHookInterface):
-    """Adds those of `include-unless-editable`, and the commit that `_shared/commit.py` reads."""
+    """Adds those of `include-unless-editable`, and the commit that `coordinator_common/commit.py` reads."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Writes nothing to the checkout, and keeps the commit of a source that has one already."""
@@ -19,7 +19,7 @@ class BuiltFiles(BuildHookInterface):
         if version == "editable":
             return
         build_data["force_include"].update(self.config.get("include-unless-editable", {}))
-        reader = runpy.run_path(str(PACKAGE / "_shared" / "commit.py"))
+        reader = runpy.run_path(str(PACKAGE / "commit.py"))
         commit, target = reader["find_commit"](PACKAGE), PACKAGE / reader["STAMP"]
         if commit and not target.exists():
             stamp = Path(self._folder.name, target.name)

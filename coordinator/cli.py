@@ -18,10 +18,10 @@ from coordinator.server.gateways import GATEWAYS, SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.load import all_settings, load
 from coordinator.version import BUILD
-from coordinator_client._shared.habits import KnowsHabits
-from coordinator_client._shared.printing import visible
-from coordinator_client._shared.quick_imports import quick_imports
-from coordinator_client._shared.standard_streams import drop_output, open_missing
+from coordinator_common.habits import KnowsHabits
+from coordinator_common.printing import visible
+from coordinator_common.quick_imports import quick_imports
+from coordinator_common.standard_streams import drop_output, open_missing
 
 # grpc reads this when it is imported. Its own log messages would only repeat our errors.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")

@@ -19,8 +19,8 @@ import errno
 import socket
 from collections.abc import Callable, Mapping
 
-from coordinator_client._shared.sizes import over_limit
-from coordinator_client._shared.statuses import Status as Status
+from coordinator_common.sizes import over_limit
+from coordinator_common.statuses import Status as Status
 
 ENDED_BY_SERVER = "ended by the server"
 """The message with which a task is cancelled if the server ends its call although the client may be alive."""

@@ -5,7 +5,7 @@ A name that ends with `ELECTIONS` counts the longest election timeouts, `electio
 
 from __future__ import annotations
 
-from coordinator_client._shared.diagnosis.troubles import SYNC_S_MAX
+from coordinator_common.diagnosis.troubles import SYNC_S_MAX
 
 # --- the lateness of the event loop: `work/lateness.py` -----------------------------------------------
 

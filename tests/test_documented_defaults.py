@@ -9,6 +9,8 @@ from collections.abc import Callable
 import click
 import pytest
 
+from coordctl import services, sessions
+from coordctl.options import TIMEOUT_S_DEFAULT
 from coordinator.gateways.consul.sessions import TTL_FACTOR
 from coordinator.gateways.eureka.details import DURATION_S
 from coordinator.gateways.rest.instances import Registration
@@ -17,8 +19,6 @@ from coordinator.settings.load import all_settings
 from coordinator.thresholds import PATIENCE_S, STALE_ELECTIONS
 from coordinator.tools.certs.folder import AUTHORITY_DAYS, CERTIFICATE_DAYS
 from coordinator_client import Client, HttpCheck, connect
-from coordinator_client.cli import services, sessions
-from coordinator_client.cli.options import TIMEOUT_S_DEFAULT
 from scripts.environment import ROOT
 
 DAY_S = 86_400

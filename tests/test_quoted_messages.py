@@ -34,7 +34,12 @@ def occurs(message: str, source: str) -> bool:
 
 @pytest.mark.ci
 def test_quoted_messages_exist() -> None:
-    packages = ("coordinator", "client/coordinator_client")
+    packages = (
+        "coordinator",
+        "client/coordinator_client",
+        "client/coordinator_common",
+        "client/coordctl",
+    )
     files = (path for package in packages for path in (ROOT / package).rglob("*.py"))
     source = joined("".join(path.read_text(encoding="utf-8") for path in files))
     for page in PAGES:

@@ -25,6 +25,7 @@ from tests.support.layers import (
     complain_about_client_import,
     complain_about_import,
     complain_about_loading,
+    in_client,
     includes,
 )
 
@@ -33,8 +34,9 @@ pytestmark = pytest.mark.xdist_group("tidy")
 
 ROOT = Path(__file__).resolve().parent.parent
 SERVER = ROOT / "coordinator"
-CLIENT = ROOT / "client" / "coordinator_client"
-TREES = ("coordinator", "client/coordinator_client", "tests", "scripts", "examples", "benchmarks")
+CLIENT = ROOT / "client"
+CLIENT_TREES = ("client/coordinator_client", "client/coordinator_common", "client/coordctl")
+TREES = ("coordinator", *CLIENT_TREES, "tests", "scripts", "examples", "benchmarks")
 TOP_LEVEL = ("Makefile", ".ci/run", "pyproject.toml", "client/pyproject.toml")
 GENERATED = ("pb", "_sync")
 """Folders of generated code, whose sources are checked instead."""
@@ -63,10 +65,10 @@ class Source:
 
     @property
     def module(self) -> str:
-        """The dotted name below `coordinator/` or `client/coordinator_client/`."""
+        """The dotted name by which tests/support/layers.py knows a module of the server or the client."""
         parent = SERVER if self.path.is_relative_to(SERVER) else CLIENT
         parts = self.path.relative_to(parent).with_suffix("").parts
-        return ".".join(part for part in parts if part != "__init__")
+        return ".".join(part for part in parts if part not in ("__init__", "coordinator_client"))
 
 
 def is_python(path: Path) -> bool:
@@ -188,16 +190,16 @@ def test_the_client_only_imports_what_is_allowed() -> None:
 
 
 def is_client_module(name: str) -> bool:
-    path = CLIENT.joinpath(*name.split("."))
-    return path.is_dir() or path.with_suffix(".py").is_file()
+    paths = [top.joinpath(*name.split(".")) for top in (CLIENT, CLIENT / "coordinator_client")]
+    return any(path.is_dir() or path.with_suffix(".py").is_file() for path in paths)
 
 
 def loaded_with(source: Source) -> Iterator[tuple[int, str]]:
     """Yields line and name of the client's modules that a file imports outside of any function or condition."""
     lines = source.text.split("\n")
     for line, imported in source.imports:
-        top, _, name = imported.partition(".")
-        if top == CLIENT.name and not lines[line - 1].startswith(" "):
+        name = in_client(imported)
+        if name is not None and not lines[line - 1].startswith(" "):
             yield line, name if is_client_module(name) else name.rpartition(".")[0]
 
 
@@ -223,7 +225,7 @@ def test_the_core_of_the_client_loads_nothing_else() -> None:
         ("_async.client", "_async.accounts", True),
         ("_async.client", "_async.lock", False),
         ("_async.lock", "_recipes.lock_rules", True),
-        ("_shared.http2", "_shared.http2.server", False),
+        ("coordinator_common.http2", "coordinator_common.http2.server", False),
         ("_transport.link", "_transport.grpcio_sync", False),
     ],
 )
@@ -245,7 +247,7 @@ def test_core_rule(module: str, loaded: str, fine: bool) -> None:
         ("api.kv", "coordinator.node.member", False),
         ("api.kv", "coordinator_client.pb.kv_pb2", True),
         ("api.kv", "coordinator_client.connect", False),
-        ("node.messages", "coordinator_client._shared.diagnosis.facts.Vitals", False),
+        ("node.messages", "coordinator_common.diagnosis.facts.Vitals", False),
         ("server.server", "coordinator.consensus.engine.raft", True),
         ("server.server", "coordinator.gateways.redis.gateway", False),
         ("server.host", "coordinator.gateways.redis.gateway", False),

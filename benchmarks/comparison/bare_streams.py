@@ -14,7 +14,7 @@ from benchmarks.comparison.clients import Client, Seen
 from benchmarks.comparison.etcd_client import STAND_S_MAX, EtcdClient
 from benchmarks.comparison.systems import System
 from coordinator.gateways.etcd.pb import watch_pb2
-from coordinator_client._shared.http2.frames import (
+from coordinator_common.http2.frames import (
     ACK,
     DATA,
     END_HEADERS,
@@ -34,7 +34,7 @@ from coordinator_client._shared.http2.frames import (
     settings,
     window_update,
 )
-from coordinator_client._shared.http2.header_compression import encode_block
+from coordinator_common.http2.header_compression import encode_block
 
 PREFIX_BYTES = 5
 """The prefix of every gRPC message."""

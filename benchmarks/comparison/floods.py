@@ -19,11 +19,11 @@ from typing import cast
 import dns.message
 
 from benchmarks.comparison.zookeeper_client import GET_DATA
-from coordinator_client._shared.http2 import frames
-from coordinator_client._shared.http2.errors import ErrorCode
-from coordinator_client._shared.http2.header_compression import encode_block
-from coordinator_client._shared.http2.messages import PREFIX_BYTES, message_prefix
 from coordinator_client.pb import common_pb2, kv_pb2, watch_pb2
+from coordinator_common.http2 import frames
+from coordinator_common.http2.errors import ErrorCode
+from coordinator_common.http2.header_compression import encode_block
+from coordinator_common.http2.messages import PREFIX_BYTES, message_prefix
 
 # It needs epoll. Type checkers for other systems skip the rest.
 assert sys.platform == "linux"

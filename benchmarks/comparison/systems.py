@@ -16,6 +16,7 @@ from unittest.mock import patch
 
 import coordinator
 import coordinator_client
+import coordinator_common
 from benchmarks.comparison.clients import Client, CoordinatorClient, CoordinatorSessions, Sessions
 from benchmarks.comparison.etcd_client import EtcdClient, EtcdSessions
 from benchmarks.comparison.zookeeper_adapter import ZooKeeperAdapter, ZooKeeperSessions
@@ -100,7 +101,7 @@ class Coordinator:
 
     def __init__(self, folder: Path) -> None:
         # An installation has its bytecode. Without that, as with PYTHONDONTWRITEBYTECODE, each start would compile.
-        for package in (coordinator, coordinator_client):
+        for package in (coordinator, coordinator_client, coordinator_common):
             compileall.compile_dir(package.__path__[0], quiet=1)
         self._cluster = LocalCluster(folder)
         with patch.dict(os.environ, {HOST_VARIABLE: self.grpc_host}):

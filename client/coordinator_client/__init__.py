@@ -12,7 +12,7 @@ import importlib.util
 import typing
 
 from coordinator_client import _moved, _names
-from coordinator_client._shared import lazy as _lazy
+from coordinator_common import lazy as _lazy
 
 if typing.TYPE_CHECKING:
     from coordinator_client._blocking import *  # noqa: F403  the same names, not a second list
@@ -23,7 +23,7 @@ else:
     def __getattr__(name: str) -> object:
         """Loads a part of the blocking client when its name is used, or a module such as `aio`."""
         if name == "__version__":
-            return _lazy.Module("_version").__version__
+            return _lazy.Module("._version").__version__
         if name in __all__ or importlib.util.find_spec(f"{__name__}.{name}") is None:
             return _get(name)
         return importlib.import_module(f"{__name__}.{name}")

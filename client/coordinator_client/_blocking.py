@@ -4,7 +4,7 @@
 import typing
 
 from coordinator_client import _names
-from coordinator_client._shared import lazy
+from coordinator_common import lazy
 
 if typing.TYPE_CHECKING:
     from coordinator_client._model.cached_keys import CacheChange as CacheChange
@@ -74,8 +74,6 @@ if typing.TYPE_CHECKING:
     from coordinator_client._services.instances import InstanceState as InstanceState
     from coordinator_client._services.service_table import Change as Change
     from coordinator_client._services.service_table import ChangeType as ChangeType
-    from coordinator_client._shared.flags.evaluation import Evaluation as Evaluation
-    from coordinator_client._shared.tls import Tls as Tls
     from coordinator_client._sync.barrier import Barrier as Barrier
     from coordinator_client._sync.barrier import DoubleBarrier as DoubleBarrier
     from coordinator_client._sync.cache import Cache as Cache
@@ -131,6 +129,8 @@ if typing.TYPE_CHECKING:
     from coordinator_client.errors import SessionNotFound as SessionNotFound
     from coordinator_client.errors import TlsMismatch as TlsMismatch
     from coordinator_client.errors import Unavailable as Unavailable
+    from coordinator_common.flags.evaluation import Evaluation as Evaluation
+    from coordinator_common.tls import Tls as Tls
 else:
     __all__, __getattr__, __dir__ = lazy.exports(
         globals(), _names.homes("_sync", "blocking_channel")

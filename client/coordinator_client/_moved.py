@@ -1,4 +1,4 @@
-"""Keeps the module paths of version 0.1 working: `coordinator_client.tls` is `coordinator_client._shared.tls`."""
+"""Keeps the module paths of earlier releases working: `coordinator_client.tls` is `coordinator_common.tls`."""
 
 from __future__ import annotations
 
@@ -8,49 +8,57 @@ from collections.abc import Sequence
 from importlib.machinery import ModuleSpec
 from types import ModuleType
 
-PACKAGE = "coordinator_client."
+PACKAGE = "coordinator_client"
 
 MOVED = {
-    "balancing": "_services.balancing",
-    "cached_keys": "_model.cached_keys",
-    "calls": "_model.calls",
-    "channel_messages": "_model.channel_messages",
-    "checks": "_services.checks",
-    "clock": "_process.clock",
-    "compares": "_model.compares",
-    "configuration": "_shared.configuration",
-    "credentials": "_transport.credentials",
-    "failures": "_transport.failures",
-    "flags": "_shared.flags",
-    "forks": "_process.forks",
-    "grpc_channels": "_services.grpc_channels",
-    "grpc_start": "_process.grpc_start",
-    "http2": "_shared.http2",
-    "http_retries": "_services.http_retries",
-    "instances": "_services.instances",
-    "keepalive_schedule": "_model.keepalive_schedule",
-    "leaders": "_recipes.leaders",
-    "lock_rules": "_recipes.lock_rules",
-    "model": "_model.values",
-    "operations": "_model.operations",
-    "pipelining": "_transport.pipelining",
-    "printing": "_shared.printing",
-    "queue_items": "_recipes.queue_items",
-    "quick_imports": "_shared.quick_imports",
-    "service_rules": "_shared.service_rules",
-    "service_settings": "_services.service_settings",
-    "service_table": "_services.service_table",
-    "snapshots": "_model.snapshots",
-    "standard_streams": "_shared.standard_streams",
-    "stored_views": "_services.stored_views",
-    "tls": "_shared.tls",
-    "tls_probe": "_transport.tls_probe",
-    "topic_messages": "_recipes.topic_messages",
-    "transport": "_transport",
-    "validation": "_shared.validation",
-    "watch_cursor": "_model.watch_cursor",
+    "_shared": "coordinator_common",
+    "balancing": "._services.balancing",
+    "cached_keys": "._model.cached_keys",
+    "calls": "._model.calls",
+    "channel_messages": "._model.channel_messages",
+    "checks": "._services.checks",
+    "cli": "coordctl",
+    "clock": "._process.clock",
+    "compares": "._model.compares",
+    "configuration": "coordinator_common.configuration",
+    "credentials": "._transport.credentials",
+    "failures": "._transport.failures",
+    "flags": "coordinator_common.flags",
+    "forks": "._process.forks",
+    "grpc_channels": "._services.grpc_channels",
+    "grpc_start": "._process.grpc_start",
+    "http2": "coordinator_common.http2",
+    "http_retries": "._services.http_retries",
+    "instances": "._services.instances",
+    "keepalive_schedule": "._model.keepalive_schedule",
+    "leaders": "._recipes.leaders",
+    "lock_rules": "._recipes.lock_rules",
+    "model": "._model.values",
+    "operations": "._model.operations",
+    "pipelining": "._transport.pipelining",
+    "printing": "coordinator_common.printing",
+    "queue_items": "._recipes.queue_items",
+    "quick_imports": "coordinator_common.quick_imports",
+    "service_rules": "coordinator_common.service_rules",
+    "service_settings": "._services.service_settings",
+    "service_table": "._services.service_table",
+    "snapshots": "._model.snapshots",
+    "standard_streams": "coordinator_common.standard_streams",
+    "stored_views": "._services.stored_views",
+    "tls": "coordinator_common.tls",
+    "tls_probe": "._transport.tls_probe",
+    "topic_messages": "._recipes.topic_messages",
+    "transport": "._transport",
+    "validation": "coordinator_common.validation",
+    "watch_cursor": "._model.watch_cursor",
 }
-"""Old and new names. The modules of a package have moved with it."""
+"""The new name of each module or package, by its old name below `coordinator_client`.
+
+A new name that begins with a dot is relative to `coordinator_client`. The modules of a package have moved with it.
+"""
+
+KEPT = "coordinator_client.cli"
+"""This module still exists as a file, although the modules below its name have moved."""
 
 
 class MovedModules:
@@ -59,12 +67,12 @@ class MovedModules:
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        if not name.startswith(PACKAGE):
+        if not name.startswith(f"{PACKAGE}.") or name == KEPT:
             return None
-        first, dot, rest = name.removeprefix(PACKAGE).partition(".")
+        first, dot, rest = name.removeprefix(f"{PACKAGE}.").partition(".")
         if first not in MOVED:
             return None
-        new_name = f"{PACKAGE}{MOVED[first]}{dot}{rest}"
+        new_name = importlib.util.resolve_name(f"{MOVED[first]}{dot}{rest}", PACKAGE)
         if importlib.util.find_spec(new_name) is None:
             return None
         # `importlib.abc.Loader` takes long to import, and adds nothing.

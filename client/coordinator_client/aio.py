@@ -11,7 +11,7 @@ docs/guides/python.md is the guide.
 import typing
 
 from coordinator_client import _names
-from coordinator_client._shared import lazy
+from coordinator_common import lazy
 
 if typing.TYPE_CHECKING:
     from coordinator_client._async.barrier import Barrier as Barrier
@@ -108,8 +108,6 @@ if typing.TYPE_CHECKING:
     from coordinator_client._services.instances import InstanceState as InstanceState
     from coordinator_client._services.service_table import Change as Change
     from coordinator_client._services.service_table import ChangeType as ChangeType
-    from coordinator_client._shared.flags.evaluation import Evaluation as Evaluation
-    from coordinator_client._shared.tls import Tls as Tls
     from coordinator_client.errors import AlreadyExists as AlreadyExists
     from coordinator_client.errors import Closed as Closed
     from coordinator_client.errors import ClusterMismatch as ClusterMismatch
@@ -136,5 +134,7 @@ if typing.TYPE_CHECKING:
     from coordinator_client.errors import SessionNotFound as SessionNotFound
     from coordinator_client.errors import TlsMismatch as TlsMismatch
     from coordinator_client.errors import Unavailable as Unavailable
+    from coordinator_common.flags.evaluation import Evaluation as Evaluation
+    from coordinator_common.tls import Tls as Tls
 else:
     __all__, __getattr__, __dir__ = lazy.exports(globals(), _names.homes("_async", "aio_channel"))

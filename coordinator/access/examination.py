@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from coordinator.access.user_quotas import QuotaStatus
 from coordinator.node import messages
-from coordinator_client._shared.diagnosis.facts import QuotaUse, Vitals
-from coordinator_client._shared.printing import spell_key
+from coordinator_common.diagnosis.facts import QuotaUse, Vitals
+from coordinator_common.printing import spell_key
 
 QUOTAS_MAX = 20
 RESOURCES = ("keys", "size_bytes", "sessions")

@@ -23,8 +23,8 @@ from coordinator.state.commands import Range, Selector
 from coordinator.state.model import SYSTEM, Access
 from coordinator.state.view import bounds, with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared.diagnosis.facts import ForeignKeys
-from coordinator_client._shared.service_rules import SERVICE_PATTERN
+from coordinator_common.diagnosis.facts import ForeignKeys
+from coordinator_common.service_rules import SERVICE_PATTERN
 
 
 def keys_of(service: str) -> Selector:

@@ -83,8 +83,8 @@ from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, Tx
 from coordinator.state.stamp_time import StampTime
 from coordinator.state.view import bounds
 from coordinator.state.znodes.reads import Znodes
-from coordinator_client._shared.diagnosis.facts import Examination
-from coordinator_client._shared.revoked import ROOT as REVOKED
+from coordinator_common.diagnosis.facts import Examination
+from coordinator_common.revoked import ROOT as REVOKED
 
 ValueT = TypeVar("ValueT")
 

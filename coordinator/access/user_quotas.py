@@ -22,8 +22,8 @@ from coordinator.state.commands import DeleteRange, Put, Range, Selector, Write
 from coordinator.state.model import DELETED, SYSTEM
 from coordinator.state.results import DeleteResult, Failure, Outcome
 from coordinator.state.view import with_prefix
-from coordinator_client._shared import quota_keys
-from coordinator_client._shared.quota_keys import PrefixQuota, UserQuota
+from coordinator_common import quota_keys
+from coordinator_common.quota_keys import PrefixQuota, UserQuota
 
 if TYPE_CHECKING:
     from coordinator.access.user_node import UserNode

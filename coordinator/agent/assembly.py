@@ -27,10 +27,10 @@ from coordinator.errors import ConfigError
 from coordinator.gateways.dns.settings import check_domain
 from coordinator.net.naming import is_loopback
 from coordinator.server import logs
-from coordinator_client._shared.schemes import without_schemes
-from coordinator_client._shared.service_rules import id_fault
-from coordinator_client._shared.tls import CurrentContext, Tls
 from coordinator_client.errors import InvalidArgument
+from coordinator_common.schemes import without_schemes
+from coordinator_common.service_rules import id_fault
+from coordinator_common.tls import CurrentContext, Tls
 
 DNS_PORT = 53
 

@@ -8,8 +8,8 @@ from typing import Any
 import click
 
 from coordinator.agent.known_settings import flags
-from coordinator_client._shared.habits import for_flag
-from coordinator_client._shared.quick_imports import quick_imports
+from coordinator_common.habits import for_flag
+from coordinator_common.quick_imports import quick_imports
 
 _UNUSED = ("colorama", "cryptography", "greenlet", "rich")
 """structlog would import these, which takes memory."""

@@ -19,7 +19,7 @@ from coordinator.gateways.consul.calls import reply
 from coordinator.gateways.consul.documents import Document, decode
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.host_protocol import LOG
-from coordinator_client._shared.printing import visible
+from coordinator_common.printing import visible
 
 LEVELS = {
     "trace": "debug",

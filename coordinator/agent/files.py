@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from coordinator.errors import ConfigError
-from coordinator_client._shared.configuration.text import InvalidDocument, decode
-from coordinator_client._shared.files.json_text import read_json
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.configuration.text import InvalidDocument, decode
+from coordinator_common.files.json_text import read_json
+from coordinator_common.sizes import size_text
 
 SIZE_BYTES_MAX = 1024 * 1024
 SUFFIXES = (".json", ".hcl")

@@ -14,7 +14,7 @@ from coordinator.agent.registry import Registry
 from coordinator.catalog.instances import InstanceState
 from coordinator.errors import ConfigError
 from coordinator.gateways.consul.durations import Duration
-from coordinator_client._shared.files import private
+from coordinator_common.files import private
 
 SAVE_PERIOD_S = 20.0
 """The results are saved this often, so the age of their file shows when the agent last ran."""

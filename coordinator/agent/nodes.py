@@ -25,7 +25,7 @@ from coordinator.gateways.consul.errors import (
 from coordinator.gateways.consul.services.host_protocol import CLUSTER
 from coordinator.gateways.interface import STALE
 from coordinator.net.outbound.once import send_once
-from coordinator_client._shared.tls import CurrentContext, Tls
+from coordinator_common.tls import CurrentContext, Tls
 
 ANONYMOUS = "anonymous"
 """The token of callers without one. It stands for the anonymous token, and keeps them from acting as the agent."""

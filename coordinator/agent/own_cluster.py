@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import structlog
 
-from coordinator_client._shared.mixed_clusters import mixed_clusters
+from coordinator_common.mixed_clusters import mixed_clusters
 
 log = structlog.get_logger()
 

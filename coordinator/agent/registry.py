@@ -15,8 +15,8 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import declared_checks, requests
 from coordinator.gateways.consul.services.replies import is_reserved
 from coordinator.settings.core import Limits
-from coordinator_client._shared.check_definitions import Check, InvalidCheck, parse_check
-from coordinator_client._shared.service_rules import CHECKS_MAX, id_fault
+from coordinator_common.check_definitions import Check, InvalidCheck, parse_check
+from coordinator_common.service_rules import CHECKS_MAX, id_fault
 
 HOST = ""
 """In place of the id of a service: the host itself."""

@@ -27,7 +27,7 @@ from coordinator.gateways.consul.services.host_protocol import READ
 from coordinator.gateways.consul.services.records import OwnCheck, TaggedAddress
 from coordinator.gateways.consul.services.requests import Weights
 from coordinator.work.process import resident_bytes
-from coordinator_client._shared.service_rules import RESULTS
+from coordinator_common.service_rules import RESULTS
 
 
 class Views:

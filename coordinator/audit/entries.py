@@ -10,7 +10,7 @@ from urllib.parse import unquote
 
 import msgspec
 
-from coordinator_client._shared.printing import json_line
+from coordinator_common.printing import json_line
 
 LOGIN = "login"
 DENIED = "denied"

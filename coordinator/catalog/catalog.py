@@ -31,8 +31,8 @@ from coordinator.state.commands import Selector
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
 from coordinator.work.steps import Pace
-from coordinator_client._shared.diagnosis.facts import ForeignKeys
-from coordinator_client._shared.printing import spell_key
+from coordinator_common.diagnosis.facts import ForeignKeys
+from coordinator_common.printing import spell_key
 
 RETRY_S = 0.1
 """The pause after a linearizable read that found no quorum in time."""

@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping, Sequence
 
 from coordinator.catalog.instances import Instance
-from coordinator_client._shared.service_rules import WEIGHT_MAX, is_label
+from coordinator_common.service_rules import WEIGHT_MAX, is_label
 
 HTTPS = "https"
 """The name of the port that serves HTTPS. It may be the main port, too."""

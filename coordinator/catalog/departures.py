@@ -21,7 +21,7 @@ from coordinator.catalog.instances import (
     split_key,
 )
 from coordinator.state.model import Cause, Event, KeyValue, Stamp, author_and_time
-from coordinator_client._shared.service_rules import OPERATORS_STATUSES
+from coordinator_common.service_rules import OPERATORS_STATUSES
 
 GAP_MS = 120_000
 """Departures are counted together while each follows the previous one within this time: more than the guard's."""

@@ -15,9 +15,9 @@ from coordinator.catalog.instances import (
     parse_state,
 )
 from coordinator.errors import invalid
-from coordinator_client._shared import runs
-from coordinator_client._shared import service_rules as rules
-from coordinator_client._shared.runs import is_successor as is_successor
+from coordinator_common import runs
+from coordinator_common import service_rules as rules
+from coordinator_common.runs import is_successor as is_successor
 
 
 class FieldError(Exception):

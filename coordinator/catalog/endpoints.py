@@ -28,7 +28,7 @@ from coordinator.errors import RequestError, Status
 from coordinator.work.lock import TurnLock
 from coordinator.work.scheduler import Kind, current_scheduler
 from coordinator.work.steps import Pace
-from coordinator_client._shared.service_rules import usable as usable
+from coordinator_common.service_rules import usable as usable
 
 HEARTBEAT_S = 1.5
 """The longest silence of a stream. Callers are promised 2 s."""

@@ -25,8 +25,8 @@ from coordinator.state.commands import Selector
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import KeyValue
 from coordinator.state.results import Failure
-from coordinator_client._shared.service_reader import TTL, check_states, parse_result
-from coordinator_client._shared.service_rules import definition_fault
+from coordinator_common.service_reader import TTL, check_states, parse_result
+from coordinator_common.service_rules import definition_fault
 
 BYTES_PER_WORK = 1_000
 """Parsing so much of a definition takes as long as looking at a session."""

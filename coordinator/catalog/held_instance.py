@@ -31,7 +31,7 @@ from coordinator.node.serving.client_sessions import open_session
 from coordinator.state.commands import Put, Selector, Txn
 from coordinator.state.model import Cause, KeyValue, Session, author_and_time, is_system
 from coordinator.state.results import Failure
-from coordinator_client._shared import runs
+from coordinator_common import runs
 
 TTL_MS = 10_000
 """The default."""

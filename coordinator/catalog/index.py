@@ -23,7 +23,7 @@ from coordinator.catalog.instances import (
 )
 from coordinator.catalog.service_settings import NO_SETTINGS, ServiceSettings, parse_settings
 from coordinator.state.model import Event, KeyValue
-from coordinator_client._shared.service_rules import service_of_foreign_key
+from coordinator_common.service_rules import service_of_foreign_key
 
 EMPTIED_MAX = 1_000
 """Services that are remembered after they have lost their last instance."""

@@ -20,23 +20,23 @@ from typing import Any
 import msgspec
 
 from coordinator.state.model import KeyValue
-from coordinator_client._shared import service_rules as rules
-from coordinator_client._shared.service_reader import InstanceState as InstanceState
-from coordinator_client._shared.service_reader import parse_object as parse_object
-from coordinator_client._shared.service_reader import parse_state as parse_state
-from coordinator_client._shared.service_reader import read_definition
-from coordinator_client._shared.service_rules import CHECKS as CHECKS
-from coordinator_client._shared.service_rules import DEFINITIONS as DEFINITIONS
-from coordinator_client._shared.service_rules import HEALTHY as HEALTHY
-from coordinator_client._shared.service_rules import NODES as NODES
-from coordinator_client._shared.service_rules import PROTOCOL as PROTOCOL
-from coordinator_client._shared.service_rules import SETTINGS as SETTINGS
-from coordinator_client._shared.service_rules import STATES as STATES
-from coordinator_client._shared.service_rules import STATUSES as STATUSES
-from coordinator_client._shared.service_rules import portable_id as portable_id
-from coordinator_client._shared.service_rules import portable_service as portable_service
-from coordinator_client._shared.service_rules import split_check_key as split_check_key
-from coordinator_client._shared.service_rules import split_key as split_key
+from coordinator_common import service_rules as rules
+from coordinator_common.service_reader import InstanceState as InstanceState
+from coordinator_common.service_reader import parse_object as parse_object
+from coordinator_common.service_reader import parse_state as parse_state
+from coordinator_common.service_reader import read_definition
+from coordinator_common.service_rules import CHECKS as CHECKS
+from coordinator_common.service_rules import DEFINITIONS as DEFINITIONS
+from coordinator_common.service_rules import HEALTHY as HEALTHY
+from coordinator_common.service_rules import NODES as NODES
+from coordinator_common.service_rules import PROTOCOL as PROTOCOL
+from coordinator_common.service_rules import SETTINGS as SETTINGS
+from coordinator_common.service_rules import STATES as STATES
+from coordinator_common.service_rules import STATUSES as STATUSES
+from coordinator_common.service_rules import portable_id as portable_id
+from coordinator_common.service_rules import portable_service as portable_service
+from coordinator_common.service_rules import split_check_key as split_check_key
+from coordinator_common.service_rules import split_key as split_key
 
 ROOT = rules.ROOT.encode()
 ROOT_END = b"/services0"

@@ -11,7 +11,7 @@ from coordinator.catalog.health import CheckResult
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.service_settings import ServiceSettings
 from coordinator.catalog.subscriptions import Subscription
-from coordinator_client._shared.diagnosis.facts import ForeignKeys
+from coordinator_common.diagnosis.facts import ForeignKeys
 
 PARTIAL_VIEW = "X-Coordinator-Partial-View"
 """In the APIs of Consul and Eureka, this header is `true` in the lists of a user who may not see every service."""

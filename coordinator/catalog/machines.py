@@ -34,7 +34,7 @@ from coordinator.errors import OutcomeUnknown, RequestError, Status, invalid, to
 from coordinator.node.interface import Node
 from coordinator.state.commands import Txn
 from coordinator.work.steps import Pace
-from coordinator_client._shared import service_rules as rules
+from coordinator_common import service_rules as rules
 
 INSTANCES_MAX = 10_000
 """On a machine that is shown or drained."""

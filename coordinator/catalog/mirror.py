@@ -35,7 +35,7 @@ from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 from coordinator.state.model import SYSTEM, Cause, KeyValue
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared import runs
+from coordinator_common import runs
 
 TOGETHER = 64
 """Writes that are proposed at a time."""

@@ -29,7 +29,7 @@ from coordinator.state.past import Change
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared import runs
+from coordinator_common import runs
 
 VERSIONS_MAX = 1_000
 """Versions of an instance's keys in which changes are looked for. A write may have changed nothing."""

@@ -35,8 +35,8 @@ from coordinator.state.commands import Put, Range, RequestId, Selector, Txn
 from coordinator.state.model import Access, signed_id
 from coordinator.state.results import DeleteResult
 from coordinator.state.view import with_prefix
-from coordinator_client._shared.service_reader import StoredValue
-from coordinator_client._shared.sizes import over_limit
+from coordinator_common.service_reader import StoredValue
+from coordinator_common.sizes import over_limit
 
 
 class Port(NamedTuple):

@@ -12,8 +12,8 @@ from coordinator.node.serving.client_sessions import close_session
 from coordinator.state.accounts import Need
 from coordinator.state.commands import DeleteRange, Put, Selector, unchanged
 from coordinator.state.model import Access, KeyValue, signed_id
-from coordinator_client._shared import runs
-from coordinator_client._shared.service_reader import StoredValue
+from coordinator_common import runs
+from coordinator_common.service_reader import StoredValue
 
 
 class Results:

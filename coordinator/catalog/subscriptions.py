@@ -18,7 +18,7 @@ from coordinator.catalog.instances import DEFINITIONS, ROOT, SETTINGS, Instance
 from coordinator.errors import RequestError, permission_denied
 from coordinator.node.serving.refusals import how_to_grant
 from coordinator.state.model import Cause, Event
-from coordinator_client._shared.purposes import READ, Keys
+from coordinator_common.purposes import READ, Keys
 
 EVERY = ""
 """In place of the name of a service: subscribes to all services."""

@@ -25,7 +25,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import Cause, KeyValue, signed_id
 from coordinator.state.results import Failure, RangeResult, TxnResult
-from coordinator_client._shared.service_rules import OPERATORS_STATUSES
+from coordinator_common.service_rules import OPERATORS_STATUSES
 
 ATTEMPTS_MAX = 10
 """Attempts of an optimistic write."""

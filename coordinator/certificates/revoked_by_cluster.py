@@ -9,8 +9,8 @@ from pathlib import Path
 import msgspec
 
 from coordinator.errors import ConfigError
-from coordinator_client._shared.files import private
-from coordinator_client._shared.revoked import identify, is_among
+from coordinator_common.files import private
+from coordinator_common.revoked import identify, is_among
 
 CERTIFICATES_CACHED_MAX = 4_096
 FILE = "revoked.json"

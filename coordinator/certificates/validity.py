@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from coordinator_client._shared.revoked import identify_pem
+from coordinator_common.revoked import identify_pem
 
 if TYPE_CHECKING:
     from cryptography import x509

@@ -13,7 +13,7 @@ from yarl import URL
 from coordinator.checks.response_head import HEAD_BYTES_MAX, TolerantHandler
 from coordinator.net.outbound.resolver import Address
 from coordinator.net.outbound.tls import client_context
-from coordinator_client._shared.check_definitions import HttpTarget
+from coordinator_common.check_definitions import HttpTarget
 
 USER_AGENT = "coordinator-check"
 REDIRECTS = (301, 302, 303, 307, 308)

@@ -12,7 +12,7 @@ from coordinator.checks.grpc_probe import probe_grpc
 from coordinator.checks.http_probe import HttpProbe, Warned
 from coordinator.net.outbound.resolver import EXHAUSTED, Address, Resolver, Unreachable
 from coordinator.net.outbound.tls import client_context
-from coordinator_client._shared.check_definitions import Check, GrpcTarget, HttpTarget, TcpTarget
+from coordinator_common.check_definitions import Check, GrpcTarget, HttpTarget, TcpTarget
 
 NOTE_SIZE_MAX = 512
 

@@ -9,7 +9,7 @@ from typing import Any
 from coordinator.catalog.health import TTL, CheckResult, is_current
 from coordinator.catalog.instances import Instance, InstanceState
 from coordinator.settings.core import Limits
-from coordinator_client._shared.check_definitions import Alias, Check, InvalidCheck, parse_check
+from coordinator_common.check_definitions import Alias, Check, InvalidCheck, parse_check
 
 RECHECK_S = 10.0
 """How often the result of a check that can't be run is verified, and written again if it is missing."""

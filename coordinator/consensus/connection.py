@@ -18,7 +18,7 @@ from coordinator.consensus.codec import (
 )
 from coordinator.consensus.encryption import TlsStream, begins_tls, explain
 from coordinator.consensus.settings import EngineSettings
-from coordinator_client._shared.sizes import over_limit
+from coordinator_common.sizes import over_limit
 
 
 class _Listener(Protocol):

@@ -25,8 +25,8 @@ from coordinator.consensus.landmarks import Fingerprint, decode_landmarks
 from coordinator.consensus.member_set import MemberSet
 from coordinator.errors import DamageError, NewerFormat
 from coordinator.settings.core import KIB, MIB
-from coordinator_client._shared.sizes import size_text
-from coordinator_client._shared.snapshot_format import (
+from coordinator_common.sizes import size_text
+from coordinator_common.snapshot_format import (
     FILE_MAGIC,
     FORMAT_VERSION,
     HEADER,

@@ -36,7 +36,7 @@ from coordinator.state.past import Change
 from coordinator.state.results import Failure, KeySize, Outcome, RangeResult, TxnResult
 from coordinator.state.stamp_time import StampTime
 from coordinator.state.znodes.reads import Znodes
-from coordinator_client._shared.diagnosis.facts import Examination
+from coordinator_common.diagnosis.facts import Examination
 
 ValueT = TypeVar("ValueT")
 

@@ -110,7 +110,7 @@ from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.jobs import Jobs
 from coordinator.work.lateness import Lateness
 from coordinator.work.scheduler import Kind, Turn, current_scheduler
-from coordinator_client._shared.diagnosis.facts import Examination
+from coordinator_common.diagnosis.facts import Examination
 
 TIDY_STEPS = 500
 """Steps of `StateMachine.tidy` in one turn of the event loop; they take about a millisecond."""

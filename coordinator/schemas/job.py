@@ -6,7 +6,7 @@ from __future__ import annotations
 def fault_of(key: bytes, document: bytes | None, schema: bytes) -> str:
     """Returns why a document does not fit; empty if it does. See `checks.check`."""
     # The node itself does not need the library, which takes much memory.
-    from coordinator_client._shared.configuration.schemas.checks import Unfit, check
+    from coordinator_common.configuration.schemas.checks import Unfit, check
 
     try:
         check(key, document, schema)

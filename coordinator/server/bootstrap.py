@@ -22,14 +22,14 @@ from coordinator.consensus.interface import Peer
 from coordinator.errors import ConfigError, NotYet
 from coordinator.settings.core import Member, Settings, cluster_text
 from coordinator.settings.fields import addresses, parse_address
-from coordinator_client._shared.grpc_channel import open_channel
-from coordinator_client._shared.mixed_clusters import mixed_clusters
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2
+from coordinator_common.grpc_channel import open_channel
+from coordinator_common.mixed_clusters import mixed_clusters
 
 # Only a node that joins needs grpcio, which takes 9 MiB. So the functions for that import it.
 if TYPE_CHECKING:
-    from coordinator_client._shared.tls import Secured
+    from coordinator_common.tls import Secured
 
 ASK_TIMEOUT_S = 5.0
 STATUS_TIMEOUT_S = 2.0
@@ -199,7 +199,7 @@ async def join(settings: Settings) -> InitialCluster:
 
 def _secured(settings: Settings) -> Secured | None:
     """Returns the TLS settings for connections to other members; None if this node has no TLS. Raises ConfigError."""
-    from coordinator_client._shared.tls import Tls, secured
+    from coordinator_common.tls import Tls, secured
 
     if not settings.tls_cert_file:
         return None
@@ -246,7 +246,7 @@ async def _ask(
     """
     import grpc.aio
 
-    from coordinator_client._shared.tls import explain
+    from coordinator_common.tls import explain
 
     async with open_channel(
         address, encrypted.credentials if encrypted else None, aio=True

@@ -11,8 +11,8 @@ from typing import TextIO, cast
 
 import structlog
 
-from coordinator_client._shared.printing import visible
-from coordinator_client._shared.standard_streams import drop_output
+from coordinator_common.printing import visible
+from coordinator_common.standard_streams import drop_output
 
 
 class LossyStream(io.TextIOBase):

@@ -23,7 +23,7 @@ from coordinator.state.accounts import ROOT
 from coordinator.state.commands import AddUser, ChangeAccounts, ChangePassword, GrantRole
 from coordinator.state.model import SYSTEM_NAME
 from coordinator.state.results import Failure
-from coordinator_client._shared.files import private
+from coordinator_common.files import private
 
 REQUEST = "regain-root.request"
 REPLY = "regain-root.reply"

@@ -65,7 +65,7 @@ from coordinator.version import BUILD
 from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.stalls import StallMonitor
 from coordinator.work.workers import Workers
-from coordinator_client._shared.revoked import is_among
+from coordinator_common.revoked import is_among
 
 if TYPE_CHECKING:
     from coordinator.net.grpc.grpc_aio import GrpcAioServer

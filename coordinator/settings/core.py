@@ -22,7 +22,7 @@ from coordinator.settings.fields import (
     text,
     timing,
 )
-from coordinator_client._shared.schemes import without_schemes
+from coordinator_common.schemes import without_schemes
 
 KIB = 1024
 MIB = 1024 * KIB

@@ -23,7 +23,7 @@ from coordinator.settings.fields import (
     declared,
     parse_address,
 )
-from coordinator_client._shared.configuration.text import InvalidDocument, decode
+from coordinator_common.configuration.text import InvalidDocument, decode
 
 ENVIRONMENT_PREFIX = "COORDINATOR_"
 

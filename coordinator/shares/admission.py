@@ -28,7 +28,7 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM, Access
 from coordinator.state.results import Outcome
 from coordinator.state.sessions import RESULTS_SIZE_BYTES_MAX, returns_keys
-from coordinator_client._shared import quota_keys
+from coordinator_common import quota_keys
 
 SESSIONS = "sessions"
 

@@ -14,8 +14,8 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import Batch, KeyValue
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
-from coordinator_client._shared import quota_keys
-from coordinator_client._shared.quota_keys import PrefixQuota, QuotaT, UserQuota
+from coordinator_common import quota_keys
+from coordinator_common.quota_keys import PrefixQuota, QuotaT, UserQuota
 
 PAGE_KEYS = 5_000
 """Keys that are measured at once, in about two milliseconds."""

@@ -1,9 +1,9 @@
-"""The limits of quotas, and their refusals. `_shared/quota_keys.py` of the client has their format."""
+"""The limits of quotas, and their refusals. `coordinator_common/quota_keys.py` has their format."""
 
 from __future__ import annotations
 
 from coordinator.errors import RequestError, Status
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 QUOTAS_MAX = 1_000
 """Quotas of prefixes, and as many of users."""

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from coordinator.state.keyspace import Keyspace
 from coordinator.state.view import prefix_end
-from coordinator_client._shared.snapshot_format import FLOOR as FLOOR
+from coordinator_common.snapshot_format import FLOOR as FLOOR
 
 
 def next_number(keyspace: Keyspace, parent: bytes) -> int:

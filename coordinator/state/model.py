@@ -6,14 +6,14 @@ import enum
 
 import msgspec
 
-from coordinator_client._shared.snapshot_format import CONTAINER as CONTAINER
-from coordinator_client._shared.snapshot_format import SYSTEM as SYSTEM
-from coordinator_client._shared.snapshot_format import Acl as Acl
-from coordinator_client._shared.snapshot_format import DetailedKeyValue as DetailedKeyValue
-from coordinator_client._shared.snapshot_format import KeyValue as KeyValue
-from coordinator_client._shared.snapshot_format import Stamp as Stamp
-from coordinator_client._shared.snapshot_format import Znode as Znode
-from coordinator_client._shared.snapshot_format import ZnodeStep as ZnodeStep
+from coordinator_common.snapshot_format import CONTAINER as CONTAINER
+from coordinator_common.snapshot_format import SYSTEM as SYSTEM
+from coordinator_common.snapshot_format import Acl as Acl
+from coordinator_common.snapshot_format import DetailedKeyValue as DetailedKeyValue
+from coordinator_common.snapshot_format import KeyValue as KeyValue
+from coordinator_common.snapshot_format import Stamp as Stamp
+from coordinator_common.snapshot_format import Znode as Znode
+from coordinator_common.snapshot_format import ZnodeStep as ZnodeStep
 
 VERSION = 5
 """The newest version of the state that this program knows. It decides what commands and snapshots may contain:

@@ -18,7 +18,7 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import ARCHIVE_VERSION, RESTORED, Head, SetBackHead, with_set_back
 from coordinator.state.revision_jump import bumped
 from coordinator.state.snapshot import Section
-from coordinator_client._shared.snapshot_format import STATE_MAGIC as MAGIC
+from coordinator_common.snapshot_format import STATE_MAGIC as MAGIC
 
 
 def as_new_cluster(machine: StateMachine, revision_bump: int) -> Iterator[bytes]:

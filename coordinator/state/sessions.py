@@ -30,7 +30,7 @@ from coordinator.state.results import (
     SessionResult,
     TxnResult,
 )
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 RESULTS_MAX = 1024
 """Results that one session keeps for requests not yet acknowledged."""

@@ -59,9 +59,9 @@ from coordinator.state.schemas import Get
 from coordinator.state.sessions import RESULTS_MAX, RequestResults, Sessions
 from coordinator.state.transaction import SEQUENCE_MAX
 from coordinator.state.znodes.tree import Folder
-from coordinator_client._shared.snapshot_format import STATE_MAGIC as MAGIC
-from coordinator_client._shared.snapshot_format import Change, CounterRecord, DetailedChange
-from coordinator_client._shared.snapshot_format import Section as Section
+from coordinator_common.snapshot_format import STATE_MAGIC as MAGIC
+from coordinator_common.snapshot_format import Change, CounterRecord, DetailedChange
+from coordinator_common.snapshot_format import Section as Section
 
 FRAME_RECORDS_MAX = 1000
 FRAME_SIZE_BYTES = 64 * 1024

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from coordinator_client._shared.tls import Tls
+from coordinator_common.tls import Tls
 
 VARIABLES = {
     "Coordinator": ("COORDINATOR_CACERT", "COORDINATOR_CERT", "COORDINATOR_KEY"),

@@ -20,7 +20,7 @@ from msgspec.msgpack import decode, encode
 from coordinator.errors import RequestError, Status
 from coordinator.work.fair_queue import FairQueue
 from coordinator.work.frames import Answer, Job, read_frame, write_frame
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 PROCESSES_MAX = 2
 """A user gets one at a time, so that another user need not wait for it. Without users, all are used."""

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import click
 
+from coordctl.commands import root
 from coordinator.cli import main
-from coordinator_client._shared.habits import TABLE
-from coordinator_client.cli.commands import root
+from coordinator_common.habits import TABLE
 from scripts.reference.markdown import inline, listing, paragraphs, table
 
 

@@ -164,7 +164,7 @@ def _members(kind: type) -> tuple[dict[str, tuple[str, str, str]], dict[str, ast
     attributes: dict[str, tuple[str, str, str]] = {}
     methods: dict[str, ast.FunctionDef] = {}
     for base in reversed(kind.__mro__):
-        if base.__module__.startswith(PACKAGE):
+        if base.__module__.startswith((PACKAGE, "coordinator_common")):
             _collect(_definition(base).body, attributes, methods)
     return attributes, methods
 

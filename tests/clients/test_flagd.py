@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from coordinator_client._shared.flags.definitions import Definition, Rollout
-from coordinator_client._shared.flags.evaluation import Flag
-from coordinator_client._shared.flags.flagd import read_flagd, write_flagd
+from coordinator_common.flags.definitions import Definition, Rollout
+from coordinator_common.flags.evaluation import Flag
+from coordinator_common.flags.flagd import read_flagd, write_flagd
 from tests.clients.packages import python_with
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]

@@ -18,10 +18,10 @@ from openfeature.flag_evaluation import FlagEvaluationDetails
 
 from coordinator.tools.localcluster.layout import Node
 from coordinator_client import connect
-from coordinator_client._shared.flags.definitions import write
-from coordinator_client._shared.flags.faults import Fault
-from coordinator_client._shared.flags.flagd import read_flagd
 from coordinator_client.openfeature import FlagProvider
+from coordinator_common.flags.definitions import write
+from coordinator_common.flags.faults import Fault
+from coordinator_common.flags.flagd import read_flagd
 from tests.clients.packages import crate
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(600)]

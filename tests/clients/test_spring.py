@@ -17,10 +17,10 @@ import pytest
 from coordinator.features.configuration.spring import WITH_ORIGINS
 from coordinator.tools.localcluster.layout import Node
 from coordinator_client import connect
-from coordinator_client._shared.configuration.documents import flatten, merge
-from coordinator_client._shared.configuration.placeholders import text_of
-from coordinator_client._shared.configuration.profiles import is_condition
-from coordinator_client._shared.configuration.yaml_text import read_yaml
+from coordinator_common.configuration.documents import flatten, merge
+from coordinator_common.configuration.placeholders import text_of
+from coordinator_common.configuration.profiles import is_condition
+from coordinator_common.configuration.yaml_text import read_yaml
 from tests.clients.packages import java, npm
 from tests.cluster.harness import Cluster
 from tests.support.ports import find_free_ports

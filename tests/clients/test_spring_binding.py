@@ -14,11 +14,11 @@ from pathlib import Path
 import pytest
 
 from coordinator_client import connect
-from coordinator_client._shared.configuration.keys import Place
-from coordinator_client._shared.configuration.merged import Merged
-from coordinator_client._shared.configuration.sources import Request, find_sources
-from coordinator_client._shared.configuration.text import InvalidDocument
-from coordinator_client._shared.configuration.typed import bind
+from coordinator_common.configuration.keys import Place
+from coordinator_common.configuration.merged import Merged
+from coordinator_common.configuration.sources import Request, find_sources
+from coordinator_common.configuration.text import InvalidDocument
+from coordinator_common.configuration.typed import bind
 from tests.clients.packages import java
 from tests.clients.spring_cases import (
     DURATION,

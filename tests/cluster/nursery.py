@@ -23,7 +23,7 @@ from typing import NoReturn
 
 from coordinator.tools.localcluster import launch
 from coordinator.tools.localcluster.layout import ClusterError, Launch, Node
-from coordinator_client._shared.quick_imports import quick_imports
+from coordinator_common.quick_imports import quick_imports
 from scripts.environment import ROOT
 from tests.support.exits import run_and_end
 

@@ -14,10 +14,10 @@ from collections.abc import Mapping, Sequence
 from multiprocessing.connection import Connection as Pipe
 from pathlib import Path
 
+from coordctl.subtrees import mover, sources
 from coordinator_client._sync import keys
 from coordinator_client._sync.connection import Connection
 from coordinator_client.cli import main
-from coordinator_client.cli.subtrees import mover, sources
 
 WAIT_S = 100
 

@@ -11,7 +11,7 @@ import grpc
 import pytest
 from click.testing import CliRunner, Result
 
-from coordinator_client.cli.commands import root
+from coordctl.commands import root
 from coordinator_client.pb import auth_pb2 as pb
 from coordinator_client.pb import common_pb2, kv_pb2
 from tests.cluster.harness import Cluster, wait_until

@@ -7,8 +7,8 @@ import json
 import pytest
 from click.testing import CliRunner
 
+from coordctl.commands import root
 from coordinator_client import connect
-from coordinator_client.cli.commands import root
 
 
 @pytest.mark.ci

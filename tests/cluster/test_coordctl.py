@@ -15,9 +15,9 @@ from urllib.request import urlopen
 import pytest
 from click.testing import CliRunner, Result
 
+from coordctl.commands import root
 from coordinator.tools.localcluster.launch import identity
 from coordinator_client import ChangeType, Client, Put, connect
-from coordinator_client.cli.commands import root
 from tests.cluster.harness import Cluster, wait_until
 from tests.support.commands import Commands
 from tests.support.hosts import HOST

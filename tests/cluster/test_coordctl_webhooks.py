@@ -9,8 +9,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from click.testing import CliRunner
 
+from coordctl.commands import root
 from coordinator_client import connect
-from coordinator_client.cli.commands import root
 from tests.cluster.harness import Cluster, wait_until
 
 pytestmark = pytest.mark.ci

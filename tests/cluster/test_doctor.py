@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from coordctl.commands import root
 from coordinator.tools.certs import authority as signing
 from coordinator.tools.localcluster import launch
 from coordinator_client import connect
-from coordinator_client.cli.commands import root
 from tests.cluster import nursery
 from tests.cluster.harness import Cluster
 from tests.support.certificates import Authority, needs_openssl

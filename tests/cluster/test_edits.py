@@ -7,8 +7,8 @@ import json
 import pytest
 from click.testing import CliRunner
 
+from coordctl.commands import root
 from coordinator_client import connect
-from coordinator_client.cli.commands import root
 
 DOCUMENT, FLAG = "/config/app/default.yaml", "/flags/on"
 DEFINITION = json.dumps({"variants": {"on": True, "off": False}, "defaultVariant": "on"})

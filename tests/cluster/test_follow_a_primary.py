@@ -21,8 +21,8 @@ import dns.message
 import dns.query
 import pytest
 
+from coordctl import descendants
 from coordinator_client import Client, connect
-from coordinator_client.cli import descendants
 from scripts.environment import ROOT
 from tests.cluster.harness import Cluster
 from tests.support.doc_blocks import read_blocks

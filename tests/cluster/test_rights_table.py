@@ -18,10 +18,10 @@ from click.testing import CliRunner
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoAuthError
 
+from coordctl.commands import root
 from coordinator.tools.localcluster.layout import Node
 from coordinator_client import Client, LoginFailed, PermissionDenied, connect
-from coordinator_client._shared.purposes import PURPOSES
-from coordinator_client.cli.commands import root
+from coordinator_common.purposes import PURPOSES
 from scripts.environment import ROOT
 from tests.cluster.harness import Cluster
 from tests.support import hosts

@@ -8,8 +8,8 @@ import json
 import pytest
 from click.testing import CliRunner
 
+from coordctl.commands import root
 from coordinator_client import connect
-from coordinator_client.cli.commands import root
 from tests.cluster.test_dns import wait_for
 from tests.support.waiting import wait_until
 

@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from coordctl.commands import root
+from coordctl.survey import examine
 from coordinator.cli import main
 from coordinator.settings.core import Settings
 from coordinator.tools.localcluster import launch
 from coordinator.tools.recovery.new_cluster import restore_as
 from coordinator_client import CoordinatorError, Tls, connect
-from coordinator_client._shared.revoked import identify_pem
-from coordinator_client.cli.commands import root
-from coordinator_client.cli.survey import examine
+from coordinator_common.revoked import identify_pem
 from tests.cluster import nursery
 from tests.cluster.harness import wait_until
 from tests.cluster.test_peer_tls import NUMBERS, Fleet, running, writing

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from click.testing import CliRunner
 
+from coordctl.commands import root as coordctl
+from coordctl.permissions import needed_for
 from coordinator.tools.localcluster.layout import ClusterError, plan_next_node
 from coordinator_client import PermissionDenied, connect
-from coordinator_client._shared import purposes
-from coordinator_client.cli.commands import root as coordctl
-from coordinator_client.cli.permissions import needed_for
+from coordinator_common import purposes
 from tests.cluster.harness import Cluster
 from tests.support.waiting import wait_until
 

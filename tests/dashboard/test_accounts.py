@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from coordctl.permissions import spell
 from coordinator_client import connect
-from coordinator_client.cli.permissions import spell
 from tests.dashboard.checks import check_view, rows
 from tests.dashboard.test_access import open_as, root
 

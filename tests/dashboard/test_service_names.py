@@ -13,9 +13,9 @@ import pytest
 from click.testing import CliRunner
 from rich.cells import cell_len
 
+from coordctl.commands import root
 from coordinator_client import connect
-from coordinator_client._shared.service_rules import portable_service
-from coordinator_client.cli.commands import root
+from coordinator_common.service_rules import portable_service
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(300), pytest.mark.xdist_group("dashboard")]

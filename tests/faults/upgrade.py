@@ -22,9 +22,9 @@ import grpc.aio
 import pytest
 from click.testing import CliRunner
 
+from coordctl.commands import root
 from coordinator.version import BUILD
 from coordinator_client import aio
-from coordinator_client.cli.commands import root
 from coordinator_client.pb import auth_pb2, kv_pb2
 from tests.faults import releases
 from tests.faults.client_program import client_program

@@ -9,10 +9,10 @@ import hpack
 from coordinator.net.grpc.front.http1_bridge import request_head
 from coordinator.net.grpc.front.new_connection import HTTP1_METHODS, ClientProtocol, detect_protocol
 from coordinator.net.grpc.front.request_headers import RequestHeaders, routes_of
-from coordinator_client._shared.http2.errors import Malformed
-from coordinator_client._shared.http2.frames import PREFACE
-from coordinator_client._shared.http2.headers import FieldChecker
-from coordinator_client._shared.http2.messages import InvalidMessages, MessageReader
+from coordinator_common.http2.errors import Malformed
+from coordinator_common.http2.frames import PREFACE
+from coordinator_common.http2.headers import FieldChecker
+from coordinator_common.http2.messages import InvalidMessages, MessageReader
 from tests.fuzz.target import Target, pack, unpack
 from tests.unit.net.grpc.echoing import Echoing
 from tests.unit.net.grpc.front.raw_client import call_fields, framed

@@ -6,11 +6,11 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any
 
-from coordinator_client._shared.configuration.documents import FORMATS
-from coordinator_client._shared.configuration.merged import Merged
-from coordinator_client._shared.configuration.sources import Request, find_sources
-from coordinator_client._shared.configuration.text import InvalidDocument
-from coordinator_client._shared.configuration.typed import bind
+from coordinator_common.configuration.documents import FORMATS
+from coordinator_common.configuration.merged import Merged
+from coordinator_common.configuration.sources import Request, find_sources
+from coordinator_common.configuration.text import InvalidDocument
+from coordinator_common.configuration.typed import bind
 from tests.fuzz.target import Target
 
 _DOCUMENTS = [

@@ -9,12 +9,12 @@ import tempfile
 
 import zstandard
 
+from coordctl.subtrees.sources import FileKeys, Selection
 from coordinator.state.commands import CreateZnode, MountZnodes, Put, UseVersion, Write, WriteZnodes
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import VERSION, Acl
-from coordinator_client._shared.snapshot_format import FILE_MAGIC, FORMAT_VERSION
-from coordinator_client.cli.subtrees.sources import FileKeys, Selection
 from coordinator_client.errors import CoordinatorError
+from coordinator_common.snapshot_format import FILE_MAGIC, FORMAT_VERSION
 from tests.fuzz.target import Target
 from tests.unit.state.workload import PROLOGUE, bundle
 

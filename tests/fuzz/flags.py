@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from coordinator_client._shared.flags.definitions import read, write
-from coordinator_client._shared.flags.evaluation import ERROR, Flag, read_flag
-from coordinator_client._shared.flags.faults import Fault
-from coordinator_client._shared.flags.flagd import read_flagd, write_flagd
+from coordinator_common.flags.definitions import read, write
+from coordinator_common.flags.evaluation import ERROR, Flag, read_flag
+from coordinator_common.flags.faults import Fault
+from coordinator_common.flags.flagd import read_flagd, write_flagd
 from tests.fuzz.target import Target
 
 _CONTEXTS: list[tuple[str | None, dict[str, Any]]] = [

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import hpack
 
-from coordinator_client._shared.http2.errors import ConnectionFailure, HeaderListTooLarge
-from coordinator_client._shared.http2.events import Content, Field
-from coordinator_client._shared.http2.frames import FRAME_HEADER, PREFACE, settings, window_update
-from coordinator_client._shared.http2.header_compression import Decoder
+from coordinator_common.http2.errors import ConnectionFailure, HeaderListTooLarge
+from coordinator_common.http2.events import Content, Field
+from coordinator_common.http2.frames import FRAME_HEADER, PREFACE, settings, window_update
+from coordinator_common.http2.header_compression import Decoder
 from tests.fuzz.target import Choices, Target, pack, unpack
-from tests.unit.client.shared.http2.bounds import act, check_bounds, make, make_asking, play
-from tests.unit.client.shared.http2.dialogue import REQUEST
+from tests.unit.common.http2.bounds import act, check_bounds, make, make_asking, play
+from tests.unit.common.http2.dialogue import REQUEST
 
 LIST_SIZE_BYTES_MAX = 4_096
 PIECES_MAX = 50

@@ -217,7 +217,7 @@ MUTATIONS = [
     ),
     Mutation(
         "an-application-is-not-named-after-shared-keys",
-        "client/coordinator_client/_shared/purposes.py",
+        "client/coordinator_common/purposes.py",
         "if root.startswith(own.key):",
         "if False:",
         "tests/unit/cli/test_purposes.py",

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests.mutations.mutation import Mutation
 
-CLIENT = "client/coordinator_client/_shared/configuration"
+CLIENT = "client/coordinator_common/configuration"
 GATEWAY = "coordinator/features/configuration"
-BINDING = "tests/unit/client/shared/configuration/test_binding.py"
+BINDING = "tests/unit/common/configuration/test_binding.py"
 SPRING = "tests/unit/features/configuration/test_spring.py"
 
 MUTATIONS = [

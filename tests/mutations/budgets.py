@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutations.mutation import Mutation
 
-SHARED = "client/coordinator_client/_shared"
+SHARED = "client/coordinator_common"
 TESTS = "tests/unit/work"
 
 MUTATIONS = [

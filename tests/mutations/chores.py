@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutations.mutation import Mutation
 
-CLI = "client/coordinator_client/cli"
+CLI = "client/coordctl"
 
 MUTATIONS = [
     Mutation(

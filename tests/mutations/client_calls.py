@@ -19,6 +19,11 @@ def of_client(name: str, module: str, old: str, new: str, tests: str) -> Mutatio
     return Mutation(name, f"client/coordinator_client/{module}.py", old, new, tests)
 
 
+def of_coordctl(name: str, module: str, old: str, new: str, tests: str) -> Mutation:
+    """A mutation of `client/coordctl/`, and the tests that must detect it."""
+    return Mutation(name, f"client/coordctl/{module}.py", old, new, tests)
+
+
 def of_transport(name: str, module: str, old: str, new: str, tests: str) -> Mutation:
     """A mutation of `client/coordinator_client/_transport/`, and the unit tests that must detect it."""
     return Mutation(name, f"client/coordinator_client/_transport/{module}.py", old, new, tests)
@@ -88,51 +93,51 @@ MUTATIONS = [
         "False",
         "tests/unit/client/process/test_fork_marks.py",
     ),
-    of_client(
+    of_coordctl(
         "orphans-of-a-command-are-adopted",
-        "cli/keeper",
+        "keeper",
         "descendants.adopt_orphans(True)",
         "pass",
         "tests/unit/cli/test_child.py::test_work_outside_of_the_process_group_is_ended",
     ),
-    of_client(
+    of_coordctl(
         "orphans-of-a-keeper-are-killed",
-        "cli/job",
+        "job",
         "descendants.adopt_orphans(True)",
         "pass",
         "tests/unit/cli/test_child.py::test_all_processes_die_with_the_keeper",
     ),
-    of_client(
+    of_coordctl(
         "a-command-ends-at-its-deadline",
-        "cli/child",
+        "child",
         "now_s + remaining_s - KILL_S",
         "math.inf",
         "tests/unit/cli/test_child.py::test_the_last_deadline_stands",
     ),
-    of_client(
+    of_coordctl(
         "a-signal-to-the-group-is-not-repeated",
-        "cli/child",
+        "child",
         "self._group_signals.take(number)",
         "False",
         "tests/unit/cli/test_child.py::test_each_signal_arrives_once",
     ),
-    of_client(
+    of_coordctl(
         "a-command-that-was-ended-is-no-success",
-        "cli/child",
+        "child",
         "self.cut_short or not self._may_run()",
         "not self._may_run()",
         "tests/unit/cli/test_child.py::test_a_command_stays_cut_short",
     ),
-    of_client(
+    of_coordctl(
         "a-daemon-started-after-a-signal-is-spared",
-        "cli/child",
+        "child",
         "each.started_by_s <= sent_after_s",
         "True",
         "tests/unit/cli/test_daemons.py::test_what_runs_when_the_next_holder_starts[earlier_INT_seen_late-False]",
     ),
-    of_client(
+    of_coordctl(
         "kill-daemons-spares-nothing",
-        "cli/child",
+        "child",
         "self._kill_daemons or self.cut_short",
         "self.cut_short",
         "tests/unit/cli/test_daemons.py::test_what_runs_when_the_next_holder_starts[exit_0-True]",
@@ -219,7 +224,7 @@ MUTATIONS = [
     ),
     Mutation(
         "a-fork-waits-for-imports",
-        "client/coordinator_client/_shared/lazy.py",
+        "client/coordinator_common/lazy.py",
         "before=_wait_for_importers, ",
         "",
         "tests/unit/client/test_thin.py::test_a_fork_waits_for_an_import_in_another_thread",

@@ -38,7 +38,7 @@ MUTATIONS = [
     ),
     Mutation(
         "coordctl-writes-to-one-cluster",
-        "client/coordinator_client/cli/options.py",
+        "client/coordctl/options.py",
         "reads = name in READING",
         "reads = True",
         "tests/unit/cli/test_endpoints.py",

@@ -6,9 +6,9 @@ from tests.mutations.mutation import Mutation
 
 
 def of_http2(name: str, module: str, old: str, new: str, *tests: str) -> Mutation:
-    """A mutation of `client/coordinator_client/_shared/http2/`, and the unit tests that must detect it."""
-    files = " ".join(f"tests/unit/client/shared/http2/test_{test}.py" for test in tests)
-    return Mutation(name, f"client/coordinator_client/_shared/http2/{module}.py", old, new, files)
+    """A mutation of `client/coordinator_common/http2/`, and the unit tests that must detect it."""
+    files = " ".join(f"tests/unit/common/http2/test_{test}.py" for test in tests)
+    return Mutation(name, f"client/coordinator_common/http2/{module}.py", old, new, files)
 
 
 MUTATIONS = [

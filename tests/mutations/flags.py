@@ -17,21 +17,21 @@ def of_flags(name: str, module: str, old: str, new: str, test: str) -> Mutation:
 MUTATIONS = [
     Mutation(
         "a-push-overwrites-no-concurrent-change",
-        "client/coordinator_client/cli/config_files/commands.py",
+        "client/coordctl/config_files/commands.py",
         ".when(*unchanged)",
         "",
         "tests/unit/cli/test_config_files.py",
     ),
     Mutation(
         "a-pull-stays-in-its-folder",
-        "client/coordinator_client/cli/config_files/layout.py",
+        "client/coordctl/config_files/layout.py",
         "application = _encode(place.application)",
         "application = place.application",
         "tests/unit/cli/test_config_files.py::test_every_document_gets_a_path_of_its_own_within_the_folder",
     ),
     Mutation(
         "a-backup-is-private",
-        "client/coordinator_client/_shared/files/private.py",
+        "client/coordinator_common/files/private.py",
         "0o600",
         "0o644",
         "tests/unit/client/model/test_snapshots.py",
@@ -52,7 +52,7 @@ MUTATIONS = [
     ),
     Mutation(
         "a-rollout-remembers-its-schedule",
-        "client/coordinator_client/_shared/flags/definitions.py",
+        "client/coordinator_common/flags/definitions.py",
         ", schedule=self.as_written()",
         "",
         f"{TESTS}/test_lowering.py",
@@ -80,10 +80,10 @@ MUTATIONS = [
     ),
     Mutation(
         "the-switch-stops-a-schedule",
-        "client/coordinator_client/_shared/flags/switch.py",
+        "client/coordinator_common/flags/switch.py",
         "(), SWITCHED_OFF)",
         "rollout.steps, SWITCHED_OFF)",
-        "tests/unit/client/shared/flags/test_switch.py",
+        "tests/unit/common/flags/test_switch.py",
     ),
     of_flags(
         "the-last-good-definition-counts",

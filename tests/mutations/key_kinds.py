@@ -71,7 +71,7 @@ MUTATIONS = [
     ),
     Mutation(
         "a-live-instance-is-not-moved",
-        "client/coordinator_client/_shared/subtrees/kinds.py",
+        "client/coordinator_common/subtrees/kinds.py",
         "_OF_INSTANCE.match(key)",
         "False",
         KINDS,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutations.mutation import Mutation
 
-CLI = "client/coordinator_client/cli/subtrees"
+CLI = "client/coordctl/subtrees"
 TESTS = "tests/unit/subtrees/test_plans.py"
 
 MUTATIONS = [

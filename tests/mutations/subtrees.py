@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutations.mutation import Mutation
 
-CLI = "client/coordinator_client/cli/subtrees"
+CLI = "client/coordctl/subtrees"
 READING = "coordinator/gateways/subtrees/reading.py"
 WRITING = "coordinator/gateways/subtrees/writing.py"
 COMMANDS = "tests/unit/subtrees/test_commands.py"

@@ -34,7 +34,7 @@ WITH_LOWEST = (
     "tests/unit/checks",
     "tests/unit/cli/test_health.py",
     "tests/unit/client/services/test_balanced_http.py",
-    "tests/unit/client/shared/configuration",
+    "tests/unit/common/configuration",
     "tests/unit/gateways/consul/test_policies.py",
     "tests/unit/gateways/rest",
     "tests/unit/metrics",

@@ -25,7 +25,7 @@ from coordinator.server.gateways import GATEWAYS
 from coordinator.tools.localcluster import launch
 from coordinator.tools.localcluster.cluster import LocalCluster
 from coordinator.tools.localcluster.layout import Launch, Node
-from coordinator_client._shared.quick_imports import quick_imports
+from coordinator_common.quick_imports import quick_imports
 from scripts.environment import ROOT
 from tests.cluster import nursery
 from tests.support.exits import end_of, run_and_end

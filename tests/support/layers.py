@@ -46,7 +46,7 @@ HOSTED = {"gateways", "features", "checks"}
 PACKAGES = {
     "state": allow(
         "errors",
-        "msgspec sortedcontainers xxhash coordinator_client._shared.snapshot_format",
+        "msgspec sortedcontainers xxhash coordinator_common.snapshot_format",
         "time random os logging asyncio uuid secrets",
     ),
     "consensus.engine": allow(
@@ -56,42 +56,42 @@ PACKAGES = {
     "consensus": allow(
         "errors settings.core certificates.files certificates.names certificates.revocation "
         "certificates.revoked_by_cluster certificates.validity",
-        "msgspec zstandard structlog xxhash coordinator_client._shared.snapshot_format",
+        "msgspec zstandard structlog xxhash coordinator_common.snapshot_format",
     ),
     "node": allow(
         "errors thresholds settings.core metrics.measures net.naming shares state consensus.disk "
         "consensus.interface work",
-        "intervaltree msgspec structlog coordinator_client._shared.diagnosis.facts "
-        "coordinator_client._shared.diagnosis.troubles coordinator_client._shared.flags.definitions",
+        "intervaltree msgspec structlog coordinator_common.diagnosis.facts "
+        "coordinator_common.diagnosis.troubles coordinator_common.flags.definitions",
     ),
-    "node.serving.refusals": allow("errors state", "coordinator_client._shared.purposes"),
+    "node.serving.refusals": allow("errors state", "coordinator_common.purposes"),
     # An edit of the client library, or of any other module, must not change what members send to each other.
     "node.messages": allow("", "msgspec"),
     "shares": allow(
-        "errors settings.core state", "msgspec structlog coordinator_client._shared.quota_keys"
+        "errors settings.core state", "msgspec structlog coordinator_common.quota_keys"
     ),
     "work": allow("errors thresholds metrics.measures", "msgspec structlog"),
     "schemas": allow(
         "errors state.accounts state.commands state.schemas work",
-        "msgspec coordinator_client._shared.configuration",
+        "msgspec coordinator_common.configuration",
     ),
     "audit": allow(
         "errors settings.core state.commands state.view",
-        "msgspec structlog coordinator_client._shared.printing",
+        "msgspec structlog coordinator_common.printing",
     ),
     "access": allow(
         "errors settings.core net.rpc audit catalog certificates.names node.messages state.accounts state.past "
         "shares.quotas state.consul.sessions state.describing state.description state.view work "
         f"{NODE}",
-        "argon2 msgspec coordinator_client._shared.diagnosis.facts coordinator_client._shared.printing "
-        "coordinator_client._shared.quota_keys "
-        "coordinator_client._shared.revoked",
+        "argon2 msgspec coordinator_common.diagnosis.facts coordinator_common.printing "
+        "coordinator_common.quota_keys "
+        "coordinator_common.revoked",
     ),
     "catalog": allow(
         "audit.entries net.naming node.messages state.former_rights "
         f"errors settings.core node.sessions.expiry state.accounts state.machine state.past state.view work {NODE}",
-        "msgspec structlog coordinator_client._shared.validation coordinator_client._shared.diagnosis.facts "
-        "coordinator_client._shared.printing",
+        "msgspec structlog coordinator_common.validation coordinator_common.diagnosis.facts "
+        "coordinator_common.printing",
     ),
     "checks": allow(
         f"net.outbound {GATEWAY}",
@@ -105,7 +105,7 @@ PACKAGES = {
     "net.grpc.front": allow(
         "errors settings.core net.listening net.protobuf net.rpc net.grpc net.encryption net.acceptor "
         "net.dead_peers shares.connections shares.fairness work",
-        "coordinator_client._shared.http2 google grpc_health prometheus_client structlog",
+        "coordinator_common.http2 google grpc_health prometheus_client structlog",
     ),
     "net.grpc": allow(
         "errors settings.core net.rpc net.encryption",
@@ -116,13 +116,13 @@ PACKAGES = {
     ),
     "gateways.consul": allow(
         f"state.consul.sessions gateways.dns {GATEWAY}",
-        "aiohttp hcl msgspec structlog coordinator_client._shared.configuration.text "
+        "aiohttp hcl msgspec structlog coordinator_common.configuration.text "
         "coordinator_client.errors",
     ),
     "gateways.consul.acl": allow(
         "access.account_changes access.api_tokens access.identity access.tokens audit.entries gateways.consul "
         f"access.replacements state.consul.sessions {GATEWAY}",
-        "aiohttp cryptography jwt msgspec structlog coordinator_client._shared.purposes coordinator_client.errors",
+        "aiohttp cryptography jwt msgspec structlog coordinator_common.purposes coordinator_client.errors",
     ),
     "gateways.consul.saved_state": allow(
         f"consensus.disk consensus.snapshots gateways.consul state.consul.sessions state.machine {GATEWAY}",
@@ -131,31 +131,30 @@ PACKAGES = {
     "gateways.dns": allow(f"net.outbound.resolver {GATEWAY}", "msgspec structlog"),
     "gateways.consul.services": allow(
         f"gateways.consul state.consul.sessions {GATEWAY}",
-        "aiohttp msgspec structlog re2 coordinator_client._shared.budget",
+        "aiohttp msgspec structlog re2 coordinator_common.budget",
     ),
     "gateways.etcd": allow(
         f"metrics.measures net.protobuf net.http access metrics.families state.digest state.frozen_state {GATEWAY}",
-        "msgspec coordinator_client._shared.printing aiohttp google.protobuf prometheus_client structlog xxhash",
+        "msgspec coordinator_common.printing aiohttp google.protobuf prometheus_client structlog xxhash",
     ),
     "features.flags": allow(
         f"net.http access audit.entries gateways.rest.keys gateways.rest.ranges gateways.rest.subtrees {GATEWAY}",
-        "aiohttp msgspec structlog coordinator_client._shared.flags "
-        "coordinator_client._shared.configuration.text coordinator_client._shared.files.json_text",
+        "aiohttp msgspec structlog coordinator_common.flags "
+        "coordinator_common.configuration.text coordinator_common.files.json_text",
     ),
     "gateways.eureka": allow(GATEWAY, "aiohttp msgspec"),
     "gateways.kit": allow(
         f"net.http access.browsers access.logins audit.entries {GATEWAY}",
-        "aiohttp msgspec "
-        "coordinator_client._shared.configuration.text coordinator_client._shared.files.json_text",
+        "aiohttp msgspec coordinator_common.configuration.text coordinator_common.files.json_text",
     ),
     "gateways.metrics": allow(
         f"metrics {GATEWAY}",
-        "aiohttp coordinator_client._shared.diagnosis.troubles prometheus_client",
+        "aiohttp coordinator_common.diagnosis.troubles prometheus_client",
     ),
     "gateways.redis": allow(f"access.changes audit.entries {GATEWAY}", "msgspec structlog"),
     "gateways.xds": allow(
         f"net.protobuf {GATEWAY}",
-        "google.protobuf prometheus_client structlog coordinator_client._shared.xds",
+        "google.protobuf prometheus_client structlog coordinator_common.xds",
     ),
     "gateways.zookeeper": allow(
         f"access.logins metrics.families metrics.measures state.znodes {GATEWAY}",
@@ -164,38 +163,36 @@ PACKAGES = {
     "gateways.subtrees": allow(
         f"api.convert api.render gateways.consul.settings gateways.zookeeper.settings "
         f"gateways.consul.account_texts state.consul.sessions {GATEWAY}",
-        "msgspec coordinator_client._shared.printing coordinator_client._shared.subtrees coordinator_client.pb",
+        "msgspec coordinator_common.printing coordinator_common.subtrees coordinator_client.pb",
     ),
     "gateways.rest": allow(
         "gateways.subtrees metrics.measures net.http net.naming access audit gateways.consul.services.records "
         f"state.consul.sessions {GATEWAY}",
-        "aiohttp msgspec coordinator_client._shared.held_purposes coordinator_client.errors "
-        "coordinator_client._shared.subtrees "
-        "coordinator_client._shared.configuration.text coordinator_client._shared.files.json_text",
+        "aiohttp msgspec coordinator_common.held_purposes coordinator_client.errors "
+        "coordinator_common.subtrees "
+        "coordinator_common.configuration.text coordinator_common.files.json_text",
     ),
     "features.configuration": allow(
         f"net.http net.outbound access checks features.webhooks schemas state.schemas {GATEWAY}",
-        "aiohttp msgspec structlog yaml coordinator_client._shared.configuration "
-        "coordinator_client._shared.webhook_keys",
+        "aiohttp msgspec structlog yaml coordinator_common.configuration "
+        "coordinator_common.webhook_keys",
     ),
     "features.dead_services": allow(
         f"access.changes api.render audit gateways.rest.service_names gateways.rest.services {GATEWAY}",
         "msgspec prometheus_client structlog coordinator_client.pb",
     ),
-    "features.doctor": allow(
-        f"net.outbound.resolver {GATEWAY}", "coordinator_client._shared.diagnosis"
-    ),
+    "features.doctor": allow(f"net.outbound.resolver {GATEWAY}", "coordinator_common.diagnosis"),
     "features.backups": allow(
         f"consensus.disk consensus.snapshots metrics.measures state.machine {GATEWAY}", "structlog"
     ),
     "features.quotas": allow(
         f"metrics.families shares.quotas {GATEWAY}",
-        "msgspec prometheus_client coordinator_client._shared.quota_keys",
+        "msgspec prometheus_client coordinator_common.quota_keys",
     ),
     "features.webhooks": allow(
         f"metrics net.outbound net.rpc access api.render audit.entries checks gateways.rest.watch {GATEWAY}",
         "aiohttp msgspec prometheus_client structlog yarl "
-        "coordinator_client._shared.webhook_keys coordinator_client.pb",
+        "coordinator_common.webhook_keys coordinator_client.pb",
     ),
     "gateways": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
     "features": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
@@ -211,15 +208,15 @@ PACKAGES = {
     "server.server": allow(
         "errors settings.core metrics.measures access api audit catalog certificates.revoked_by_cluster consensus "
         "gateways.interface net node schemas server state work",
-        "structlog coordinator_client._shared.revoked",
+        "structlog coordinator_common.revoked",
     ),
     "server.revocations": allow(
         f"errors certificates.revoked_by_cluster state.view {NODE}",
-        "structlog coordinator_client._shared.revoked",
+        "structlog coordinator_common.revoked",
     ),
     "server.regain_root": allow(
         f"errors access audit.log state.accounts {NODE}",
-        "msgspec structlog coordinator_client._shared.files.private",
+        "msgspec structlog coordinator_common.files.private",
     ),
     "server.gateways": allow("gateways features checks.settings", ""),
     "net": allow(
@@ -228,39 +225,35 @@ PACKAGES = {
     ),
     "net.rpc": allow("errors settings.core", ""),
     "net.protobuf": allow("net.rpc", ""),
-    "errors": allow("", "coordinator_client._shared.statuses"),
-    "version": allow("", "coordinator_client._shared.commit"),
+    "errors": allow("", "coordinator_common.statuses"),
+    "version": allow("", "coordinator_common.commit"),
     "limit_log": allow("", "structlog"),
     "metrics": allow("", "prometheus_client"),
     "metrics.measures": allow("thresholds", ""),
-    "thresholds": allow("", "coordinator_client._shared.diagnosis.troubles"),
-    "settings.core": allow(
-        "errors net.naming settings.fields", "coordinator_client._shared.schemes"
-    ),
-    "settings": allow(
-        "settings.core errors net.naming", "coordinator_client._shared.configuration.text"
-    ),
+    "thresholds": allow("", "coordinator_common.diagnosis.troubles"),
+    "settings.core": allow("errors net.naming settings.fields", "coordinator_common.schemes"),
+    "settings": allow("settings.core errors net.naming", "coordinator_common.configuration.text"),
     "agent": allow(
         "errors access.browsers catalog checks gateways.consul gateways.dns gateways.interface net.naming "
         "net.outbound server.logs server.readiness settings.core work.process",
-        "aiohttp click msgspec structlog yarl coordinator_client._shared coordinator_client.errors",
+        "aiohttp click msgspec structlog yarl coordinator_common coordinator_client.errors",
     ),
     "tools": allow("", ""),
     "tools.certs": allow(
         "errors net.naming certificates tools.endpoints",
-        "click cryptography coordinator_client._shared coordinator_client.pb",
+        "click cryptography coordinator_common coordinator_client.pb",
     ),
     "tools.endpoints": allow(
         "errors net.naming",
-        "grpc coordinator_client._shared coordinator_client.errors coordinator_client.pb",
+        "grpc coordinator_common coordinator_client.errors coordinator_client.pb",
     ),
     "tools.localcluster": allow(
         "errors certificates tools.certs server.gateways settings",
-        "click grpc coordinator_client.pb coordinator_client._shared.standard_streams coordinator_client._shared.tls",
+        "click grpc coordinator_client.pb coordinator_common.standard_streams coordinator_common.tls",
     ),
     "certificates": allow(
         "errors net.naming",
-        "cryptography msgspec structlog coordinator_client._shared.files.private coordinator_client._shared.revoked",
+        "cryptography msgspec structlog coordinator_common.files.private coordinator_common.revoked",
     ),
     "net.naming": allow("", ""),
     "net.dead_peers": allow("", ""),
@@ -270,40 +263,40 @@ PACKAGES = {
     "server.open_files": allow("settings.core settings.fields", "structlog"),
     "server.bootstrap": allow(
         "settings.core settings.fields errors consensus.folder consensus.interface",
-        "structlog grpc coordinator_client.pb coordinator_client._shared coordinator_client.errors",
+        "structlog grpc coordinator_client.pb coordinator_common coordinator_client.errors",
     ),
     "tools.migration": allow(
         "errors net.naming gateways.etcd.pb gateways.zookeeper.protocol gateways.zookeeper.requests state.model "
         "gateways.consul.rules state.digest state.znodes.acls state.znodes.paths tools.marks tools.tls_options "
         "catalog.interface tools.cluster_identity",
-        "click grpc kazoo msgspec coordinator_client._shared.prefixes "
-        "coordinator_client._shared.tls coordinator_client.errors coordinator_client._shared.printing "
-        "coordinator_client._shared.service_rules",
+        "click grpc kazoo msgspec coordinator_common.prefixes "
+        "coordinator_common.tls coordinator_client.errors coordinator_common.printing "
+        "coordinator_common.service_rules",
     ),
-    "tools.tls_options": allow("", "click coordinator_client._shared.tls"),
+    "tools.tls_options": allow("", "click coordinator_common.tls"),
     "tools.bridge": allow(
         "errors net.naming net.outbound catalog.interface tools.cluster_identity tools.marks tools.tls_options",
-        "aiohttp click yarl coordinator_client._shared.printing coordinator_client._shared.service_rules "
-        "coordinator_client._shared.tls coordinator_client.errors",
+        "aiohttp click yarl coordinator_common.printing coordinator_common.service_rules "
+        "coordinator_common.tls coordinator_client.errors",
     ),
     "tools.setup": allow(
         "errors net.naming net.encryption certificates consensus.encryption consensus.folder "
         "features.backups.settings server.bootstrap server.gateways server.logs settings tools.certs tools.endpoints "
         "tools.recovery",
-        "click cryptography grpc coordinator_client.errors coordinator_client.pb coordinator_client._shared",
+        "click cryptography grpc coordinator_client.errors coordinator_client.pb coordinator_common",
     ),
     "tools.recovery.regain_root": allow(
         "errors access.logins consensus.folder server.regain_root settings.core state.accounts",
-        "click msgspec coordinator_client._shared.printing",
+        "click msgspec coordinator_common.printing",
     ),
     "tools.recovery": allow(
         "errors certificates.revoked_by_cluster features.backups.settings server.bootstrap "
         "server.gateways settings consensus state",
-        "click msgspec structlog coordinator_client._shared.diagnosis.recovery coordinator_client._shared.printing",
+        "click msgspec structlog coordinator_common.diagnosis.recovery coordinator_common.printing",
     ),
     "server.logs": allow(
         "settings.core errors",
-        "structlog coordinator_client._shared.printing coordinator_client._shared.standard_streams",
+        "structlog coordinator_common.printing coordinator_common.standard_streams",
     ),
 }
 """The packages of docs/develop/architecture.md. The longest name that fits a module decides."""
@@ -314,20 +307,20 @@ DECLARING = {"settings.core", "errors", "settings.fields"}
 COMPOSITION = ("cli", "__main__", "")
 """The modules that put the packages together may import them all."""
 
-SHARED = "coordinator_client._shared coordinator_client.errors coordinator_client.pb"
+SHARED = "coordinator_common coordinator_client.errors coordinator_client.pb"
 """All that the server may import of the client library, and all that this code may import in turn."""
 
-BUDGET = "coordinator_client._shared.budget"
+BUDGET = "coordinator_common.budget"
 """Every package may count its work with this module."""
 
-SIZES = "coordinator_client._shared.sizes"
+SIZES = "coordinator_common.sizes"
 """Every package of server and client may word its sizes with this module."""
 
-GRPC_CHANNEL = "coordinator_client._shared.grpc_channel"
+GRPC_CHANNEL = "coordinator_common.grpc_channel"
 """Every package that may import `grpc` opens its channels with this module."""
 
 CATALOG_FORMAT = {
-    f"coordinator_client._shared.{name}"
+    f"coordinator_common.{name}"
     for name in ("check_definitions", "purposes", "runs", "service_reader", "service_rules")
 }
 """Every package that may import `catalog` may import these, which read its keys for server and client."""
@@ -335,35 +328,42 @@ CATALOG_FORMAT = {
 LIMIT_LOG = "limit_log"
 """Every package but the state may log with this module that it disconnects a client."""
 
+LIBRARY = "coordinator_client coordinator_common"
+"""What the client library may import of the client's distribution."""
+
 CLIENT_PACKAGES = {
-    "cli": allow("coordinator_client", "click google.protobuf msgspec rich zstandard"),
-    "_shared": allow(SHARED, "grpc msgspec"),
+    "coordctl": allow(f"{LIBRARY} coordctl", "click google.protobuf msgspec rich zstandard"),
+    "cli": allow("coordctl", ""),
+    "coordinator_common": allow(SHARED, "grpc msgspec"),
     # It is part of the state machine.
-    "_shared.snapshot_format": allow("", "msgspec"),
-    "_shared.configuration": allow(SHARED, "dotenv javaproperties jsonschema_rs msgspec yaml"),
-    "_shared.diagnosis": allow("coordinator_client._shared.diagnosis", "msgspec"),
-    "_shared.diagnosis.replies": allow(SHARED, "google.protobuf msgspec"),
-    "_shared.flags": allow(
-        "coordinator_client._shared.configuration coordinator_client._shared.files coordinator_client._shared.flags "
-        f"coordinator_client._shared.validation {BUDGET}",
+    "coordinator_common.snapshot_format": allow("", "msgspec"),
+    "coordinator_common.configuration": allow(
+        SHARED, "dotenv javaproperties jsonschema_rs msgspec yaml"
+    ),
+    "coordinator_common.diagnosis": allow("coordinator_common.diagnosis", "msgspec"),
+    "coordinator_common.diagnosis.replies": allow(SHARED, "google.protobuf msgspec"),
+    "coordinator_common.flags": allow(
+        "coordinator_common.configuration coordinator_common.files coordinator_common.flags "
+        f"coordinator_common.validation {BUDGET}",
         "mmh3 msgspec",
     ),
     # Only the two commands import it.
-    "_shared.habits": allow("", "click"),
-    "_shared.http2": allow("coordinator_client._shared.http2", "hpack msgspec"),
+    "coordinator_common.habits": allow("", "click"),
+    "coordinator_common.http2": allow("coordinator_common.http2", "hpack msgspec"),
     "_model.values": allow(
-        "coordinator_client._model.records coordinator_client._names coordinator_client._shared.lazy "
-        "coordinator_client._shared.prefixes",
+        "coordinator_client._model.records coordinator_client._names coordinator_common.lazy "
+        "coordinator_common.prefixes",
         "msgspec",
     ),
-    "openfeature": allow("coordinator_client", "openfeature"),
+    "openfeature": allow(LIBRARY, "openfeature"),
     "pb": allow("coordinator_client.pb", "grpc google"),
-    "testing": allow("coordinator_client", "pytest"),
-    "_async": allow("coordinator_client", "grpc grpc_status google httpx"),
-    "_sync": allow("coordinator_client", "grpc grpc_status google httpx"),
-    "_services.http_retries": allow("coordinator_client", "httpx"),
-    "": allow("coordinator_client", "grpc grpc_status google"),
+    "testing": allow(f"{LIBRARY} coordctl.die_with_parent", "pytest"),
+    "_async": allow(LIBRARY, "grpc grpc_status google httpx"),
+    "_sync": allow(LIBRARY, "grpc grpc_status google httpx"),
+    "_services.http_retries": allow(LIBRARY, "httpx"),
+    "": allow(LIBRARY, "grpc grpc_status google"),
 }
+"""The packages in `client/`. Those of the library are named without `coordinator_client.`; see `in_client`."""
 
 CLIENT_CORE = {
     "": "_blocking _moved _names _process _transport _version aio errors",
@@ -372,9 +372,10 @@ CLIENT_CORE = {
     "watch_stream watchdog writes",
     "_model.": "calls compares durations keepalive_schedule operations reminders values watch_cursor",
     "_services.": "ejection instances service_settings service_table",
-    "_shared.": "grpc_options lazy logs mixed_clusters prefixes printing runs schemes service_reader service_rules "
-    "sizes statuses tls validation",
-    "_shared.http2.": "client connection errors events flow_control frames header_compression headers limits messages",
+    "coordinator_common.": "grpc_options lazy logs mixed_clusters prefixes printing runs schemes "
+    "service_reader service_rules sizes statuses tls validation",
+    "coordinator_common.http2.": "client connection errors events flow_control frames header_compression headers "
+    "limits messages",
     "pb.": "auth_pb2 channel_pb2 cluster_pb2 common_pb2 kv_pb2 pipeline_pb2 registry_pb2 session_pb2 watch_pb2",
 }
 """The modules for keys, watches, sessions, registration and discovery, by package. Loading them loads no others."""
@@ -397,6 +398,14 @@ GRPCIO_TRANSPORT = {"_process.grpc_start", "_transport.grpcio_async", "_transpor
 """Not in the core, although their packages are."""
 
 
+def in_client(name: str) -> str | None:
+    """Returns the name that a module in `client/` has in the tables of this file, or None for any other module."""
+    top, _, rest = name.partition(".")
+    if top == "coordinator_client":
+        return rest
+    return name if top in ("coordinator_common", "coordctl") else None
+
+
 def in_client_core(module: str) -> bool:
     core = {package + name for package, names in CLIENT_CORE.items() for name in names.split()}
     is_package = not module or f"{module}." in CLIENT_CORE
@@ -408,7 +417,7 @@ def complain_about_loading(module: str, loaded: str) -> str | None:
     if in_client_core(loaded) or {module, loaded} <= CLIENT_METHODS:
         return None
     if in_client_core(module) or module in CLIENT_METHODS:
-        return f"{loaded} is not in CLIENT_CORE of tests/support/layers.py: load it on first use, see _shared/lazy.py"
+        return f"{loaded} is not in CLIENT_CORE of tests/support/layers.py: load it with coordinator_common/lazy.py"
     return None
 
 
@@ -433,8 +442,8 @@ def complain_about_import(module: str, imported: str) -> str | None:
         return f"{home}/ is pure and must not import {top}: make it a field of the command"
     if top in sys.stdlib_module_names:
         return None
-    if top == "coordinator_client" and not includes(set(SHARED.split()), imported):
-        return f"{home}/ may not import {imported}: move it to _shared/"
+    if in_client(imported) is not None and not includes(set(SHARED.split()), imported):
+        return f"{home}/ may not import {imported}: move it to coordinator_common/"
     if top != "coordinator":
         reads_catalog = includes(rules.own | {home}, "catalog")
         shared = {BUDGET, SIZES} | (CATALOG_FORMAT if reads_catalog else set())
@@ -465,4 +474,4 @@ def complain_about_client_import(module: str, imported: str) -> str | None:
         rules.own | rules.third_party | {SIZES}, imported
     ):
         return None
-    return f"coordinator_client{'.' + home if home else ''} may not import {top}: keep it thin"
+    return f"{home or 'coordinator_client'} may not import {imported}: keep the client thin"

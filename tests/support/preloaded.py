@@ -17,7 +17,7 @@ from pathlib import Path
 from types import ModuleType, TracebackType
 from typing import Any, NoReturn, Self
 
-from coordinator_client._shared.quick_imports import quick_imports
+from coordinator_common.quick_imports import quick_imports
 from scripts.environment import ROOT
 
 

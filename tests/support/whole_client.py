@@ -1,8 +1,8 @@
 """Loads all parts of the client library and of `coordctl`, for processes that are forked from this one."""
 
 import coordinator_client
+from coordctl.commands import root
 from coordinator_client import aio
-from coordinator_client.cli.commands import root
 
 LOADED = (
     [getattr(variant, name) for variant in (coordinator_client, aio) for name in variant.__all__],

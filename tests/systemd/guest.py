@@ -20,8 +20,8 @@ from pathlib import Path
 
 import pytest
 
+from coordctl import die_with_parent
 from coordinator import __version__
-from coordinator_client.cli import die_with_parent
 from scripts.environment import ROOT
 from tests.clients.packages import need
 from tests.faults import releases

@@ -308,7 +308,7 @@ def test_a_full_disk_is_a_short_error(command):
 
 def test_missing_standard_streams_are_opened():
     program = (
-        "import os; from coordinator_client._shared.standard_streams import open_missing; open_missing();"
+        "import os; from coordinator_common.standard_streams import open_missing; open_missing();"
         "print('nowhere'); os._exit(os.open('/', 0) < 3)"
     )
     shell = f'exec {sys.executable} -c "{program}" <&- >&- 2>&-'

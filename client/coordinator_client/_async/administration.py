@@ -14,15 +14,15 @@ from coordinator_client._async import callbacks
 from coordinator_client._async.connection import Connection
 from coordinator_client._model import calls
 from coordinator_client._model import values as model
-from coordinator_client._shared import lazy, validation
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import CallFailed, Decision, decide, error_of
 from coordinator_client.pb import cluster_pb2
+from coordinator_common import lazy, validation
 
 if TYPE_CHECKING:
     from coordinator_client._model import snapshots
 else:
-    snapshots = lazy.Module("_model.snapshots")
+    snapshots = lazy.Module("._model.snapshots")
 
 PROMOTE_PAUSE_S = 0.2
 """The pause between two attempts to promote a learner that has not caught up."""

@@ -21,8 +21,8 @@ from coordinator_client._services.grpc_channels.view import View
 from coordinator_client._services.http_retries import Attempts, blames_instance, retry_after_s
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
-from coordinator_client._shared import validation
 from coordinator_client._transport import io_async as io
+from coordinator_common import validation
 
 __all__ = ["BalancedTransport", "Connections"]
 

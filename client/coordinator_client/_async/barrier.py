@@ -15,8 +15,8 @@ from coordinator_client._async.session import Session
 from coordinator_client._model.compares import Key, Prefix
 from coordinator_client._model.operations import Delete, Get, Nested, Put, Range, owner_id
 from coordinator_client._model.values import EventBatch, KeyValue, RangeResult, TxnResult
-from coordinator_client._shared import validation
 from coordinator_client._transport import io_async as io
+from coordinator_common import validation
 
 
 class Barrier(io.LoopBound):

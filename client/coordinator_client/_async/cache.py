@@ -13,9 +13,9 @@ from coordinator_client._async.single_flight import SingleFlight
 from coordinator_client._async.watch import Watch
 from coordinator_client._model.cached_keys import CacheChange, CacheChangeBuffer, SortedKeys
 from coordinator_client._model.values import EventBatch, KeyValue
-from coordinator_client._shared import validation
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import Backoff
+from coordinator_common import validation
 
 FILL_TIMEOUT_S = 60.0
 

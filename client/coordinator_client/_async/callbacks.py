@@ -7,9 +7,9 @@ from collections.abc import Callable
 from typing import Any
 
 from coordinator_client import errors
-from coordinator_client._shared import validation
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
+from coordinator_common import validation
+from coordinator_common.logs import log as _log
 
 _BLOCKING = not inspect.iscoroutinefunction(io.run_blocking)
 

@@ -15,9 +15,9 @@ from typing import TypeVar
 from coordinator_client import errors
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._process import forks
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import Backoff
+from coordinator_common.logs import log as _log
 
 Result = TypeVar("Result")
 Step = Callable[[], Awaitable[object]]

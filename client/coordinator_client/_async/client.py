@@ -34,11 +34,11 @@ from coordinator_client._model.durations import FORMER, with_former_names
 from coordinator_client._model.operations import LEASE_ID_MIN, owner_id
 from coordinator_client._model.watch_cursor import WatchSpec
 from coordinator_client._process import forks
-from coordinator_client._shared import lazy, validation
-from coordinator_client._shared.tls import Tls
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.credentials import Credentials, find_credentials
 from coordinator_client.pb import channel_pb2, cluster_pb2, registry_pb2, session_pb2
+from coordinator_common import lazy, validation
+from coordinator_common.tls import Tls
 
 if TYPE_CHECKING:
     from coordinator_client._async import proxies as stored_proxies
@@ -47,16 +47,16 @@ if TYPE_CHECKING:
     from coordinator_client._services import checks as declared
     from coordinator_client._services import instances as layout
     from coordinator_client._services import service_settings, service_table
-    from coordinator_client._shared import service_rules
+    from coordinator_common import service_rules
 else:
-    declared = lazy.Module("_services.checks")
-    channel_messages = lazy.Module("_model.channel_messages")
-    layout = lazy.Module("_services.instances")
-    registration = lazy.Module("_async.registration")
-    service_rules = lazy.Module("_shared.service_rules")
-    service_settings = lazy.Module("_services.service_settings")
-    service_table = lazy.Module("_services.service_table")
-    stored_proxies = lazy.Module("_async.proxies")
+    declared = lazy.Module("._services.checks")
+    channel_messages = lazy.Module("._model.channel_messages")
+    layout = lazy.Module("._services.instances")
+    registration = lazy.Module("._async.registration")
+    service_rules = lazy.Module("coordinator_common.service_rules")
+    service_settings = lazy.Module("._services.service_settings")
+    service_table = lazy.Module("._services.service_table")
+    stored_proxies = lazy.Module("._async.proxies")
 
 
 class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webhooks, io.Awaited):
@@ -438,7 +438,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """
         with lazy.importing():
             from coordinator_client._async.flags import STORED_AS
-            from coordinator_client._shared.flags.definitions import ROOT as FLAGS
+            from coordinator_common.flags.definitions import ROOT as FLAGS
         callbacks.check(on_change=on_change, on_stale=on_stale, on_error=on_error)
         watch = self.watch(FLAGS, prefix=True, snapshot=True, readable_only=True)
         saver = saver_for(keep_in, STORED_AS, (FLAGS,))
@@ -470,7 +470,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """
         with lazy.importing():
             from coordinator_client._async.flag_edits import switch_flag
-            from coordinator_client._shared.flags.definitions import ROOT as FLAGS
+            from coordinator_common.flags.definitions import ROOT as FLAGS
         edited = await switch_flag(self, name, validation.flag(on, "on"), variant)
         return model.PutResult((FLAGS + name).encode(), edited.revision)
 
@@ -638,7 +638,7 @@ def connect(
     # Not None, which an unset variable of the environment gives: that must not lead to another cluster.
     if endpoints is ...:
         with lazy.importing():
-            from coordinator_client._shared.contexts import find_target
+            from coordinator_common.contexts import find_target
         target = find_target()
         endpoints, tls = target.endpoints, target.tls if tls is None else tls
         user = target.user if user is None else user

@@ -13,12 +13,12 @@ from coordinator_client._async import callbacks
 from coordinator_client._async.keys import KeySpace
 from coordinator_client._async.live_view import KEEP_WAIT_S, saver_for
 from coordinator_client._async.session import Session, open_request
-from coordinator_client._shared import lazy, validation
+from coordinator_common import lazy, validation
 
 if TYPE_CHECKING:
     from coordinator_client._async import reporter as reporting
 else:
-    reporting = lazy.Module("_async.reporter")
+    reporting = lazy.Module("._async.reporter")
 
 SettingsT = TypeVar("SettingsT")
 
@@ -100,10 +100,10 @@ class Configuration(KeySpace):
         after each change.
         """
         with lazy.importing():
-            from coordinator_client._shared.configuration import keys
-            from coordinator_client._shared.configuration.profiles import split_profiles
-            from coordinator_client._shared.configuration.rollouts import Program
-            from coordinator_client._shared.configuration.sources import Request
+            from coordinator_common.configuration import keys
+            from coordinator_common.configuration.profiles import split_profiles
+            from coordinator_common.configuration.rollouts import Program
+            from coordinator_common.configuration.sources import Request
         given = (profile,) if isinstance(profile, str) else validation.texts(profile, "profile")
         profiles = split_profiles(given)
         request = Request(

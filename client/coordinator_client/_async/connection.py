@@ -31,11 +31,6 @@ from coordinator_client._model.keepalive_schedule import Lifetime
 from coordinator_client._model.reminders import Reminders
 from coordinator_client._process import forks
 from coordinator_client._process.clock import Liveness
-from coordinator_client._shared import validation
-from coordinator_client._shared.grpc_options import MESSAGE_SIZE_BYTES_MAX
-from coordinator_client._shared.schemes import without_schemes
-from coordinator_client._shared.sizes import over_limit
-from coordinator_client._shared.tls import Tls, explain, is_distrust, is_unclear, secured
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.choice import choose
 from coordinator_client._transport.credentials import Credentials
@@ -59,6 +54,11 @@ from coordinator_client._transport.reconnects import Reconnects
 from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
 from coordinator_client._transport.tls_probe import find_tls_fault
 from coordinator_client.pb import cluster_pb2
+from coordinator_common import validation
+from coordinator_common.grpc_options import MESSAGE_SIZE_BYTES_MAX
+from coordinator_common.schemes import without_schemes
+from coordinator_common.sizes import over_limit
+from coordinator_common.tls import Tls, explain, is_distrust, is_unclear, secured
 
 Arguments = ParamSpec("Arguments")
 

@@ -13,14 +13,14 @@ from coordinator_client._model import values as model
 from coordinator_client._model.compares import Key
 from coordinator_client._model.durations import FORMER, with_former_names
 from coordinator_client._model.operations import Owner, Put
-from coordinator_client._shared import lazy, validation
+from coordinator_common import lazy, validation
 
 if TYPE_CHECKING:
     from coordinator_client._async import lock as locks
     from coordinator_client._recipes import lock_rules
 else:
-    locks = lazy.Module("_async.lock")
-    lock_rules = lazy.Module("_recipes.lock_rules")
+    locks = lazy.Module("._async.lock")
+    lock_rules = lazy.Module("._recipes.lock_rules")
 
 
 class Coordination(KeySpace):

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from coordinator_client._process.clock import LAST_LOOK_S, overslept
-from coordinator_client._shared import validation
 from coordinator_client._transport import io_async as io
+from coordinator_common import validation
 
 
 class Deadline:

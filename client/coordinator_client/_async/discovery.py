@@ -22,8 +22,8 @@ from coordinator_client._services.service_table import (
     ServiceTable,
     ServiceTables,
 )
-from coordinator_client._shared import service_rules, validation
-from coordinator_client._shared.logs import log as _log
+from coordinator_common import service_rules, validation
+from coordinator_common.logs import log as _log
 
 if TYPE_CHECKING:
     from coordinator_client._async.view_saver import ViewSaver

@@ -10,8 +10,8 @@ from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.session import GIVE_UP_TIMEOUT_S, open_request
 from coordinator_client._async.writes import Writes
 from coordinator_client._model import calls
-from coordinator_client._shared import validation
 from coordinator_client.pb import kv_pb2, session_pb2
+from coordinator_common import validation
 
 METADATA = {"purpose": "the TTL of a key"}
 ATTEMPTS_MAX = 3

@@ -6,8 +6,8 @@ from itertools import takewhile
 
 from coordinator_client import errors
 from coordinator_client._async.keys import KeySpace
-from coordinator_client._shared.flags.definitions import ROOT
-from coordinator_client._shared.flags.rollouts import VERSIONS_MAX, overruled, rollouts_in
+from coordinator_common.flags.definitions import ROOT
+from coordinator_common.flags.rollouts import VERSIONS_MAX, overruled, rollouts_in
 
 
 async def why_stopped(keys: KeySpace, name: str, value: bytes, revision: int) -> str:

@@ -9,10 +9,10 @@ from coordinator_client._async.keys import KeySpace
 from coordinator_client._model.operations import Put
 from coordinator_client._model.values import KeyValue
 from coordinator_client._process import forks
-from coordinator_client._shared.flags import use
-from coordinator_client._shared.flags.table import FlagTable, encode_name
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
+from coordinator_common.flags import use
+from coordinator_common.flags.table import FlagTable, encode_name
+from coordinator_common.logs import log as _log
 
 FIRST_S = 30.0
 PERIOD_S = 600.0

@@ -16,9 +16,9 @@ from coordinator_client._async.view_saver import ViewSaver
 from coordinator_client._async.watch import Watch
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._services.stored_views import StoredView
-from coordinator_client._shared.flags.evaluation import SCALARS, Evaluation, fit
-from coordinator_client._shared.flags.table import PREFIX, FlagTable, encode_name, name_of
-from coordinator_client._shared.logs import log as _log
+from coordinator_common.flags.evaluation import SCALARS, Evaluation, fit
+from coordinator_common.flags.table import PREFIX, FlagTable, encode_name, name_of
+from coordinator_common.logs import log as _log
 
 FILL_TIMEOUT_S = 10.0
 STORED_AS = "feature flags"

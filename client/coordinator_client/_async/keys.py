@@ -17,9 +17,9 @@ from coordinator_client._model import values as model
 from coordinator_client._model.compares import selector
 from coordinator_client._model.operations import Delete, Owner, put_fields
 from coordinator_client._model.watch_cursor import WatchSpec
-from coordinator_client._shared import validation
 from coordinator_client._transport import io_async as io
 from coordinator_client.pb import kv_pb2
+from coordinator_common import validation
 
 DELETED_KEYS_MAX = 100_000
 """The most keys that the cluster deletes in one revision."""

@@ -14,9 +14,9 @@ from coordinator_client._async.deadline import NEVER, Deadline
 from coordinator_client._async.watch import Watch, cleanup_of, defer_progress, next_batch
 from coordinator_client._model.values import EventBatch
 from coordinator_client._process import forks, uwsgi
-from coordinator_client._shared import lazy
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
+from coordinator_common import lazy
+from coordinator_common.logs import log as _log
 
 if TYPE_CHECKING:
     from coordinator_client._async.view_saver import ViewSaver

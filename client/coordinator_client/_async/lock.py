@@ -27,9 +27,9 @@ from coordinator_client._model.operations import Get, Owner, Put, Range
 from coordinator_client._model.values import KeyValue, RangeResult
 from coordinator_client._process import forks
 from coordinator_client._recipes.lock_rules import Rule, Wait, describe_program, make_key
-from coordinator_client._shared import validation
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import Backoff
+from coordinator_common import validation
 
 PAGE_SIZE = 1000
 """Contenders that are read with one call."""

@@ -17,12 +17,12 @@ from coordinator_client._async.writes import Writes, needs_session
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._process import clock, forks
-from coordinator_client._shared import validation
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import failures
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import Backoff, CallFailed, Failure, NumberedDecision
 from coordinator_client.pb import common_pb2, session_pb2
+from coordinator_common import validation
+from coordinator_common.logs import log as _log
 
 METADATA = {"purpose": "numbered writes"}
 """What the list of sessions shows for a request session."""

@@ -18,9 +18,9 @@ from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Delete, Get, Operation, Put, Range, owner_id
 from coordinator_client._model.values import DeleteResult, KeyValue, RangeResult, TxnResult
 from coordinator_client._recipes.queue_items import Layout, QueueItem, Spread, item, priority_prefix
-from coordinator_client._shared import validation
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
+from coordinator_common import validation
+from coordinator_common.logs import log as _log
 
 PAGE_SIZE = 64
 """Items that are read with one call."""

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from coordinator_client import errors
 from coordinator_client._async.session import Session
 from coordinator_client._process import forks
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
+from coordinator_common.logs import log as _log
 
 RETRY_S = 10.0
 JOIN_TIMEOUT_S = 10.0

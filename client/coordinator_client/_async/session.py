@@ -20,10 +20,10 @@ from coordinator_client._model.keepalive_schedule import Lifetime, PresumedLifet
 from coordinator_client._model.operations import Put
 from coordinator_client._model.values import PutResult
 from coordinator_client._process import forks
-from coordinator_client._shared import validation
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
 from coordinator_client.pb import session_pb2
+from coordinator_common import validation
+from coordinator_common.logs import log as _log
 
 GIVE_UP_TIMEOUT_S = 1.0
 """How long an operation that has failed waits for the end of its session, before it leaves that to the background."""

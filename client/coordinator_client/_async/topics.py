@@ -16,8 +16,8 @@ from coordinator_client._async.watch import Watch
 from coordinator_client._model import calls
 from coordinator_client._model.values import PutResult
 from coordinator_client._recipes.topic_messages import SLACK, TopicMessage, first_kept, new_messages
-from coordinator_client._shared import validation
 from coordinator_client._transport import io_async as io
+from coordinator_common import validation
 
 
 class Topic(io.LoopBound):

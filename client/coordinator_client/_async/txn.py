@@ -10,9 +10,9 @@ from coordinator_client._model import calls
 from coordinator_client._model.compares import Compare
 from coordinator_client._model.operations import Nested, Operation, only_reads
 from coordinator_client._model.values import TxnResult
-from coordinator_client._shared import validation
 from coordinator_client._transport import io_async as io
 from coordinator_client.errors import InvalidArgument
+from coordinator_common import validation
 
 
 class Txn(io.LoopBound):

@@ -10,8 +10,8 @@ from coordinator_client._model.values import EventBatch
 from coordinator_client._process import forks
 from coordinator_client._services import stored_views
 from coordinator_client._services.stored_views import KeyCopy, StoredView
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._transport import io_async as io
+from coordinator_common.logs import log as _log
 
 SAVE_PAUSE_S = 1.0
 """The shortest time between two writes of the file."""

@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING
 
 import coordinator_client.aio as api
 from coordinator_client._async.connection import Connection
-from coordinator_client._shared import lazy, validation
 from coordinator_client._transport import io_async as io
+from coordinator_common import lazy, validation
 
 if TYPE_CHECKING:
     from coordinator_client._model import webhooks
     from coordinator_client.pb import webhook_pb2
 else:
-    webhook_pb2 = lazy.Module("pb.webhook_pb2")
-    webhooks = lazy.Module("_model.webhooks")
+    webhook_pb2 = lazy.Module(".pb.webhook_pb2")
+    webhooks = lazy.Module("._model.webhooks")
 
 
 class Webhooks(io.LoopBound):

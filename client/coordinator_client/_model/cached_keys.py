@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from coordinator_client._model.values import Cause, EventBatch, KeyValue
-from coordinator_client._shared import validation
 from coordinator_client.errors import InvalidArgument
+from coordinator_common import validation
 
 __all__ = ["CacheChange"]
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from coordinator_client._shared import validation
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import channel_pb2
+from coordinator_common import validation
 
 __all__ = ["ChannelInfo", "ChannelMessage"]
 

@@ -14,10 +14,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Generic, NoReturn, TypeVar
 
-from coordinator_client._shared import validation
-from coordinator_client._shared.printing import spell_key
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import common_pb2, kv_pb2
+from coordinator_common import validation
+from coordinator_common.printing import spell_key
 
 __all__ = ["Compare", "Key", "Prefix", "Span", "Target", "describe", "selector"]
 

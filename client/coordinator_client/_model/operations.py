@@ -8,9 +8,9 @@ from typing import Any, Protocol
 
 from coordinator_client._model.compares import Compare, selector
 from coordinator_client._process import forks
-from coordinator_client._shared import validation
 from coordinator_client.errors import InvalidArgument, SessionLost
 from coordinator_client.pb import kv_pb2
+from coordinator_common import validation
 
 __all__ = ["Delete", "Get", "Nested", "Operation", "Owner", "Put", "Range", "owner_id"]
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from coordinator_client._model.values import Access
-from coordinator_client._shared.prefixes import prefix_end
+from coordinator_common.prefixes import prefix_end
 
 
 @dataclass(frozen=True, slots=True)

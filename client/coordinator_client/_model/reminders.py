@@ -6,7 +6,7 @@ import weakref
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 
-from coordinator_client._shared.logs import log as _log
+from coordinator_common.logs import log as _log
 
 UNOPENED_S_MAX = 2.0
 """After this time, the warning is given about an object that programs keep without reading it."""

@@ -8,10 +8,10 @@ import os
 from pathlib import Path
 
 from coordinator_client._model import values as model
-from coordinator_client._shared.files import private
-from coordinator_client._shared.files.private import check_target as check_target
 from coordinator_client.errors import CoordinatorError
 from coordinator_client.pb import cluster_pb2 as pb
+from coordinator_common.files import private
+from coordinator_common.files.private import check_target as check_target
 
 _TRAILER_MAGIC = b"\xc0End"
 _TRAILER_SIZE = 20

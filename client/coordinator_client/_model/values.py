@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import msgspec
 
 from coordinator_client import _names
-from coordinator_client._shared import lazy
+from coordinator_common import lazy
 
 # Programs for 0.1.0 may import it from here.
-from coordinator_client._shared.prefixes import prefix_end as prefix_end
+from coordinator_common.prefixes import prefix_end as prefix_end
 
 if TYPE_CHECKING:
     from coordinator_client._model.records import *  # noqa: F403  the same names as below
 else:
     __all__ = f"{_names.VALUES} {_names.RECORDS}".split()
-    _, __getattr__, __dir__ = lazy.exports(globals(), {"_model.records": _names.RECORDS})
+    _, __getattr__, __dir__ = lazy.exports(globals(), {"._model.records": _names.RECORDS})
 
 LISTING_TRUTH = (
     "nothing has been fetched yet, so this is neither true nor false: read it in a loop, or use "

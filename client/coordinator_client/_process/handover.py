@@ -22,8 +22,8 @@ from operator import methodcaller
 from typing import Any, Generic, ParamSpec, TypeVar
 
 from coordinator_client._process import collector, forks, signals, uwsgi
-from coordinator_client._shared import logs
 from coordinator_client.errors import NotUsableHere, OutcomeUnknown
+from coordinator_common import logs
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from coordinator_client import errors
 from coordinator_client._process import forks, handover
-from coordinator_client._shared import validation
+from coordinator_common import validation
 
 if TYPE_CHECKING:
     import asyncio

@@ -20,8 +20,8 @@ from typing import Protocol
 
 from coordinator_client._model.compares import Compare, Prefix
 from coordinator_client._model.values import KeyValue
-from coordinator_client._shared import validation
 from coordinator_client.errors import InvalidArgument
+from coordinator_common import validation
 
 __all__ = ["Exclusive", "Permits", "Rule", "Shared", "Wait"]
 

@@ -15,8 +15,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from coordinator_client._model.values import EventBatch
-from coordinator_client._shared import validation
 from coordinator_client.errors import InvalidArgument
+from coordinator_common import validation
 
 __all__ = ["QueueItem"]
 

@@ -19,9 +19,9 @@ from coordinator_client._process import forks
 from coordinator_client._services.ejection import Ejection
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
-from coordinator_client._shared import validation
-from coordinator_client._shared.service_rules import WEIGHT_DEFAULT
 from coordinator_client.errors import NoInstance
+from coordinator_common import validation
+from coordinator_common.service_rules import WEIGHT_DEFAULT
 
 __all__ = [
     "Balancer",

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from coordinator_client._shared import validation
 from coordinator_client.errors import InvalidArgument
+from coordinator_common import validation
 
 
 @dataclass(frozen=True)

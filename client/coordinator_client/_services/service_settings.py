@@ -21,15 +21,15 @@ from coordinator_client._services.instances import (
     validate_for_callers,
     validate_service,
 )
-from coordinator_client._shared import service_reader as reader
-from coordinator_client._shared import validation
-from coordinator_client._shared.service_rules import (
+from coordinator_client.errors import InvalidArgument, RequestRefused
+from coordinator_common import service_reader as reader
+from coordinator_common import validation
+from coordinator_common.service_rules import (
     PROXIES,
     PROXIES_MAX,
     portable_service,
     proxy_id,
 )
-from coordinator_client.errors import InvalidArgument, RequestRefused
 
 
 def settings_key(service: str) -> str:

@@ -20,11 +20,11 @@ from typing import Any
 
 from coordinator_client._model.values import EventBatch, KeyValue, apply_batch
 from coordinator_client._services.instances import service_prefix
-from coordinator_client._shared import validation
-from coordinator_client._shared.files import private
-from coordinator_client._shared.logs import log as _log
-from coordinator_client._shared.sizes import over_limit, size_text
 from coordinator_client.errors import InvalidArgument
+from coordinator_common import validation
+from coordinator_common.files import private
+from coordinator_common.logs import log as _log
+from coordinator_common.sizes import over_limit, size_text
 
 FORMAT = "coordinator-view"
 VERSION = 1

@@ -11,10 +11,10 @@ from coordinator_client._model import calls
 from coordinator_client._model import values as model
 from coordinator_client._model.calls import Method
 from coordinator_client._model.compares import selector
-from coordinator_client._shared import validation
 from coordinator_client._sync.connection import Connection
 from coordinator_client._transport import io_sync as io
 from coordinator_client.pb import auth_pb2
+from coordinator_common import validation
 
 
 class Accounts(io.LoopBound):

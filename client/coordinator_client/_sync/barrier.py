@@ -12,13 +12,13 @@ from coordinator_client._model.compares import Key, Prefix
 from coordinator_client._model.operations import Delete, Get, Nested, Put, Range, owner_id
 from coordinator_client._model.values import EventBatch, KeyValue, RangeResult, TxnResult
 from coordinator_client._process import signals
-from coordinator_client._shared import validation
 from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.key_changes import await_change
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.session import Session
 from coordinator_client._transport import io_sync as io
+from coordinator_common import validation
 
 
 class Barrier(io.LoopBound):

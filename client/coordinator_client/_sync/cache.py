@@ -9,7 +9,6 @@ from typing import Self
 from coordinator_client import errors
 from coordinator_client._model.cached_keys import CacheChange, CacheChangeBuffer, SortedKeys
 from coordinator_client._model.values import EventBatch, KeyValue
-from coordinator_client._shared import validation
 from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.live_view import LiveView, OnError, Reader
@@ -17,6 +16,7 @@ from coordinator_client._sync.single_flight import SingleFlight
 from coordinator_client._sync.watch import Watch
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
+from coordinator_common import validation
 
 FILL_TIMEOUT_S = 60.0
 

@@ -15,10 +15,10 @@ from typing import TypeVar
 
 from coordinator_client import errors
 from coordinator_client._process import forks, signals
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
+from coordinator_common.logs import log as _log
 
 Result = TypeVar("Result")
 Step = Callable[[], object]

@@ -8,10 +8,10 @@ from typing import Protocol
 
 from coordinator_client import errors
 from coordinator_client._process import signals
-from coordinator_client._shared.logs import log as _log
-from coordinator_client._shared.mixed_clusters import mixed_clusters
 from coordinator_client._sync.single_flight import SingleFlight
 from coordinator_client._transport import io_sync as io
+from coordinator_common.logs import log as _log
+from coordinator_common.mixed_clusters import mixed_clusters
 
 FOREIGN_S = 5.0
 """After an endpoint was found to belong to another cluster, it is not checked again for this time."""

@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 import coordinator_client as api
 from coordinator_client import errors
-from coordinator_client._shared import lazy, validation
 from coordinator_client._sync import callbacks
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.live_view import KEEP_WAIT_S, saver_for
 from coordinator_client._sync.session import Session, open_request
+from coordinator_common import lazy, validation
 
 if TYPE_CHECKING:
     from coordinator_client._sync import reporter as reporting
 else:
-    reporting = lazy.Module("_sync.reporter")
+    reporting = lazy.Module("._sync.reporter")
 
 SettingsT = TypeVar("SettingsT")
 
@@ -101,10 +101,10 @@ class Configuration(KeySpace):
         after each change.
         """
         with lazy.importing():
-            from coordinator_client._shared.configuration import keys
-            from coordinator_client._shared.configuration.profiles import split_profiles
-            from coordinator_client._shared.configuration.rollouts import Program
-            from coordinator_client._shared.configuration.sources import Request
+            from coordinator_common.configuration import keys
+            from coordinator_common.configuration.profiles import split_profiles
+            from coordinator_common.configuration.rollouts import Program
+            from coordinator_common.configuration.sources import Request
         given = (profile,) if isinstance(profile, str) else validation.texts(profile, "profile")
         profiles = split_profiles(given)
         request = Request(

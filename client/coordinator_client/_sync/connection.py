@@ -17,11 +17,6 @@ from coordinator_client._model.keepalive_schedule import Lifetime
 from coordinator_client._model.reminders import Reminders
 from coordinator_client._process import forks, signals
 from coordinator_client._process.clock import Liveness
-from coordinator_client._shared import validation
-from coordinator_client._shared.grpc_options import MESSAGE_SIZE_BYTES_MAX
-from coordinator_client._shared.schemes import without_schemes
-from coordinator_client._shared.sizes import over_limit
-from coordinator_client._shared.tls import Tls, explain, is_distrust, is_unclear, secured
 from coordinator_client._sync.cleanup import Cleanup
 from coordinator_client._sync.cluster_identity import ClusterIdentity
 from coordinator_client._sync.deadline import Deadline
@@ -60,6 +55,11 @@ from coordinator_client._transport.reconnects import Reconnects
 from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
 from coordinator_client._transport.tls_probe import find_tls_fault
 from coordinator_client.pb import cluster_pb2
+from coordinator_common import validation
+from coordinator_common.grpc_options import MESSAGE_SIZE_BYTES_MAX
+from coordinator_common.schemes import without_schemes
+from coordinator_common.sizes import over_limit
+from coordinator_common.tls import Tls, explain, is_distrust, is_unclear, secured
 
 Arguments = ParamSpec("Arguments")
 

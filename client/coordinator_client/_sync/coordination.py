@@ -11,17 +11,17 @@ from coordinator_client._model import values as model
 from coordinator_client._model.compares import Key
 from coordinator_client._model.durations import FORMER, with_former_names
 from coordinator_client._model.operations import Owner, Put
-from coordinator_client._shared import lazy, validation
 from coordinator_client._sync import callbacks
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.session import Session, open_request
+from coordinator_common import lazy, validation
 
 if TYPE_CHECKING:
     from coordinator_client._recipes import lock_rules
     from coordinator_client._sync import lock as locks
 else:
-    locks = lazy.Module("_sync.lock")
-    lock_rules = lazy.Module("_recipes.lock_rules")
+    locks = lazy.Module("._sync.lock")
+    lock_rules = lazy.Module("._recipes.lock_rules")
 
 
 class Coordination(KeySpace):

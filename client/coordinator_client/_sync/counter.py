@@ -10,9 +10,9 @@ from coordinator_client import errors
 from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Get, Put
 from coordinator_client._model.values import KeyValue
-from coordinator_client._shared import validation
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._transport import io_sync as io
+from coordinator_common import validation
 
 PAUSE_S_MAX = 0.1
 """The longest pause before another attempt when other programs were faster."""

@@ -20,12 +20,12 @@ from coordinator_client._services.service_table import (
     ServiceTable,
     ServiceTables,
 )
-from coordinator_client._shared import service_rules, validation
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.live_view import KEEP_WAIT_S, LiveView, OnError, Reader
 from coordinator_client._sync.watch import Watch
+from coordinator_common import service_rules, validation
+from coordinator_common.logs import log as _log
 
 if TYPE_CHECKING:
     from coordinator_client._services.stored_views import StoredView

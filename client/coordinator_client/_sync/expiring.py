@@ -6,12 +6,12 @@ from __future__ import annotations
 from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._process import signals
-from coordinator_client._shared import validation
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.session import GIVE_UP_TIMEOUT_S, open_request
 from coordinator_client._sync.writes import Writes
 from coordinator_client.pb import kv_pb2, session_pb2
+from coordinator_common import validation
 
 METADATA = {"purpose": "the TTL of a key"}
 ATTEMPTS_MAX = 3

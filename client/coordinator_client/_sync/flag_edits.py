@@ -11,7 +11,9 @@ from coordinator_client._model.compares import Key
 from coordinator_client._model.operations import Put
 from coordinator_client._model.values import KeyValue, PutResult
 from coordinator_client._process import signals
-from coordinator_client._shared.flags.definitions import (
+from coordinator_client._sync.flag_schedules import why_stopped
+from coordinator_client._sync.keys import KeySpace
+from coordinator_common.flags.definitions import (
     ROOT,
     Definition,
     document_of,
@@ -19,18 +21,16 @@ from coordinator_client._shared.flags.definitions import (
     read,
     write,
 )
-from coordinator_client._shared.flags.evaluation import new_definition
-from coordinator_client._shared.flags.faults import Fault
-from coordinator_client._shared.flags.rollouts import Replacement, replacing, stop_notice
-from coordinator_client._shared.flags.switch import (
+from coordinator_common.flags.evaluation import new_definition
+from coordinator_common.flags.faults import Fault
+from coordinator_common.flags.rollouts import Replacement, replacing, stop_notice
+from coordinator_common.flags.switch import (
     stays_off_notice,
     switch_off,
     switch_on,
 )
-from coordinator_client._shared.flags.table import FlagTable
-from coordinator_client._shared.logs import log as _log
-from coordinator_client._sync.flag_schedules import why_stopped
-from coordinator_client._sync.keys import KeySpace
+from coordinator_common.flags.table import FlagTable
+from coordinator_common.logs import log as _log
 
 ATTEMPTS_MAX = 30
 

@@ -9,11 +9,11 @@ from coordinator_client import errors
 from coordinator_client._model.operations import Put
 from coordinator_client._model.values import KeyValue
 from coordinator_client._process import forks, signals
-from coordinator_client._shared.flags import use
-from coordinator_client._shared.flags.table import FlagTable, encode_name
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._transport import io_sync as io
+from coordinator_common.flags import use
+from coordinator_common.flags.table import FlagTable, encode_name
+from coordinator_common.logs import log as _log
 
 FIRST_S = 30.0
 PERIOD_S = 600.0

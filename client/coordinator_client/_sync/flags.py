@@ -12,15 +12,15 @@ from coordinator_client import errors
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._process import signals
 from coordinator_client._services.stored_views import StoredView
-from coordinator_client._shared.flags.evaluation import SCALARS, Evaluation, fit
-from coordinator_client._shared.flags.table import PREFIX, FlagTable, encode_name, name_of
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._sync.cleanup import OnFailure
 from coordinator_client._sync.flag_use import UseReporter
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.live_view import KEEP_WAIT_S, LiveView, OnError, Reader
 from coordinator_client._sync.view_saver import ViewSaver
 from coordinator_client._sync.watch import Watch
+from coordinator_common.flags.evaluation import SCALARS, Evaluation, fit
+from coordinator_common.flags.table import PREFIX, FlagTable, encode_name, name_of
+from coordinator_common.logs import log as _log
 
 FILL_TIMEOUT_S = 10.0
 STORED_AS = "feature flags"

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from coordinator_client._services.balancing import Ejection, Policy
 from coordinator_client._services.grpc_channels.view import View
-from coordinator_client._shared import lazy
+from coordinator_common import lazy
 
 if TYPE_CHECKING:
     import httpx

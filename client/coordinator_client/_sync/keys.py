@@ -13,7 +13,6 @@ from coordinator_client._model.compares import selector
 from coordinator_client._model.operations import Delete, Owner, put_fields
 from coordinator_client._model.watch_cursor import WatchSpec
 from coordinator_client._process import signals
-from coordinator_client._shared import validation
 from coordinator_client._sync import callbacks
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.expiring import put_expiring
@@ -22,6 +21,7 @@ from coordinator_client._sync.watch import Watch
 from coordinator_client._sync.writes import Writes
 from coordinator_client._transport import io_sync as io
 from coordinator_client.pb import kv_pb2
+from coordinator_common import validation
 
 DELETED_KEYS_MAX = 100_000
 """The most keys that the cluster deletes in one revision."""

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 from coordinator_client import errors
 from coordinator_client._model.values import EventBatch
 from coordinator_client._process import forks, signals, uwsgi
-from coordinator_client._shared import lazy
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._sync import callbacks
 from coordinator_client._sync.blocks import Iterating, Opening
 from coordinator_client._sync.deadline import NEVER, Deadline
 from coordinator_client._sync.watch import Watch, cleanup_of, defer_progress, next_batch
 from coordinator_client._transport import io_sync as io
+from coordinator_common import lazy
+from coordinator_common.logs import log as _log
 
 if TYPE_CHECKING:
     from coordinator_client._sync.view_saver import ViewSaver

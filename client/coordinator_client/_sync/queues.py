@@ -14,8 +14,6 @@ from coordinator_client._model.operations import Delete, Get, Operation, Put, Ra
 from coordinator_client._model.values import DeleteResult, KeyValue, RangeResult, TxnResult
 from coordinator_client._process import signals
 from coordinator_client._recipes.queue_items import Layout, QueueItem, Spread, item, priority_prefix
-from coordinator_client._shared import validation
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._sync.cleanup import AGAIN
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.key_changes import await_change
@@ -23,6 +21,8 @@ from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.session import SESSION_UNKNOWN, Session
 from coordinator_client._sync.txn import Txn
 from coordinator_client._transport import io_sync as io
+from coordinator_common import validation
+from coordinator_common.logs import log as _log
 
 PAGE_SIZE = 64
 """Items that are read with one call."""

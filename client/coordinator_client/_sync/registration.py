@@ -29,9 +29,6 @@ from coordinator_client._services.instances import (
     validate_id,
     validate_service,
 )
-from coordinator_client._shared import runs, service_reader, validation
-from coordinator_client._shared.logs import log as _log
-from coordinator_client._shared.service_rules import OPERATORS_STATUSES, definition_fault
 from coordinator_client._sync.blocks import Opening
 from coordinator_client._sync.check_reporter import CheckReporter
 from coordinator_client._sync.cleanup import OnFailure
@@ -44,6 +41,9 @@ from coordinator_client._sync.writes import Writes
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
 from coordinator_client.pb import kv_pb2, registry_pb2
+from coordinator_common import runs, service_reader, validation
+from coordinator_common.logs import log as _log
+from coordinator_common.service_rules import OPERATORS_STATUSES, definition_fault
 
 SessionMaker = Callable[[Callable[[Session], None]], Session]
 REGISTER_ATTEMPTS_MAX = 5

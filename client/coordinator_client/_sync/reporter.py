@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 from coordinator_client import errors
 from coordinator_client._process import forks, signals
-from coordinator_client._shared.logs import log as _log
 from coordinator_client._sync.session import Session
 from coordinator_client._transport import io_sync as io
+from coordinator_common.logs import log as _log
 
 RETRY_S = 10.0
 JOIN_TIMEOUT_S = 10.0

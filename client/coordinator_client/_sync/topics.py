@@ -11,7 +11,6 @@ from coordinator_client._model import calls
 from coordinator_client._model.values import PutResult
 from coordinator_client._process import signals
 from coordinator_client._recipes.topic_messages import SLACK, TopicMessage, first_kept, new_messages
-from coordinator_client._shared import validation
 from coordinator_client._sync.blocks import Closing, Iterating
 from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.deadline import Deadline
@@ -19,6 +18,7 @@ from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.session import open_request
 from coordinator_client._sync.watch import Watch
 from coordinator_client._transport import io_sync as io
+from coordinator_common import validation
 
 
 class Topic(io.LoopBound):

@@ -8,9 +8,9 @@ from google.protobuf.message import Message
 from coordinator_client import errors
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._process import clock
-from coordinator_client._shared import validation
 from coordinator_client._sync.connection import Connection
 from coordinator_client.pb import kv_pb2
+from coordinator_common import validation
 
 DOUBT_S_MAX = 0.25
 """How long a write that needs none of the program's sessions waits while they are in doubt."""

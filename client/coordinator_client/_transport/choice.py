@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 
-from coordinator_client._shared import validation
 from coordinator_client.errors import InvalidArgument
+from coordinator_common import validation
 
 VARIABLE = "COORDINATOR_TRANSPORT"
 """The environment variable that decides if `connect` gets no transport."""

@@ -16,8 +16,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from coordinator_client._shared import lazy, validation
 from coordinator_client.errors import InvalidArgument
+from coordinator_common import lazy, validation
 
 USER_VARIABLE = "COORDINATOR_USER"
 PASSWORD_VARIABLE = "COORDINATOR_PASSWORD"

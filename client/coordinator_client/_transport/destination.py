@@ -5,7 +5,6 @@ from __future__ import annotations
 import socket
 import time
 
-from coordinator_client._shared.tls import Secured
 from coordinator_client._transport import grpc_connection
 from coordinator_client._transport.failures import Code, Failure
 from coordinator_client._transport.request_heads import RequestHeads
@@ -15,6 +14,7 @@ from coordinator_client._transport.sockets import (
     not_connected,
     reason_of,
 )
+from coordinator_common.tls import Secured
 
 ADDRESSES_MAX = 64
 """How many addresses with lost connections are remembered."""

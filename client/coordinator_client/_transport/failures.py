@@ -11,8 +11,8 @@ from google.protobuf.message import DecodeError
 from google.rpc import error_details_pb2, status_pb2
 
 from coordinator_client import errors
-from coordinator_client._shared.statuses import Status
-from coordinator_client._shared.tls import explain
+from coordinator_common.statuses import Status
+from coordinator_common.tls import explain
 
 DOMAIN = "coordinator"
 DETAILS_KEY = "grpc-status-details-bin"

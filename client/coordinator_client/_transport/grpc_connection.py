@@ -6,8 +6,17 @@ from collections import deque
 from typing import Final, Protocol
 
 from coordinator_client._process.clock import Liveness
-from coordinator_client._shared.grpc_options import MESSAGE_SIZE_BYTES_MAX
-from coordinator_client._shared.http2 import (
+from coordinator_client._transport.failures import CODES, Code, Failure
+from coordinator_client._transport.interface import LastingReceiver, Receiver
+from coordinator_client._transport.outcomes import (
+    NO_STATUS,
+    REFUSED,
+    failure_of_reset,
+    outcome_of,
+    refusal,
+)
+from coordinator_common.grpc_options import MESSAGE_SIZE_BYTES_MAX
+from coordinator_common.http2 import (
     ClientConnection,
     ConnectionEnded,
     Content,
@@ -20,21 +29,12 @@ from coordinator_client._shared.http2 import (
     Reset,
     Trailers,
 )
-from coordinator_client._shared.http2.frames import WINDOW_MAX
-from coordinator_client._shared.http2.messages import (
+from coordinator_common.http2.frames import WINDOW_MAX
+from coordinator_common.http2.messages import (
     PREFIX_BYTES,
     InvalidMessages,
     MessageReader,
     message_prefix,
-)
-from coordinator_client._transport.failures import CODES, Code, Failure
-from coordinator_client._transport.interface import LastingReceiver, Receiver
-from coordinator_client._transport.outcomes import (
-    NO_STATUS,
-    REFUSED,
-    failure_of_reset,
-    outcome_of,
-    refusal,
 )
 
 MIB = 1024 * 1024

@@ -12,8 +12,6 @@ from typing import cast
 
 from coordinator_client._process import forks
 from coordinator_client._process.clock import LAST_LOOK_S, Patience, overslept
-from coordinator_client._shared.http2.messages import message_prefix
-from coordinator_client._shared.tls import Secured
 from coordinator_client._transport.destination import Destination
 from coordinator_client._transport.failures import CANCELED, CallFailed, Failure
 from coordinator_client._transport.grpc_connection import (
@@ -37,6 +35,8 @@ from coordinator_client._transport.sockets import (
     peer_of,
     reason_of,
 )
+from coordinator_common.http2.messages import message_prefix
+from coordinator_common.tls import Secured
 
 CLOSE_TIMEOUT_S = 1.0
 """How long a connection may take to close."""

@@ -10,8 +10,6 @@ from typing import Any, Generic, TypeVar
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._process.clock import now_s
-from coordinator_client._shared.http2.messages import PREFIX_BYTES
-from coordinator_client._shared.tls import Secured
 from coordinator_client._transport import pipelining
 from coordinator_client._transport.choice import HTTP2, choose
 from coordinator_client._transport.failures import CANCELED, CallFailed, Code, Failure
@@ -24,6 +22,8 @@ from coordinator_client._transport.interface import (
 )
 from coordinator_client._transport.pipelining import BasePipeline
 from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
+from coordinator_common.http2.messages import PREFIX_BYTES
+from coordinator_common.tls import Secured
 
 STREAM_MESSAGES_MAX = 4
 """How many messages of a stream wait for a slow reader; after that, the sender has to wait."""

@@ -7,8 +7,6 @@ from typing import TYPE_CHECKING, cast
 
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
-from coordinator_client._shared import lazy
-from coordinator_client._shared.tls import Secured
 from coordinator_client._transport import pipelining
 from coordinator_client._transport.failures import CallFailed
 from coordinator_client._transport.http2_async import Http2Transport
@@ -16,6 +14,8 @@ from coordinator_client._transport.interface import ByteStream, Receiver
 from coordinator_client._transport.link import BaseLink, BaseStream, not_coded
 from coordinator_client._transport.mailbox_async import Mutex, Waiters
 from coordinator_client._transport.pipeline_async import Pipeline
+from coordinator_common import lazy
+from coordinator_common.tls import Secured
 
 if TYPE_CHECKING:
     from coordinator_client._transport.grpcio_async import GrpcioTransport

@@ -11,8 +11,6 @@ from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._process import handover
 from coordinator_client._process.handover import shielded
-from coordinator_client._shared import lazy
-from coordinator_client._shared.tls import Secured
 from coordinator_client._transport import pipelining
 from coordinator_client._transport.failures import CallFailed
 from coordinator_client._transport.http2_sync import Http2Transport
@@ -20,6 +18,8 @@ from coordinator_client._transport.interface import ByteStream, Receiver
 from coordinator_client._transport.link import STREAM_MESSAGES_MAX, BaseLink, BaseStream, not_coded
 from coordinator_client._transport.mailbox_sync import Expired, Flag
 from coordinator_client._transport.pipeline_sync import Pipeline, Retired
+from coordinator_common import lazy
+from coordinator_common.tls import Secured
 
 if TYPE_CHECKING:
     from coordinator_client._transport.grpcio_sync import GrpcioTransport

@@ -7,8 +7,6 @@ import binascii
 import contextlib
 from urllib.parse import unquote_to_bytes
 
-from coordinator_client._shared.grpc_options import MESSAGE_SIZE_BYTES_MAX
-from coordinator_client._shared.http2 import Block, ErrorCode
 from coordinator_client._transport.failures import (
     CODES,
     DETAILS_KEY,
@@ -18,6 +16,8 @@ from coordinator_client._transport.failures import (
     Failure,
     failure_from,
 )
+from coordinator_common.grpc_options import MESSAGE_SIZE_BYTES_MAX
+from coordinator_common.http2 import Block, ErrorCode
 
 BY_HTTP_STATUS = {
     400: Code.INTERNAL,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import math
 
-from coordinator_client._shared.http2 import encode_block
 from coordinator_client._transport.interface import Metadata
 from coordinator_client._version import __version__
+from coordinator_common.http2 import encode_block
 
 HEADS_MAX = 1_024
 """How many header blocks are kept."""

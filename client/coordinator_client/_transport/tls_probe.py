@@ -13,7 +13,7 @@ import socket
 import ssl
 import time
 
-from coordinator_client._shared.tls import Tls
+from coordinator_common.tls import Tls
 
 __all__ = ["find_tls_fault"]
 

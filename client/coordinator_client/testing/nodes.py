@@ -18,8 +18,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from coordctl import die_with_parent
 from coordinator_client._sync.client import Client, connect
-from coordinator_client.cli import die_with_parent
 from coordinator_client.errors import CoordinatorError, SessionNotFound
 
 __all__ = ["Node", "NodeError", "Nodes"]

@@ -29,7 +29,7 @@ from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.transport import PeerListener, TcpTransport, Transport
 from coordinator.errors import FatalError, HistoryForked, MemberRemoved, RequestError, Status
 from coordinator.metrics.measures import Measures
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 LAST_WORDS_S = 0.6
 """How long connections stay open after a fork was found, so that the other members learn of it."""

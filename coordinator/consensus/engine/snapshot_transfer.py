@@ -23,7 +23,7 @@ from coordinator.consensus.engine.core import Core
 from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Snapshot, SnapshotStore
 from coordinator.errors import DamageError, FatalError
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 _log = logging.getLogger(__name__)
 AWAITED_S = 30.0

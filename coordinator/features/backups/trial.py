@@ -17,7 +17,7 @@ from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.snapshots import SnapshotStore
 from coordinator.errors import DamageError
 from coordinator.state.machine import StateMachine
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 PYTHON_BYTES = 64 << 20
 """The memory of the process without a state."""

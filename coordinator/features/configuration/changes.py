@@ -37,9 +37,9 @@ from coordinator.state.past import KEYS_MAX, revision_of
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared.configuration.changes import differences, loses_changes
-from coordinator_client._shared.configuration.keys import Place, faults_of, place_of, prefix_of
-from coordinator_client._shared.configuration.rollouts import NEXT, NextVersion, read_next
+from coordinator_common.configuration.changes import differences, loses_changes
+from coordinator_common.configuration.keys import Place, faults_of, place_of, prefix_of
+from coordinator_common.configuration.rollouts import NEXT, NextVersion, read_next
 
 CHANGES_MAX = 1000
 

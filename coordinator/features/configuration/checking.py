@@ -16,8 +16,8 @@ from coordinator.schemas.job import fault_of
 from coordinator.schemas.prover import CHECK_S
 from coordinator.state.commands import Put
 from coordinator.state.schemas import schema_key
-from coordinator_client._shared.configuration.keys import place_of, prefix_of
-from coordinator_client._shared.configuration.rollouts import NEXT, read_next
+from coordinator_common.configuration.keys import place_of, prefix_of
+from coordinator_common.configuration.rollouts import NEXT, read_next
 
 
 class CheckQuery(Struct, kw_only=True):

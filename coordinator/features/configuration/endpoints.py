@@ -22,7 +22,7 @@ from coordinator.gateways.kit.values import Base64Value, TextValue, signature, t
 from coordinator.state.model import KeyValue
 from coordinator.state.schemas import schema_key
 from coordinator.work.steps import Pace
-from coordinator_client._shared.configuration.keys import (
+from coordinator_common.configuration.keys import (
     DEFAULT_LABEL,
     DEFAULT_PROFILE,
     ROOT,
@@ -30,9 +30,9 @@ from coordinator_client._shared.configuration.keys import (
     place_of,
     prefix_of,
 )
-from coordinator_client._shared.configuration.profiles import NO_PLATFORM, PLATFORMS
-from coordinator_client._shared.configuration.rollouts import NEXT, Program, read_next
-from coordinator_client._shared.configuration.sources import Request
+from coordinator_common.configuration.profiles import NO_PLATFORM, PLATFORMS
+from coordinator_common.configuration.rollouts import NEXT, Program, read_next
+from coordinator_common.configuration.sources import Request
 
 ApplicationName = Annotated[str, Meta(min_length=1, description="The application.")]
 

@@ -12,15 +12,15 @@ from typing import ParamSpec, TypeVar
 import msgspec
 
 from coordinator.errors import RequestError, Status, invalid, too_many_bytes
-from coordinator_client._shared.budget import CHARACTERS_PER_STEP, spend
-from coordinator_client._shared.configuration import review
-from coordinator_client._shared.configuration.documents import read_properties
-from coordinator_client._shared.configuration.keys import place_of
-from coordinator_client._shared.configuration.merged import Merged
-from coordinator_client._shared.configuration.profiles import PROFILES_MAX, split_profiles
-from coordinator_client._shared.configuration.sources import Request, find_sources
-from coordinator_client._shared.configuration.text import InvalidDocument
-from coordinator_client._shared.configuration.values import budgeted
+from coordinator_common.budget import CHARACTERS_PER_STEP, spend
+from coordinator_common.configuration import review
+from coordinator_common.configuration.documents import read_properties
+from coordinator_common.configuration.keys import place_of
+from coordinator_common.configuration.merged import Merged
+from coordinator_common.configuration.profiles import PROFILES_MAX, split_profiles
+from coordinator_common.configuration.sources import Request, find_sources
+from coordinator_common.configuration.text import InvalidDocument
+from coordinator_common.configuration.values import budgeted
 
 SIZE_BYTES_MAX = 32 * 1024 * 1024
 """The keys that one request reads, and its answer."""

@@ -19,8 +19,8 @@ from coordinator.state.model import KeyValue
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared.configuration.keys import ROOT, Place, faults_of, programs_of
-from coordinator_client._shared.configuration.rollouts import NEXT
+from coordinator_common.configuration.keys import ROOT, Place, faults_of, programs_of
+from coordinator_common.configuration.rollouts import NEXT
 
 CHECKING_S = 0.5
 """After this time, a request begins to parse no further document, and leaves them to the next one."""

@@ -15,8 +15,8 @@ from coordinator.gateways.kit.values import signature
 from coordinator.state.commands import Range
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared.configuration.keys import SHARED, prefix_of, programs_of
-from coordinator_client._shared.configuration.reports import Report, version_of
+from coordinator_common.configuration.keys import SHARED, prefix_of, programs_of
+from coordinator_common.configuration.reports import Report, version_of
 
 REPORT_BYTES_MAX = 16 * 1024
 """Larger values are no reports."""

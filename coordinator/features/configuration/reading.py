@@ -17,9 +17,9 @@ from coordinator.state.commands import Range, Selector
 from coordinator.state.model import Access, KeyValue
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared.budget import OverBudget, limited
-from coordinator_client._shared.configuration.keys import prefix_of
-from coordinator_client._shared.configuration.sources import Request
+from coordinator_common.budget import OverBudget, limited
+from coordinator_common.configuration.keys import prefix_of
+from coordinator_common.configuration.sources import Request
 
 ResultT = TypeVar("ResultT")
 

@@ -26,9 +26,9 @@ from coordinator.node.serving.feed import Reload, follow_prefix
 from coordinator.settings.core import Settings
 from coordinator.state.model import SYSTEM
 from coordinator.state.view import with_prefix
-from coordinator_client._shared.check_definitions import InvalidCheck
-from coordinator_client._shared.configuration.keys import ROOT, SHARED, place_of
-from coordinator_client._shared.webhook_keys import parse_url
+from coordinator_common.check_definitions import InvalidCheck
+from coordinator_common.configuration.keys import ROOT, SHARED, place_of
+from coordinator_common.webhook_keys import parse_url
 
 PATH = "refresh"
 """The name in the metadata of an instance."""

@@ -20,7 +20,7 @@ from coordinator.gateways.kit.failures import failure
 from coordinator.gateways.kit.json_api import JsonApi
 from coordinator.state.commands import Range
 from coordinator.state.view import with_prefix
-from coordinator_client._shared.configuration.keys import prefix_of
+from coordinator_common.configuration.keys import prefix_of
 
 PREFIX = "/spring"
 WITH_ORIGINS = "application/vnd.spring-cloud.config-server.v2+json"

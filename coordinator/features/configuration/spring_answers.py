@@ -13,9 +13,9 @@ from typing import Any
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.configuration.jobs import Entries, checked, job, profiles_in
 from coordinator.features.configuration.spring_sources import PropertySource, property_sources
-from coordinator_client._shared.budget import CHARACTERS_PER_STEP, spend
-from coordinator_client._shared.configuration.documents import Leaf, Properties, nest
-from coordinator_client._shared.configuration.keys import (
+from coordinator_common.budget import CHARACTERS_PER_STEP, spend
+from coordinator_common.configuration.documents import Leaf, Properties, nest
+from coordinator_common.configuration.keys import (
     DEFAULT_LABEL,
     DEFAULT_PROFILE,
     FILES,
@@ -23,10 +23,10 @@ from coordinator_client._shared.configuration.keys import (
     Place,
     place_of,
 )
-from coordinator_client._shared.configuration.merged import Merged
-from coordinator_client._shared.configuration.placeholders import text_of
-from coordinator_client._shared.configuration.sources import Documents, Request, Source, precedence
-from coordinator_client._shared.configuration.text import InvalidDocument, decode
+from coordinator_common.configuration.merged import Merged
+from coordinator_common.configuration.placeholders import text_of
+from coordinator_common.configuration.sources import Documents, Request, Source, precedence
+from coordinator_common.configuration.text import InvalidDocument, decode
 
 COMBINATIONS_MAX = 200
 """Applications times profiles times labels in one request: each combination has its sources in the answer."""

@@ -18,10 +18,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import groupby
 
-from coordinator_client._shared.configuration.keys import DEFAULT_LABEL, DEFAULT_PROFILE, Place
-from coordinator_client._shared.configuration.merged import Merged
-from coordinator_client._shared.configuration.names import Kind, canonical, steps_of
-from coordinator_client._shared.configuration.profiles import (
+from coordinator_common.configuration.keys import DEFAULT_LABEL, DEFAULT_PROFILE, Place
+from coordinator_common.configuration.merged import Merged
+from coordinator_common.configuration.names import Kind, canonical, steps_of
+from coordinator_common.configuration.profiles import (
     NO_PLATFORM,
     ON_PLATFORM,
     ON_PROFILE,
@@ -29,8 +29,8 @@ from coordinator_client._shared.configuration.profiles import (
     chooses_profiles,
     is_condition,
 )
-from coordinator_client._shared.configuration.sources import Documents, Source
-from coordinator_client._shared.configuration.values import Leaf
+from coordinator_common.configuration.sources import Documents, Source
+from coordinator_common.configuration.values import Leaf
 
 ALWAYS_LISTED = "kubernetes"
 """Other platforms have sources only while a part names them: each one would add to every answer."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import yaml
 
-from coordinator_client._shared.configuration.yaml_text import scalar
+from coordinator_common.configuration.yaml_text import scalar
 
 
 class _Dumper(yaml.SafeDumper):

@@ -8,7 +8,7 @@ from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
 from coordinator.gateways.kit.json_api import JsonApi
 from coordinator.node.interface import EXAMINE_S
-from coordinator_client._shared.diagnosis.rules import Diagnosis, diagnose
+from coordinator_common.diagnosis.rules import Diagnosis, diagnose
 
 
 def setup(host: Host) -> None:

@@ -9,8 +9,8 @@ from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import Compare, Operator, Put, Selector, Target, Txn, Write
 from coordinator.state.results import Failure, TxnResult
-from coordinator_client._shared.flags.definitions import Definition, check_bytes, write
-from coordinator_client._shared.flags.faults import Fault
+from coordinator_common.flags.definitions import Definition, check_bytes, write
+from coordinator_common.flags.faults import Fault
 
 
 async def change_flag(

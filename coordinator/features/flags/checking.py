@@ -9,11 +9,11 @@ from msgspec import UNSET, Meta, UnsetType
 
 from coordinator.features.flags.shares import Group, groups_of
 from coordinator.gateways.kit.reviews import Review, line_of
-from coordinator_client._shared.configuration.text import InvalidDocument, decode
-from coordinator_client._shared.files.json_text import read_json
-from coordinator_client._shared.flags.definitions import check_bytes
-from coordinator_client._shared.flags.evaluation import new_definition, read_flag
-from coordinator_client._shared.flags.faults import Fault
+from coordinator_common.configuration.text import InvalidDocument, decode
+from coordinator_common.files.json_text import read_json
+from coordinator_common.flags.definitions import check_bytes
+from coordinator_common.flags.evaluation import new_definition, read_flag
+from coordinator_common.flags.faults import Fault
 
 _PATH = re.compile(r"[\w.\[\]-]+(?=:| is | has | needs )")
 """How faults of fields begin."""

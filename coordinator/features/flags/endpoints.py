@@ -50,9 +50,9 @@ from coordinator.state.commands import Put, Range, Selector
 from coordinator.state.model import Access
 from coordinator.state.results import RangeResult
 from coordinator.work.steps import Pace
-from coordinator_client._shared.flags import definitions, switch
-from coordinator_client._shared.flags.definitions import Definition, Rollout
-from coordinator_client._shared.flags.evaluation import (
+from coordinator_common.flags import definitions, switch
+from coordinator_common.flags.definitions import Definition, Rollout
+from coordinator_common.flags.evaluation import (
     ERROR,
     OFF,
     PARSE_ERROR,
@@ -60,9 +60,9 @@ from coordinator_client._shared.flags.evaluation import (
     fit,
     new_definition,
 )
-from coordinator_client._shared.flags.faults import Fault
-from coordinator_client._shared.flags.flagd import write_flagd
-from coordinator_client._shared.flags.rollouts import (
+from coordinator_common.flags.faults import Fault
+from coordinator_common.flags.flagd import write_flagd
+from coordinator_common.flags.rollouts import (
     Replacement,
     active,
     has_decisions,
@@ -74,9 +74,9 @@ from coordinator_client._shared.flags.rollouts import (
     why_steps_ended,
     with_percent,
 )
-from coordinator_client._shared.flags.targeting import by_clock
-from coordinator_client._shared.flags.use import read_time
-from coordinator_client._shared.flags.values import user_id
+from coordinator_common.flags.targeting import by_clock
+from coordinator_common.flags.use import read_time
+from coordinator_common.flags.values import user_id
 
 _CONDITIONS = ("If-Match", "If-None-Match")
 

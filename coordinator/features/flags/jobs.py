@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from coordinator.errors import RequestError, Status
-from coordinator_client._shared.flags.definitions import write
-from coordinator_client._shared.flags.faults import Fault
-from coordinator_client._shared.flags.flagd import read_flagd
+from coordinator_common.flags.definitions import write
+from coordinator_common.flags.faults import Fault
+from coordinator_common.flags.flagd import read_flagd
 
 INVALID_FLAG = "INVALID_FLAG"
 LIMIT_S = 30.0

@@ -48,7 +48,7 @@ from coordinator.node.serving.feed import follow
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import SYSTEM
 from coordinator.work.steps import Pace
-from coordinator_client._shared.flags.evaluation import (
+from coordinator_common.flags.evaluation import (
     FLAG_NOT_FOUND,
     GENERAL,
     PARSE_ERROR,
@@ -56,9 +56,9 @@ from coordinator_client._shared.flags.evaluation import (
     Evaluation,
     failed,
 )
-from coordinator_client._shared.flags.table import no_definition
-from coordinator_client._shared.flags.targeting import USER, by_clock
-from coordinator_client._shared.flags.values import user_id
+from coordinator_common.flags.table import no_definition
+from coordinator_common.flags.targeting import USER, by_clock
+from coordinator_common.flags.values import user_id
 
 ROOT = "/ofrep/v1"
 EVENTS = f"{ROOT}/events"

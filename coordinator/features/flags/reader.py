@@ -17,11 +17,11 @@ from coordinator.state.model import Access, KeyValue
 from coordinator.state.results import Failure, RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared.flags.definitions import Rollout, key_fault
-from coordinator_client._shared.flags.evaluation import Flag, read_flag
-from coordinator_client._shared.flags.faults import Fault
-from coordinator_client._shared.flags.rollouts import VERSIONS_MAX, overruled, rollouts_in
-from coordinator_client._shared.flags.table import PREFIX, encode_name, name_of
+from coordinator_common.flags.definitions import Rollout, key_fault
+from coordinator_common.flags.evaluation import Flag, read_flag
+from coordinator_common.flags.faults import Fault
+from coordinator_common.flags.rollouts import VERSIONS_MAX, overruled, rollouts_in
+from coordinator_common.flags.table import PREFIX, encode_name, name_of
 
 EVERY = with_prefix(PREFIX)
 """The keys of all flags."""

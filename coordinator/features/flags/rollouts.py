@@ -27,14 +27,14 @@ from coordinator.node.reads.watches import MatchedBatch
 from coordinator.node.serving.feed import follow_prefix
 from coordinator.state.model import SYSTEM
 from coordinator.work.steps import Pace
-from coordinator_client._shared.flags.definitions import Rollout
-from coordinator_client._shared.flags.rollouts import (
+from coordinator_common.flags.definitions import Rollout
+from coordinator_common.flags.rollouts import (
     active,
     advance,
     service_fault,
     stop,
 )
-from coordinator_client._shared.flags.table import name_of
+from coordinator_common.flags.table import name_of
 
 OTHERS_S = 0.4
 """How much later than the leader other nodes act."""

@@ -14,9 +14,9 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator_client._shared.flags import targeting
-from coordinator_client._shared.flags.evaluation import Flag
-from coordinator_client._shared.flags.values import text
+from coordinator_common.flags import targeting
+from coordinator_common.flags.evaluation import Flag
+from coordinator_common.flags.values import text
 
 _FLAG_KEY = msgspec.json.encode({"var": targeting.FLAG_KEY})
 _VARYING = re.compile(rb'"(?:var|missing|missing_some|fractional|map|filter|all|some|none)":')

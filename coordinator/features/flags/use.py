@@ -13,9 +13,9 @@ from coordinator.state.commands import DeleteRange, Put, Range, Selector, Txn, W
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared.flags import use
-from coordinator_client._shared.flags.table import PREFIX as FLAGS
-from coordinator_client._shared.flags.table import encode_name
+from coordinator_common.flags import use
+from coordinator_common.flags.table import PREFIX as FLAGS
+from coordinator_common.flags.table import encode_name
 
 PERIOD_S = 60.0
 ORPHANS_MAX = 10_000

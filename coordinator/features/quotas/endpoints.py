@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.gateways.kit.calls import HttpCall
 from coordinator.gateways.kit.endpoints import Endpoint
 from coordinator.gateways.kit.values import text_of
-from coordinator_client._shared.quota_keys import Amount
+from coordinator_common.quota_keys import Amount
 
 HERE = "On the node that replies."
 

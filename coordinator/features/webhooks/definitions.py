@@ -22,8 +22,8 @@ from coordinator.settings.core import Limits
 from coordinator.state.commands import UNREADABLE, Put, Range, Selector
 from coordinator.state.model import SYSTEM, KeyValue
 from coordinator.state.results import RangeResult
-from coordinator_client._shared.check_definitions import HttpTarget
-from coordinator_client._shared.webhook_keys import (
+from coordinator_common.check_definitions import HttpTarget
+from coordinator_common.webhook_keys import (
     DEFINITIONS,
     SECRET_BYTES,
     SECRET_PREFIX,

@@ -50,8 +50,8 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure, RangeResult, TxnResult
-from coordinator_client._shared.check_definitions import InvalidCheck
-from coordinator_client._shared.webhook_keys import Definition, definition_key, parse_url
+from coordinator_common.check_definitions import InvalidCheck
+from coordinator_common.webhook_keys import Definition, definition_key, parse_url
 
 ATTEMPTS_MAX = 10
 """How often a change is tried again because somebody else made one at the same time."""

@@ -41,7 +41,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import TxnResult
-from coordinator_client._shared.webhook_keys import definition_key
+from coordinator_common.webhook_keys import definition_key
 
 SAVE_TIMEOUT_S = 2.0
 STOP_S = 0.5

@@ -16,7 +16,7 @@ from coordinator.node.serving.requests import check_key_size
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import KeyValue
 from coordinator.state.results import RangeResult
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 LIST_LENGTH_MAX = 100_000
 LIST_SIZE_BYTES_MAX = 128 * 1024 * 1024

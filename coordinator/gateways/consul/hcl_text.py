@@ -8,7 +8,7 @@ from typing import Any
 from hcl.lexer import Lexer
 from hcl.parser import HclParser
 
-from coordinator_client._shared.configuration.text import InvalidDocument
+from coordinator_common.configuration.text import InvalidDocument
 
 _BACKSLASH = "\0"
 """Stands for two backslashes: the library leaves most escapes in, so that it could not be told from their beginning."""

@@ -49,7 +49,7 @@ from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
 from coordinator.work.workers import TOO_MUCH_WORK
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 ARCHIVE_SIZE_BYTES_MAX = 64 * 1024 * 1024
 READ_S = 60.0

@@ -7,7 +7,7 @@ from collections.abc import Container, Iterator
 from typing import Any, NamedTuple
 
 from coordinator.errors import RequestError, Status
-from coordinator_client._shared.configuration.text import InvalidDocument
+from coordinator_common.configuration.text import InvalidDocument
 
 _UNNAMED = ("acl", "keyring", "mesh", "operator", "peering")
 

@@ -19,7 +19,7 @@ from coordinator.net.http.statuses import CLIENT_CLOSED_REQUEST, HTTP_STATUS
 from coordinator.net.rpc import NestedRequestType
 from coordinator.work.json_values import has_more_values
 from coordinator.work.steps import Pace
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 BASE64 = re.compile(r"[A-Za-z0-9+/_-]*={0,2}")
 METADATA_PREFIX = "grpc-metadata-"

@@ -42,7 +42,7 @@ from coordinator.state.results import (
 )
 from coordinator.work.scheduler import current_scheduler
 from coordinator.work.steps import Pace
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 
 class KVService:

@@ -19,7 +19,7 @@ from coordinator.state.commands import Range
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
-from coordinator_client._shared.printing import spell_key
+from coordinator_common.printing import spell_key
 
 ENTRIES_MAX = 256
 ENTRY_SIZE_BYTES_MAX = 1_024

@@ -15,7 +15,7 @@ from coordinator.node.interface import Node
 from coordinator.state.commands import VISITED_KEYS_MAX, DeleteRange, Op, Range, Selector, leaves_of
 from coordinator.state.results import RangeResult
 from coordinator.state.view import filters, size_of
-from coordinator_client._shared.printing import spell_key
+from coordinator_common.printing import spell_key
 
 RANGES_MAX = 256
 """At this number, the half with the fewest keys is forgotten."""

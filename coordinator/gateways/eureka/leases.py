@@ -55,9 +55,9 @@ from coordinator.gateways.eureka.statuses import (
 )
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put, Range, Selector, Txn
-from coordinator_client._shared import runs
-from coordinator_client._shared import service_rules as rules
-from coordinator_client._shared.check_definitions import InvalidCheck, parse_check
+from coordinator_common import runs
+from coordinator_common import service_rules as rules
+from coordinator_common.check_definitions import InvalidCheck, parse_check
 
 PROBE = "eureka"
 """The name of the health check."""

@@ -23,8 +23,8 @@ from msgspec import inspect
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, invalid
 from coordinator.work.json_values import has_more_values
-from coordinator_client._shared.configuration.text import InvalidDocument, decode
-from coordinator_client._shared.files.json_text import as_utf8
+from coordinator_common.configuration.text import InvalidDocument, decode
+from coordinator_common.files.json_text import as_utf8
 
 VALUES_MAX = 250_000
 """In the JSON of a request; above those of the largest flag."""

@@ -12,7 +12,7 @@ from coordinator.metrics.families import counter, histogram
 from coordinator.metrics.measures import POSTPONEMENT_CAUSES, Measures
 from coordinator.node.interface import AlarmKind, Node
 from coordinator.version import BUILD
-from coordinator_client._shared.diagnosis.troubles import TROUBLES
+from coordinator_common.diagnosis.troubles import TROUBLES
 
 PREFIX = "coordinator_"
 

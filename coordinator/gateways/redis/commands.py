@@ -18,7 +18,7 @@ from coordinator.gateways.redis.connection import Connection
 from coordinator.gateways.redis.requests import Request, whole_number
 from coordinator.node.messages import ChannelQuestion
 from coordinator.work.steps import Pace
-from coordinator_client._shared.sizes import over_limit
+from coordinator_common.sizes import over_limit
 
 REDIS_VERSION = "7.0.15"
 """The version whose behaviour the replies have."""

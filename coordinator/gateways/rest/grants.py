@@ -17,9 +17,9 @@ from coordinator.state.commands import GrantPermission, RevokePermission
 from coordinator.state.model import Access, Permission, Role
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared import held_purposes
-from coordinator_client._shared.purposes import LAYOUT, PURPOSES, Keys, Layout, Purpose
 from coordinator_client.errors import InvalidArgument
+from coordinator_common import held_purposes
+from coordinator_common.purposes import LAYOUT, PURPOSES, Keys, Layout, Purpose
 
 ItemT = TypeVar("ItemT")
 

@@ -25,7 +25,7 @@ from coordinator.gateways.rest.instances import Which
 from coordinator.gateways.rest.services import Instance, catch_up, check_id, describe
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range
-from coordinator_client._shared.check_definitions import HttpTarget, InvalidCheck, parse_check
+from coordinator_common.check_definitions import HttpTarget, InvalidCheck, parse_check
 
 CHANGES_SHOWN = 50
 

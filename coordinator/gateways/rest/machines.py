@@ -24,7 +24,7 @@ from coordinator.node.interface import Node
 from coordinator.state.commands import Put
 from coordinator.state.model import Access
 from coordinator.work.steps import Pace
-from coordinator_client._shared.service_rules import OPERATORS_STATUSES
+from coordinator_common.service_rules import OPERATORS_STATUSES
 
 
 class WhichMachine(Struct, kw_only=True):

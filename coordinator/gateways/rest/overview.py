@@ -23,7 +23,7 @@ from coordinator.gateways.rest.ranges import HasNext, Next
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.services import VALUES_SHOWN, catch_up, count_some
 from coordinator.work.steps import Pace
-from coordinator_client._shared.service_rules import OPERATORS_STATUSES
+from coordinator_common.service_rules import OPERATORS_STATUSES
 
 VALUES_IN_ROW = 8
 VALUE_LENGTH_MAX = 128

@@ -40,11 +40,11 @@ from coordinator.state.commands import (
 from coordinator.state.model import Access, KeyValue, signed_id
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared.configuration.text import InvalidDocument, decode
-from coordinator_client._shared.subtrees.formats import ExportReader, ExportWriter
-from coordinator_client._shared.subtrees.items import Item
-from coordinator_client._shared.subtrees.kinds import TABLE, copy_of
-from coordinator_client._shared.subtrees.reach import Coverage, in_consul
+from coordinator_common.configuration.text import InvalidDocument, decode
+from coordinator_common.subtrees.formats import ExportReader, ExportWriter
+from coordinator_common.subtrees.items import Item
+from coordinator_common.subtrees.kinds import TABLE, copy_of
+from coordinator_common.subtrees.reach import Coverage, in_consul
 
 JSON_LINES, CSV = "application/jsonl", "text/csv"
 

@@ -21,8 +21,8 @@ from coordinator.state.model import Access
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import Pace
-from coordinator_client._shared.subtrees.messages import item_of, message_of
 from coordinator_client.pb import subtree_pb2 as pb
+from coordinator_common.subtrees.messages import item_of, message_of
 
 
 def setup(host: Host) -> None:

@@ -11,8 +11,8 @@ from coordinator.gateways.subtrees.store import Store
 from coordinator.state.commands import Put
 from coordinator.state.consul.sessions import session_of
 from coordinator.state.model import SYSTEM, KeyValue, session_id
-from coordinator_client._shared.subtrees.items import UNKNOWN_AUTHOR, Item
-from coordinator_client._shared.subtrees.kinds import TABLE, WEBHOOKS, Kind, kind_of
+from coordinator_common.subtrees.items import UNKNOWN_AUTHOR, Item
+from coordinator_common.subtrees.kinds import TABLE, WEBHOOKS, Kind, kind_of
 
 
 class Refused(Exception):

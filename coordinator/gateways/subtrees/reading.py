@@ -17,7 +17,7 @@ from coordinator.state.view import bounds, with_prefix
 from coordinator.state.znodes import acls
 from coordinator.state.znodes.paths import DEPTH_MAX
 from coordinator.state.znodes.tree import znode_of
-from coordinator_client._shared.subtrees.items import (
+from coordinator_common.subtrees.items import (
     HIDDEN,
     NO_DETAILS,
     AclEntry,

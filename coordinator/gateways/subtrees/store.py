@@ -15,8 +15,8 @@ from coordinator.state.model import DELETED, RESTORING_VERSION, SYSTEM, KeyValue
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
 from coordinator.state.znodes.paths import is_path
-from coordinator_client._shared.subtrees.items import NO_ZNODE, UNKNOWN_AUTHOR, Details, Item
-from coordinator_client._shared.subtrees.kinds import Kind, acts_for_author, kind_of, named_owner
+from coordinator_common.subtrees.items import NO_ZNODE, UNKNOWN_AUTHOR, Details, Item
+from coordinator_common.subtrees.kinds import Kind, acts_for_author, kind_of, named_owner
 
 CONTENDERS_SEARCHED = 16
 """How many keys below a parent are looked at to see whether it is a lock."""

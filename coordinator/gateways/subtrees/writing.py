@@ -51,8 +51,8 @@ from coordinator.state.znodes import acls
 from coordinator.state.znodes.paths import BUILT_IN
 from coordinator.state.znodes.tree import ZnodeWithData
 from coordinator.work.steps import Pace
-from coordinator_client._shared.printing import spell_key
-from coordinator_client._shared.subtrees.items import NO_ZNODE, Item, ZnodeDetails
+from coordinator_common.printing import spell_key
+from coordinator_common.subtrees.items import NO_ZNODE, Item, ZnodeDetails
 
 VERSIONS_SEARCHED = 16
 """How many changes of a znode are searched for the hashes that a file lacks."""

@@ -17,7 +17,7 @@ from coordinator.gateways.xds.reports import Reports
 from coordinator.net.protobuf import EncodedMessage
 from coordinator.work.lock import TurnLock
 from coordinator.work.steps import Pace
-from coordinator_client._shared.service_rules import WEIGHT_DEFAULT
+from coordinator_common.service_rules import WEIGHT_DEFAULT
 
 ENDPOINTS_MAX = 10_000
 """Clients connect to all of them, and the sum of their weights must fit into 31 bits."""

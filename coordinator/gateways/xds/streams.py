@@ -28,7 +28,7 @@ from coordinator.gateways.xds.settings import XdsSettings
 from coordinator.net.rpc import DivertibleStream, Message, deadline_of
 from coordinator.node.health.freshness import NotCurrent
 from coordinator.work.steps import Pace
-from coordinator_client._shared.service_rules import service_fault
+from coordinator_common.service_rules import service_fault
 
 NAME_SIZE_BYTES_MAX = 512
 """Of a target. So the listeners of a stream fit into the 4 MiB that clients accept."""

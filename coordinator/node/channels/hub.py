@@ -36,7 +36,7 @@ from coordinator.settings.core import Limits
 from coordinator.shares.fairness import SUBSCRIPTIONS, Shares
 from coordinator.state.model import SYSTEM
 from coordinator.work.steps import Pace
-from coordinator_client._shared.sizes import over_limit
+from coordinator_common.sizes import over_limit
 
 STEPS_PER_TURN = 100
 """How much work is done in one turn of the event loop: some 2 milliseconds. A message to one connection is a step."""

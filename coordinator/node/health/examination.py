@@ -20,8 +20,8 @@ from coordinator.node.messages import (
 )
 from coordinator.state.model import VERSION
 from coordinator.version import BUILD
-from coordinator_client._shared.diagnosis import facts
-from coordinator_client._shared.diagnosis.facts import Examination, ExaminedMember, RaisedAlarm
+from coordinator_common.diagnosis import facts
+from coordinator_common.diagnosis.facts import Examination, ExaminedMember, RaisedAlarm
 
 
 def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_format: bool) -> Vitals:

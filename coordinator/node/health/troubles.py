@@ -15,7 +15,7 @@ from coordinator.node.messages import ProgressQuestion, Vitals, encode_message
 from coordinator.node.writes.space import Space
 from coordinator.settings.core import Timing
 from coordinator.thresholds import DISK_HANGS_ELECTIONS, FITTER_FACTOR, STARVED_WINDOW_S
-from coordinator_client._shared.diagnosis.troubles import TROUBLES, UNFIT, Trouble
+from coordinator_common.diagnosis.troubles import TROUBLES, UNFIT, Trouble
 
 PERIOD_S = 1.0
 

@@ -20,7 +20,7 @@ from coordinator.state.accounts import SECRET_BYTES
 from coordinator.state.frozen_state import FrozenState
 from coordinator.state.machine import StateMachine
 from coordinator.state.new_cluster import with_secret
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 Step = Callable[[], object]
 

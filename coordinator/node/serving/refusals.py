@@ -8,7 +8,7 @@ from coordinator.errors import RequestError, permission_denied
 from coordinator.state.accounts import Need
 from coordinator.state.model import Access
 from coordinator.state.view import prefix_end
-from coordinator_client._shared.purposes import READ, READ_WRITE, WRITE, Keys, grant_for
+from coordinator_common.purposes import READ, READ_WRITE, WRITE, Keys, grant_for
 
 
 def lacking(need: Need, *, has_other: bool = False) -> RequestError:

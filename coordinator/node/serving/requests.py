@@ -8,7 +8,7 @@ from coordinator.errors import RequestError, Status, invalid, too_large, too_man
 from coordinator.settings.core import Limits
 from coordinator.state.commands import SEQUENCE_DIGITS, Put
 from coordinator.state.results import DeleteResult, PutResult, RangeResult, TxnResult
-from coordinator_client._shared.sizes import over_limit
+from coordinator_common.sizes import over_limit
 
 ITEM_OVERHEAD_BYTES = 8
 """What protobuf adds to an item of a reply, at most."""

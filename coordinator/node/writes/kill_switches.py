@@ -24,7 +24,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.description import Description
 from coordinator.state.machine import StateMachine
-from coordinator_client._shared.flags.definitions import SWITCHED_OFF
+from coordinator_common.flags.definitions import SWITCHED_OFF
 
 GROWTH_BYTES_MAX = 1024
 """By how much the definition may grow: its state and switch, why a rollout ended, and numbers in another form."""

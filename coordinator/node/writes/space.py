@@ -20,7 +20,7 @@ from coordinator.node.interface import Alarm, AlarmKind
 from coordinator.node.messages import DiskReport, encode_message
 from coordinator.settings.core import Limits
 from coordinator.state.machine import StateMachine
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 PERIOD_S = 1.0
 """The time between two checks of the disk."""

@@ -28,9 +28,9 @@ from coordinator.state.model import (
 )
 from coordinator.state.session_end import SessionEnd
 from coordinator.state.view import View
-from coordinator_client._shared.snapshot_format import CONSUL_SESSIONS
-from coordinator_client._shared.snapshot_format import Record as Record
-from coordinator_client._shared.snapshot_format import record_in as record_in
+from coordinator_common.snapshot_format import CONSUL_SESSIONS
+from coordinator_common.snapshot_format import Record as Record
+from coordinator_common.snapshot_format import record_in as record_in
 
 ROOT = b"/system/consul/"
 RECORDS = CONSUL_SESSIONS

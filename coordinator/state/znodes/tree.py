@@ -19,7 +19,7 @@ from coordinator.state.results import Stat
 from coordinator.state.view import View, prefix_end
 from coordinator.state.znodes.acls import READ_ONLY
 from coordinator.state.znodes.paths import BUILT_IN, CONFIG, is_path
-from coordinator_client._shared.snapshot_format import Folder as Folder
+from coordinator_common.snapshot_format import Folder as Folder
 
 INT_MAX = (1 << 31) - 1
 """Versions wrap around to 0 after this."""

@@ -23,9 +23,9 @@ from coordinator.tools.bridge.eureka import Eureka
 from coordinator.tools.bridge.registry import OURS, Mixed, Registry, Unavailable
 from coordinator.tools.bridge.servers import Server, Servers
 from coordinator.tools.tls_options import Command, tls_of, tls_options
-from coordinator_client._shared.printing import visible
-from coordinator_client._shared.tls import CurrentContext, Tls, secured
 from coordinator_client.errors import InvalidArgument
+from coordinator_common.printing import visible
+from coordinator_common.tls import CurrentContext, Tls, secured
 
 EXIT_FAILED = 1
 NAME = re.compile(r"[a-z0-9-]{1,32}")

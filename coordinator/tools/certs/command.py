@@ -21,8 +21,8 @@ from coordinator.tools.certs.folder import (
     certificates_in,
     read_file,
 )
-from coordinator_client._shared.printing import visible
-from coordinator_client._shared.revoked import serial_number
+from coordinator_common.printing import visible
+from coordinator_common.revoked import serial_number
 
 if TYPE_CHECKING:
     from coordinator.tools.certs.authority import Described
@@ -308,7 +308,7 @@ def replace_command(folder: Path, step: str, context: str, force: bool, days: in
     """
     from coordinator.tools.certs.members import vitals_of_members
     from coordinator.tools.certs.replacement import Replacement
-    from coordinator_client._shared.contexts import IN_FOLDER
+    from coordinator_common.contexts import IN_FOLDER
 
     if not context and ((admin := authority_of(folder).path) / IN_FOLDER).exists():
         context = str(admin.absolute())

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from coordinator.certificates.revocation import LIST
 from coordinator.errors import ConfigError
-from coordinator_client._shared.revoked import identify_pem
+from coordinator_common.revoked import identify_pem
 
 if TYPE_CHECKING:
     from cryptography import x509

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from coordinator.errors import ConfigError
 from coordinator.tools.endpoints import Endpoints
-from coordinator_client._shared.diagnosis.authorities import reports_trust
-from coordinator_client._shared.diagnosis.facts import Vitals
-from coordinator_client._shared.diagnosis.replies import examination_in
 from coordinator_client.pb import cluster_pb2
+from coordinator_common.diagnosis.authorities import reports_trust
+from coordinator_common.diagnosis.facts import Vitals
+from coordinator_common.diagnosis.replies import examination_in
 
 ANYWAY = "or go on with --force"
 

@@ -30,8 +30,8 @@ from coordinator.tools.certs.folder import (
     read_file,
     write_file,
 )
-from coordinator_client._shared.diagnosis import authorities
-from coordinator_client._shared.diagnosis.facts import Vitals
+from coordinator_common.diagnosis import authorities
+from coordinator_common.diagnosis.facts import Vitals
 
 Members = Callable[[], Mapping[str, Vitals]]
 """Returns what all members say of themselves, by name."""

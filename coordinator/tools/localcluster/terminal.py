@@ -13,7 +13,7 @@ from typing import BinaryIO
 
 from coordinator.tools.localcluster.certificates import client_tls
 from coordinator.tools.localcluster.layout import Node, default_folder
-from coordinator_client._shared.standard_streams import drop_output
+from coordinator_common.standard_streams import drop_output
 
 COLOURS = (36, 33, 35, 32, 34, 31)
 """Colour codes for the prefixes of nodes, used in turn (ECMA-48, select graphic rendition)."""
@@ -125,7 +125,7 @@ def instructions(nodes: Sequence[Node], leader: str, *, tls: bool = False) -> st
 
 def _export_tls(folder: Path) -> str:
     """Returns the commands after which coordctl uses TLS in another terminal."""
-    from coordinator_client._shared.tls import VARIABLES  # slow to import
+    from coordinator_common.tls import VARIABLES  # slow to import
 
     files = client_tls(folder)
     exported = "".join(

@@ -17,8 +17,8 @@ from coordinator.tools.migration.report import Report
 from coordinator.tools.migration.systems import StoreError, Systems
 from coordinator.tools.migration.transfer import Options, Transfer
 from coordinator.tools.tls_options import Command, tls_of, tls_options
-from coordinator_client._shared.tls import Secured, Tls, secured
 from coordinator_client.errors import InvalidArgument
+from coordinator_common.tls import Secured, Tls, secured
 
 EXIT_FAILED = 1
 DEFAULT = "127.0.0.1:2379"

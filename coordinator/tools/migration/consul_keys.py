@@ -23,7 +23,7 @@ from coordinator.tools.migration.systems import (
     taken,
     write_in_groups,
 )
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 OPS_MAX = 63
 """Old versions allow 64 in a transaction, and a trial adds one."""

@@ -15,7 +15,7 @@ from kazoo.handlers.threading import KazooTimeoutError
 
 from coordinator.gateways.zookeeper.protocol import IMPORT_SCHEME, Op
 from coordinator.tools.migration.systems import Interrupted, Refused, StoreError
-from coordinator_client._shared.tls import Tls
+from coordinator_common.tls import Tls
 
 CALL_S = 30.0
 SESSION_S = 30.0

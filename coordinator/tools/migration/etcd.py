@@ -27,8 +27,8 @@ from coordinator.tools.migration.systems import (
     taken,
     write_in_groups,
 )
-from coordinator_client._shared.prefixes import prefix_end
-from coordinator_client._shared.service_rules import service_of_foreign_key
+from coordinator_common.prefixes import prefix_end
+from coordinator_common.service_rules import service_of_foreign_key
 
 OPS_MAX = 100
 """Operations in one transaction; etcd's limit is 128."""

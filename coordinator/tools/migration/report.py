@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 
 import click
 
-from coordinator_client._shared.printing import visible
+from coordinator_common.printing import visible
 
 PROGRESS_S = 5.0
 

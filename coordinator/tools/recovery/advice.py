@@ -20,7 +20,7 @@ from coordinator.settings.core import Settings
 from coordinator.tools.recovery.nearby import newest_backups
 from coordinator.tools.recovery.plan import plan
 from coordinator.tools.recovery.remains import Remains
-from coordinator_client._shared.diagnosis.recovery import FURTHER, compare_copies
+from coordinator_common.diagnosis.recovery import FURTHER, compare_copies
 
 
 def advised(

@@ -35,7 +35,7 @@ from coordinator.tools.recovery.render import (
     salvage_lines,
 )
 from coordinator.tools.recovery.salvage import salvage
-from coordinator_client._shared.printing import escape_json, visible
+from coordinator_common.printing import escape_json, visible
 
 EXIT_FAILED = 1
 

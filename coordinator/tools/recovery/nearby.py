@@ -14,7 +14,7 @@ from coordinator.tools.recovery.evidence import Evidence, conflict_of_logs, of_d
 from coordinator.tools.recovery.histories import History, conflict, histories
 from coordinator.tools.recovery.remains import Remains
 from coordinator.tools.recovery.salvage import best_state
-from coordinator_client._shared.diagnosis.recovery import compare_copies
+from coordinator_common.diagnosis.recovery import compare_copies
 
 
 def newest_backups(copy: Remains, backup_dir: str) -> list[Remains]:

@@ -19,8 +19,8 @@ from coordinator.errors import ConfigError, NotYet
 from coordinator.server.regain_root import REPLY, REQUEST, Reply, Request, take
 from coordinator.settings.core import Limits
 from coordinator.state.accounts import ROOT
-from coordinator_client._shared.printing import visible
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.printing import visible
+from coordinator_common.sizes import size_text
 
 TAKE_S = 10.0
 """How long the node may take to notice the request."""

@@ -18,7 +18,7 @@ from coordinator.tools.recovery.inspection import (
 from coordinator.tools.recovery.new_cluster import NewClusterMember
 from coordinator.tools.recovery.plan import Plan
 from coordinator.tools.recovery.salvage import Salvaged
-from coordinator_client._shared.sizes import size_text
+from coordinator_common.sizes import size_text
 
 _ORIGINS = {
     "restored": "a snapshot of another cluster",

@@ -20,7 +20,7 @@ from coordinator.tools.recovery.command import REVISION_BUMP, given_command
 from coordinator.tools.setup.folders import installation, machines_of, write_folders
 from coordinator.tools.setup.membership import Setup
 from coordinator.tools.setup.systemd import Service, read_archive, read_folder
-from coordinator_client._shared.printing import visible
+from coordinator_common.printing import visible
 
 ALLOW_OUTAGE = click.option(
     "--allow-outage",

@@ -15,12 +15,12 @@ from cryptography import x509
 from coordinator.errors import ConfigError
 from coordinator.net.naming import is_wildcard, split_address
 from coordinator.settings.core import Member, Settings
-from coordinator_client._shared.diagnosis.troubles import ABSENT
-from coordinator_client._shared.grpc_channel import open_channel
-from coordinator_client._shared.mixed_clusters import mixed_clusters
-from coordinator_client._shared.tls import Tls, secured
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2, cluster_pb2_grpc
+from coordinator_common.diagnosis.troubles import ABSENT
+from coordinator_common.grpc_channel import open_channel
+from coordinator_common.mixed_clusters import mixed_clusters
+from coordinator_common.tls import Tls, secured
 
 ASK_S = 5.0
 ATTEMPTS = 6

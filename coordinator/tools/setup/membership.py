@@ -41,10 +41,10 @@ from coordinator.tools.setup.folders import (
     machines_of,
 )
 from coordinator.tools.setup.settings_text import cluster_in, for_machine, with_cluster
-from coordinator_client._shared.contexts import ContextFile, find_context
-from coordinator_client._shared.schemes import without_schemes
 from coordinator_client.errors import InvalidArgument
 from coordinator_client.pb import cluster_pb2
+from coordinator_common.contexts import ContextFile, find_context
+from coordinator_common.schemes import without_schemes
 
 _NO_MEMBER = cluster_pb2.Member()
 

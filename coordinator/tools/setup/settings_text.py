@@ -10,7 +10,7 @@ from typing import Any
 from coordinator.errors import ConfigError
 from coordinator.settings.core import Member, cluster_text, parse_cluster
 from coordinator.tools.setup.folders import Machine
-from coordinator_client._shared.configuration.text import InvalidDocument, decode
+from coordinator_common.configuration.text import InvalidDocument, decode
 
 
 def cluster_in(content: bytes) -> tuple[Member, ...]:

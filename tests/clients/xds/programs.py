@@ -20,8 +20,8 @@ import dns.rdatatype
 import dns.rrset
 from click.testing import CliRunner
 
+from coordctl.commands import root
 from coordinator_client import Client
-from coordinator_client.cli.commands import root
 from tests.clients import packages
 from tests.clients.xds import instance
 from tests.support.waiting import wait_until

@@ -12,8 +12,8 @@ from contextlib import closing
 import pytest
 from click.testing import CliRunner
 
+from coordctl.commands import root
 from coordinator_client import Tls, connect
-from coordinator_client.cli.commands import root
 from tests.clients.xds.programs import UNAVAILABLE, WAIT_S, Programs, bootstrap
 from tests.cluster.harness import Cluster
 from tests.support.certificates import Authority

@@ -13,6 +13,7 @@ import argon2
 import grpc
 from yarl import URL
 
+from coordctl.permissions import needed_for
 from coordinator.access import tokens
 from coordinator.api.services import native_services_for_users
 from coordinator.features.webhooks.settings import WebhookSettings
@@ -28,8 +29,7 @@ from coordinator.settings.core import Limits, Settings
 from coordinator.state import commands
 from coordinator.state.model import SYSTEM, VERSION, Access, Permission
 from coordinator.state.view import prefix_end
-from coordinator_client._shared import purposes
-from coordinator_client.cli.permissions import needed_for
+from coordinator_common import purposes
 from tests.consul.servers import Reply
 from tests.support.bus import Bus
 from tests.support.hosting import Hosted, listed

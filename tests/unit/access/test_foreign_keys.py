@@ -3,9 +3,9 @@
 from coordinator.catalog.catalog import FOREIGN_SERVICES_MAX
 from coordinator.state.commands import DeleteRange, Selector, Write
 from coordinator.state.model import SYSTEM
-from coordinator_client._shared.diagnosis.replies import examination_in
-from coordinator_client._shared.diagnosis.rules import diagnose
 from coordinator_client.pb import cluster_pb2
+from coordinator_common.diagnosis.replies import examination_in
+from coordinator_common.diagnosis.rules import diagnose
 from tests.support.waiting import until
 from tests.unit.access.conftest import Gated
 

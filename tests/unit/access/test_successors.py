@@ -8,8 +8,8 @@ import pytest
 
 from coordinator.state.commands import Compact, SessionExpire, SessionOpen
 from coordinator.state.model import Cause
-from coordinator_client._shared import runs
 from coordinator_client.pb import registry_pb2
+from coordinator_common import runs
 from tests.eureka.api import registration
 from tests.support.guarding import expire_under_guard
 from tests.support.waiting import soon

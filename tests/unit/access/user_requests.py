@@ -15,7 +15,6 @@ from coordinator.gateways.etcd.pb import cluster_pb2 as etcd_cluster
 from coordinator.gateways.etcd.pb import concurrency_pb2, lease_pb2, maintenance_pb2
 from coordinator.gateways.etcd.pb import kv_pb2 as etcd_kv
 from coordinator.state.view import prefix_end
-from coordinator_client._shared.webhook_keys import Definition, definition_key
 from coordinator_client.pb import (
     auth_pb2,
     cluster_pb2,
@@ -25,6 +24,7 @@ from coordinator_client.pb import (
     registry_pb2,
     session_pb2,
 )
+from coordinator_common.webhook_keys import Definition, definition_key
 
 FOLDERS = (b"/a/", b"/b/", b"/services/web/instances/", b"/services/db/instances/")
 SERVICES = (b"/services/web/", b"/services/db/", b"/services/")

@@ -14,7 +14,7 @@ from coordinator.catalog.encoding import definition_key, encode_definition, enco
 from coordinator.state.commands import Compact, DeleteRange, Put, Range, Selector, Txn, Write
 from coordinator.state.model import Cause, Event, KeyValue, Stamp
 from coordinator.state.view import with_prefix
-from coordinator_client._shared.service_rules import portable_service
+from coordinator_common.service_rules import portable_service
 from tests.support.bus import Bus
 from tests.support.waiting import soon
 

@@ -16,7 +16,7 @@ from coordinator.cli import main
 from coordinator.consensus.encryption import PeerTls
 from coordinator.errors import ConfigError
 from coordinator.tools.certs.replacement import Replacement
-from coordinator_client._shared.diagnosis.facts import Certificate, Vitals
+from coordinator_common.diagnosis.facts import Certificate, Vitals
 from tests.support.ports import NOWHERE
 
 

@@ -11,7 +11,7 @@ from coordinator.checks.probes import Prober
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 from coordinator.settings.core import Limits
 from coordinator.state.commands import DeleteRange, Put, Selector
-from coordinator_client._shared.check_definitions import parse_check
+from coordinator_common.check_definitions import parse_check
 from tests.unit.checks.stage import FAST, stage, target
 
 

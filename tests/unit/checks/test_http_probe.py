@@ -14,7 +14,7 @@ from coordinator.checks.http_probe import HttpProbe
 from coordinator.checks.response_head import HEAD_BYTES_MAX
 from coordinator.net.outbound.resolver import Address, look_up
 from coordinator.settings.core import Limits
-from coordinator_client._shared.check_definitions import HttpTarget, parse_check
+from coordinator_common.check_definitions import HttpTarget, parse_check
 from tests.support.ports import NOWHERE
 
 BODY_MAX = 4096

@@ -16,7 +16,7 @@ from coordinator.checks.probes import NOTE_SIZE_MAX, NotRun, Prober, one_line
 from coordinator.net.outbound import resolver
 from coordinator.net.outbound.resolver import Address, AllowedNetworks, Resolver
 from coordinator.settings.core import Limits
-from coordinator_client._shared.check_definitions import parse_check
+from coordinator_common.check_definitions import parse_check
 from tests.support.clocks import freeze
 from tests.support.loopback import need_addresses
 from tests.unit.checks.stage import target

@@ -9,10 +9,10 @@ from typing import Any, Self
 import pytest
 from click.testing import CliRunner, Result
 
+from coordctl import service_names
+from coordctl.commands import root
+from coordctl.options import Options
 from coordinator_client import RangeResult
-from coordinator_client.cli import service_names
-from coordinator_client.cli.commands import root
-from coordinator_client.cli.options import Options
 from coordinator_client.pb.registry_pb2 import RegistryListResponse
 from tests.unit.cli.live import Live, running
 

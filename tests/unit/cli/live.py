@@ -11,12 +11,12 @@ import pytest
 from click.testing import CliRunner, Result
 from structlog.testing import capture_logs
 
+from coordctl.commands import root
 from coordinator.access import logins
 from coordinator.settings.core import Limits
 from coordinator.state.commands import UseVersion
 from coordinator.state.model import VERSION
 from coordinator_client import Client, connect
-from coordinator_client.cli.commands import root
 from tests.support.waiting import soon
 from tests.unit.client.stage import StageThread
 

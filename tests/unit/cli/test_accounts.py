@@ -9,6 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from coordctl import accounts, permissions
+from coordctl.options import Options
+from coordctl.permissions import needed_for, spell
 from coordinator_client import (
     Access,
     AccessExplanation,
@@ -22,11 +25,8 @@ from coordinator_client import (
     Token,
     User,
 )
-from coordinator_client._shared import purposes
 from coordinator_client._transport.credentials import StoredTokens
-from coordinator_client.cli import accounts, permissions
-from coordinator_client.cli.options import Options
-from coordinator_client.cli.permissions import needed_for, spell
+from coordinator_common import purposes
 from tests.support.ports import NOWHERE
 from tests.unit.cli.conftest import Coordctl
 

@@ -5,7 +5,7 @@ import os
 import click
 import pytest
 
-from coordinator_client.cli import arguments
+from coordctl import arguments
 
 
 @pytest.mark.parametrize("given", [b"/a", "ä".encode(), b"/k\xff", b""])

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from coordinator_client.cli.child import Child
+from coordctl.child import Child
 
-RUN = "import sys; from coordinator_client.cli.child import Child; sys.exit(Child(sys.argv[1:]).run())"
+RUN = "import sys; from coordctl.child import Child; sys.exit(Child(sys.argv[1:]).run())"
 
 
 @pytest.mark.parametrize(("script", "code"), [("exit 0", 0), ("exit 7", 7), ("kill -TERM $$", 143)])
@@ -61,7 +61,7 @@ def test_signals_are_passed_on(name: str) -> None:
 def test_before_end_runs_before_sigterm_is_passed_on() -> None:
     """It runs once. A second SIGTERM does not wait for it."""
     run = (
-        "import signal, sys, threading; from coordinator_client.cli.child import Child\n"
+        "import signal, sys, threading; from coordctl.child import Child\n"
         "def before(): print('before', flush=True); threading.Event().wait(float(sys.argv[1]))\n"
         "sys.exit(Child(sys.argv[2:], before).run())"
     )
@@ -216,7 +216,7 @@ def test_a_daemon_outlives_a_command_that_ends_by_itself() -> None:
 
 @pytest.mark.ci
 def test_without_proc_the_process_group_is_ended() -> None:
-    run = "from coordinator_client.cli import descendants; descendants.visible = bool; " + RUN
+    run = "from coordctl import descendants; descendants.visible = bool; " + RUN
     with wrapping("sleep 60 & echo ready; wait", run=run) as running:
         running.terminate()
         running.communicate(timeout=20)

@@ -7,9 +7,9 @@ from collections import Counter
 import click
 import pytest
 
+from coordctl.commands import root
 from coordinator.cli import main
 from coordinator.version import BUILD
-from coordinator_client.cli.commands import root
 from tests.unit.cli.conftest import Coordctl
 
 

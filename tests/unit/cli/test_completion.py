@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from coordinator_client.cli import completion
-from coordinator_client.cli.commands import root
+from coordctl import completion
+from coordctl.commands import root
 from tests.support.ports import NOWHERE
 from tests.unit.cli.live import WAIT_S
 

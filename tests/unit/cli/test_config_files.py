@@ -12,11 +12,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import coordinator_client
-from coordinator_client._shared.configuration.keys import Place
-from coordinator_client.cli.commands import root
-from coordinator_client.cli.config_files import commands
-from coordinator_client.cli.config_files.layout import Match, match_files, name_files
-from coordinator_client.cli.options import Options
+from coordctl.commands import root
+from coordctl.config_files import commands
+from coordctl.config_files.layout import Match, match_files, name_files
+from coordctl.options import Options
+from coordinator_common.configuration.keys import Place
 from tests.unit.client.stage import StageThread
 
 

@@ -7,10 +7,10 @@ import json
 import pytest
 from click.testing import CliRunner
 
+from coordctl.commands import root
 from coordinator.settings.core import Limits
 from coordinator.state.commands import TrimArchive
 from coordinator_client import InvalidArgument, Put, connect
-from coordinator_client.cli.commands import root
 from tests.unit.cli.conftest import Coordctl
 from tests.unit.cli.live import Live
 from tests.unit.client.stage import StageThread

@@ -7,7 +7,7 @@ import stat
 import pytest
 from click.testing import CliRunner
 
-from coordinator_client.cli.commands import root
+from coordctl.commands import root
 
 
 @pytest.fixture(autouse=True)

@@ -16,9 +16,9 @@ from signal import SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSEGV, SIGTERM, SIGUSR1
 
 import pytest
 
+from coordctl.child import NAMED_MAX
 from coordinator_client import Client, connect
 from coordinator_client._process import clock
-from coordinator_client.cli.child import NAMED_MAX
 from tests.support.waiting import wait_until
 from tests.unit.cli.test_child import linux_only
 from tests.unit.cli.test_job_control import CTRL_C, PLACES, Terminal, state_of

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from coordinator_client.cli import die_with_parent
+from coordctl import die_with_parent
 
 
 def run(*command: str) -> subprocess.CompletedProcess[str]:

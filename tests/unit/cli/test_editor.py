@@ -5,9 +5,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from coordctl import editor
 from coordinator.state.commands import DetailedPut, Write
 from coordinator_client import Client
-from coordinator_client.cli import editor
 
 
 @pytest.fixture(autouse=True)

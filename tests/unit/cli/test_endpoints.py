@@ -7,9 +7,9 @@ import json
 import pytest
 from click.testing import CliRunner
 
+from coordctl import options
+from coordctl.commands import root
 from coordinator_client import connect
-from coordinator_client.cli import options
-from coordinator_client.cli.commands import root
 from tests.support.ports import NOWHERE
 from tests.unit.client.stage import StageThread
 

@@ -13,10 +13,10 @@ from click.testing import CliRunner, Result
 from structlog.testing import capture_logs
 
 import coordinator_client
+from coordctl.commands import root
+from coordctl.options import Options
 from coordinator.settings.core import Limits
-from coordinator_client._shared.flags import use
-from coordinator_client.cli.commands import root
-from coordinator_client.cli.options import Options
+from coordinator_common.flags import use
 from tests.unit.client.stage import StageThread
 
 

@@ -8,9 +8,9 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from coordctl.commands import root
 from coordinator.cli import main
-from coordinator_client._shared.habits import TABLE, habits
-from coordinator_client.cli.commands import root
+from coordinator_common.habits import TABLE, habits
 
 PROGRAMS = {"coordctl": root, "coordinator": main}
 

@@ -17,6 +17,7 @@ import pytest
 from click.testing import CliRunner, Result
 from structlog.testing import capture_logs
 
+from coordctl.commands import root
 from coordinator.api import cluster as cluster_api
 from coordinator.consensus.interface import Condition, Incident
 from coordinator.features.doctor import addresses, gateway
@@ -34,8 +35,7 @@ from coordinator.state.commands import (
 from coordinator.state.digest import DIGEST_VERSION
 from coordinator.state.model import RaisedAlarm
 from coordinator_client import Client, connect
-from coordinator_client._shared.diagnosis import rules
-from coordinator_client.cli.commands import root
+from coordinator_common.diagnosis import rules
 from tests.support.hosting import Hosted, listed
 from tests.support.waiting import soon, wait_until
 from tests.unit.client.stage import StageThread

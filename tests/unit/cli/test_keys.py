@@ -10,6 +10,9 @@ from contextlib import contextmanager
 
 import pytest
 
+from coordctl import keys
+from coordctl.subtrees import mover
+from coordctl.subtrees.sources import Cluster
 from coordinator_client import (
     Cause,
     DeleteResult,
@@ -22,9 +25,6 @@ from coordinator_client import (
     PutResult,
     RangeResult,
 )
-from coordinator_client.cli import keys
-from coordinator_client.cli.subtrees import mover
-from coordinator_client.cli.subtrees.sources import Cluster
 from tests.unit.cli.conftest import Coordctl
 
 KV = KeyValue(b"/a", b"1", 5, 6, 2)

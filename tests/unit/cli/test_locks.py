@@ -12,10 +12,10 @@ from collections.abc import Iterator
 import pytest
 from click.testing import CliRunner
 
+from coordctl import locks
+from coordctl.commands import root
 from coordinator_client import Client, connect
 from coordinator_client._process import clock
-from coordinator_client.cli import locks
-from coordinator_client.cli.commands import root
 from tests.support.waiting import wait_until
 from tests.unit.cli.test_child import DETACHED, exists, linux_only
 from tests.unit.client.stage import StageThread

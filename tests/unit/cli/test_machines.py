@@ -9,9 +9,9 @@ import pytest
 from click.testing import CliRunner
 from structlog.testing import capture_logs
 
+from coordctl.commands import root
 from coordinator.catalog import listing
 from coordinator_client import connect
-from coordinator_client.cli.commands import root
 from tests.unit.client.stage import StageThread
 
 WAIT_S = 60

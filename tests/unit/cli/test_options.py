@@ -2,11 +2,11 @@ from __future__ import annotations
 
 import pytest
 
+from coordctl.commands import root
+from coordctl.options import exit_code
 from coordinator_client import Tls, errors
 from coordinator_client._model.values import RangeResult
-from coordinator_client._shared.contexts import ENDPOINTS_DEFAULT, ENDPOINTS_VARIABLE
-from coordinator_client.cli.commands import root
-from coordinator_client.cli.options import exit_code
+from coordinator_common.contexts import ENDPOINTS_DEFAULT, ENDPOINTS_VARIABLE
 from tests.unit.cli.conftest import Coordctl
 
 

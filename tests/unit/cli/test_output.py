@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+from coordctl import output
+from coordctl.output import Printer
 from coordinator_client import (
     Cause,
     DeleteResult,
@@ -13,8 +15,6 @@ from coordinator_client import (
     KeyValue,
     TxnResult,
 )
-from coordinator_client.cli import output
-from coordinator_client.cli.output import Printer
 
 KV = KeyValue(b"/a", b"\xff", 1, 2, 3, 1 << 60)
 

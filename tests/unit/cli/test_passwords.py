@@ -7,7 +7,7 @@ import io
 import click
 import pytest
 
-from coordinator_client.cli.passwords import read_password
+from coordctl.passwords import read_password
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])

@@ -12,6 +12,7 @@ import pytest
 from click.testing import CliRunner
 from structlog.testing import capture_logs
 
+from coordctl.commands import root
 from coordinator.access import logins
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
@@ -19,8 +20,7 @@ from coordinator.node.serving.refusals import lacking
 from coordinator.state.accounts import Need
 from coordinator.state.model import Access
 from coordinator_client import Client, PermissionDenied, connect
-from coordinator_client._shared.purposes import LAYOUT, PURPOSES
-from coordinator_client.cli.commands import root
+from coordinator_common.purposes import LAYOUT, PURPOSES
 from tests.unit.client.stage import StageThread
 
 WAIT_S = 20

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from coordctl import quotas
 from coordinator_client import Quota, Unavailable, Usage
-from coordinator_client.cli import quotas
 
 STORED = Quota(b"/a/", "", {"keys": 5, "size_bytes": 9}, {"keys": 1, "size_bytes": 4})
 

@@ -9,6 +9,9 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner
 
+from coordctl import services
+from coordctl.commands import root
+from coordctl.services import checks_of, services_in
 from coordinator_client import (
     Cause,
     CheckResult,
@@ -22,11 +25,8 @@ from coordinator_client import (
     KeyValue,
     TcpCheck,
 )
-from coordinator_client._shared.service_rules import portable_id
-from coordinator_client.cli import services
-from coordinator_client.cli.commands import root
-from coordinator_client.cli.services import checks_of, services_in
 from coordinator_client.errors import NotFound, RequestRefused
+from coordinator_common.service_rules import portable_id
 from tests.support.ports import NOWHERE
 from tests.unit.cli.conftest import Coordctl
 

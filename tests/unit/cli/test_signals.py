@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from coordinator_client.cli.signals import closing_on_interrupt, wait_for_signal
+from coordctl.signals import closing_on_interrupt, wait_for_signal
 from coordinator_client.errors import Closed, NotFound
 
 
@@ -103,7 +103,7 @@ def test_interrupts_are_not_handled_outside_of_the_main_thread() -> None:
 def test_a_second_interrupt_ends_the_program_whatever_it_does() -> None:
     program = (
         "import os, signal, threading\n"
-        "from coordinator_client.cli.signals import closing_on_interrupt\n"
+        "from coordctl.signals import closing_on_interrupt\n"
         "closing = threading.Event()\n"
         "with closing_on_interrupt(closing.set):\n"
         "    os.kill(os.getpid(), signal.SIGINT)\n"

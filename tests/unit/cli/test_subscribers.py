@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from coordinator_client.cli import subscribers
+from coordctl import subscribers
 from coordinator_client.pb import subscribers_pb2 as pb
 
 

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from coordctl.transaction import TransactionError, parse
 from coordinator_client import Delete, Get, Key, Nested, Prefix, Put, Range, Span
-from coordinator_client.cli.transaction import TransactionError, parse
 from tests.unit.cli.conftest import Coordctl
 
 

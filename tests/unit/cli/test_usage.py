@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from coordinator_client.cli import quotas
+from coordctl import quotas
 
 
 def test_what_has_no_author_is_counted_until_a_user_writes_it(live, monkeypatch):

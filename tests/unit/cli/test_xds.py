@@ -7,7 +7,7 @@ import json
 import pytest
 from click.testing import CliRunner
 
-from coordinator_client.cli.commands import root
+from coordctl.commands import root
 from tests.support.certificates import Authority
 
 A, B = "127.0.0.1:1", "127.0.0.2:1"

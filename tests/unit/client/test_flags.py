@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from coordinator_client import Client, InvalidArgument, Put, Unavailable, aio
-from coordinator_client._shared.flags import use
-from coordinator_client._shared.flags.table import FlagTable
+from coordinator_common.flags import use
+from coordinator_common.flags.table import FlagTable
 from tests.unit.client.children import in_child
 from tests.unit.client.stage import Stage
 

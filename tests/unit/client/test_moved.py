@@ -1,11 +1,14 @@
 """The module paths of released versions can still be imported."""
 
 import importlib
+import pkgutil
+import subprocess
 import sys
 
 import pytest
 
 import coordinator_client
+import coordinator_common
 
 RELEASED = """
 aio balancing cached_keys calls channel_messages checks cli cli.accounts cli.arguments cli.audit cli.channels
@@ -33,14 +36,27 @@ def test_each_released_path_gives_the_one_module():
         module = importlib.import_module(f"coordinator_client.{name}")
         assert module is sys.modules[module.__spec__.name], name
         assert module.__name__ == module.__spec__.name, name
-        assert "._" in module.__name__ or module.__name__.endswith(name), name
+        assert module.__name__.endswith(name.rpartition(".")[2]) or name == "model", name
+
+
+def test_the_former_shared_package_is_the_common_one():
+    for found in pkgutil.walk_packages(coordinator_common.__path__, "coordinator_common."):
+        former = found.name.replace("coordinator_common", "coordinator_client._shared")
+        assert importlib.import_module(former) is importlib.import_module(found.name)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("module", ["coordctl", "coordinator_client.cli"])
+def test_coordctl_runs_as_a_module(module):
+    shown = subprocess.check_output([sys.executable, "-m", module, "--version"], text=True)
+    assert coordinator_client.__version__ in shown
 
 
 def test_all_forms_of_import_work():
     import coordinator_client.flags.table
     from coordinator_client import model
-    from coordinator_client._shared.flags import table
     from coordinator_client.tls import Tls
+    from coordinator_common.flags import table
 
     assert Tls is coordinator_client.Tls and model.KeyValue is coordinator_client.KeyValue
     assert coordinator_client.flags.table is table

@@ -14,17 +14,17 @@ import pytest
 
 import coordinator_client
 from coordinator_client import aio
-from coordinator_client._shared import lazy
-from tests.support.layers import CLIENT_METHODS, in_client_core, includes
+from coordinator_common import lazy
+from tests.support.layers import CLIENT_METHODS, in_client, in_client_core, includes
 from tests.support.ports import NOWHERE
 
 OWN = """
 _model.quotas _model.records _model.webhooks _recipes _services.checks _services.grpc_channels _services.stored_views
-_shared.configuration _shared.flags _sync.flags _sync.lock _sync.queues _async.flags _async.lock _async.queues
+_sync.flags _sync.lock _sync.queues _async.flags _async.lock _async.queues
 """
-UNUSED = {"grpc", "httpx", "mmh3", "rich.console", "tempfile", "tomllib", "yaml"} | {
-    f"coordinator_client.{name}" for name in OWN.split()
-}
+UNUSED = {"grpc", "httpx", "mmh3", "rich.console", "tempfile", "tomllib", "yaml"}
+UNUSED |= {"coordinator_common.configuration", "coordinator_common.flags"}
+UNUSED |= {f"coordinator_client.{name}" for name in OWN.split()}
 
 PROGRAM = f"""
 import asyncio as _
@@ -71,7 +71,7 @@ except SystemExit as ended:
         (PROGRAM, {"coordinator_client._sync"}),
         (BLOCKING, {"coordinator_client._async", "asyncio"}),
         (PUT, {"coordinator_client._services", "coordinator_client._sync.registration"}),
-        (COMMAND, {"coordinator_client.cli.services", "asyncio"}),
+        (COMMAND, {"coordctl.services", "asyncio"}),
     ],
     ids=["asyncio", "blocking", "put", "coordctl"],
 )
@@ -86,10 +86,10 @@ def test_unused_parts_are_not_imported(program: str, others: set[str]) -> None:
     unused = UNUSED | others
     if program is COMMAND:
         # It reads the files of contexts and of transactions.
-        unused -= {"tempfile", "coordinator_client._shared.configuration"}
+        unused -= {"tempfile", "coordinator_common.configuration"}
     else:
-        names = (name.replace("._sync", "._async").partition(".") for name in done.stdout.split())
-        own = {name for top, _, name in names if top == "coordinator_client"}
+        names = (in_client(name.replace("._sync", "._async")) for name in done.stdout.split())
+        own = {name for name in names if name is not None}
         assert {name for name in own if not in_client_core(name)} == CLIENT_METHODS
     assert [name for name in done.stdout.split() if includes(unused, name)] == []
 

@@ -18,7 +18,7 @@ from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.front import server
 from coordinator.settings.core import Limits, Timing
 from coordinator.work.scheduler import TURN_S, Kind, current_scheduler
-from coordinator_client._shared.http2.frames import PREFACE, goaway, settings
+from coordinator_common.http2.frames import PREFACE, goaway, settings
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.waiting import until
 from tests.unit.net.grpc.echoing import put, serving

@@ -13,7 +13,7 @@ from coordinator.node.health import load
 from coordinator.node.messages import Progress, decode_message, encode_message
 from coordinator.node.sessions.excuses import UNSURE_S_MAX
 from coordinator.state.commands import SessionOpen
-from coordinator_client._shared.diagnosis.rules import diagnose
+from coordinator_common.diagnosis.rules import diagnose
 from tests.support.bus import Bus
 from tests.support.clocks import now
 from tests.support.waiting import soon, until

@@ -23,8 +23,8 @@ from coordinator.state.commands import (
     Write,
 )
 from coordinator.state.model import RaisedAlarm
-from coordinator_client._shared.flags.definitions import read, write
-from coordinator_client._shared.flags.switch import switch_off
+from coordinator_common.flags.definitions import read, write
+from coordinator_common.flags.switch import switch_off
 from tests.support.bus import Bus
 from tests.support.waiting import soon
 

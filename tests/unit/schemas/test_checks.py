@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from coordinator_client._shared.configuration.schemas.checks import Unfit, check
+from coordinator_common.configuration.schemas.checks import Unfit, check
 
 SCHEMA: dict[str, Any] = {
     "type": "object",

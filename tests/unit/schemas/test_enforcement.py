@@ -30,7 +30,7 @@ from coordinator.state.model import Access, Permission
 from coordinator.state.results import Outcome
 from coordinator.state.schemas import NEXT, Get, schema_key
 from coordinator.work.workers import Workers
-from coordinator_client._shared.configuration.rollouts import NextVersion
+from coordinator_common.configuration.rollouts import NextVersion
 from tests.support.bus import Bus
 
 KEY = b"/config/orders/default.yaml"

@@ -33,7 +33,7 @@ from coordinator.state.commands import (
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Acl
 from coordinator.state.view import with_prefix
-from coordinator_client._shared import quota_keys
+from coordinator_common import quota_keys
 from tests.support.bus import Bus
 from tests.support.waiting import soon
 from tests.unit.shares.conftest import opening, put, refused, run, teams, until_refused

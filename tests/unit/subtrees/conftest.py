@@ -11,6 +11,8 @@ import aiohttp
 import pytest
 from click.testing import CliRunner
 
+from coordctl.commands import root
+from coordctl.subtrees import mover
 from coordinator.access import tokens
 from coordinator.api.services import native_services_for_users
 from coordinator.consensus.member_set import MemberSet
@@ -23,8 +25,6 @@ from coordinator.state.model import SYSTEM, VERSION, Access, Acl, Identity, Perm
 from coordinator.state.results import Failure, ZnodeError
 from coordinator.state.view import prefix_end, with_prefix
 from coordinator.state.znodes.acls import OPEN
-from coordinator_client.cli.commands import root
-from coordinator_client.cli.subtrees import mover
 from tests.support.bus import Bus
 from tests.support.hosting import Hosted, listed
 from tests.support.hosts import grpc_server

@@ -13,14 +13,14 @@ from typing import NamedTuple
 
 from click.testing import CliRunner, Result
 
+from coordctl.commands import root
+from coordctl.permissions import needed_for
 from coordinator.schemas.prover import Prover
 from coordinator.state import commands as c
 from coordinator.state.model import SYSTEM, Access, KeyValue, Permission
 from coordinator.state.view import with_prefix
 from coordinator.state.znodes.acls import OPEN
-from coordinator_client._shared import purposes
-from coordinator_client.cli.commands import root
-from coordinator_client.cli.permissions import needed_for
+from coordinator_common import purposes
 from tests.support.bus import Bus
 from tests.support.hosting import listed
 from tests.unit.access.teams import HASH, Teams, consul_definition, eureka_definition, running

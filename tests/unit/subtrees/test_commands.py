@@ -5,12 +5,12 @@ import json
 
 import pytest
 
+from coordctl.subtrees import backups, mover
+from coordctl.subtrees.sources import READ, WRITE, Cluster
 from coordinator.settings.core import Limits
 from coordinator.state import commands as c
 from coordinator.state.model import VERSION
 from coordinator_client import errors
-from coordinator_client.cli.subtrees import backups, mover
-from coordinator_client.cli.subtrees.sources import READ, WRITE, Cluster
 from tests.unit.subtrees.conftest import ANNS, serving
 
 

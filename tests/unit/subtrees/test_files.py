@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from coordinator_client._shared.configuration.text import InvalidDocument
-from coordinator_client._shared.subtrees.formats import ExportReader, ExportWriter
-from coordinator_client._shared.subtrees.items import Details, Item
-from coordinator_client.cli.subtrees.sources import FileKeys, Selection
+from coordctl.subtrees.sources import FileKeys, Selection
+from coordinator_common.configuration.text import InvalidDocument
+from coordinator_common.subtrees.formats import ExportReader, ExportWriter
+from coordinator_common.subtrees.items import Details, Item
 
 FILES = {path.stem: path.read_text("utf-8") for path in Path(__file__).parent.glob("files/*.json")}
 CONSUL, ETCD = FILES["consul"], FILES["etcd"]

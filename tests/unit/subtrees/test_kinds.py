@@ -16,8 +16,8 @@ from coordinator.state import commands as c
 from coordinator.state.consul.sessions import record_key
 from coordinator.state.model import SYSTEM
 from coordinator.state.znodes.acls import OPEN
-from coordinator_client._shared.subtrees.items import AclEntry, Details, Item, ZnodeDetails
-from coordinator_client._shared.subtrees.kinds import RESERVED, TABLE, Kind, acts_for_author
+from coordinator_common.subtrees.items import AclEntry, Details, Item, ZnodeDetails
+from coordinator_common.subtrees.kinds import RESERVED, TABLE, Kind, acts_for_author
 from tests.unit.subtrees.conftest import ANNS, BOBS
 from tests.unit.subtrees.test_details import lock_for_consul
 
@@ -72,7 +72,7 @@ def test_the_manual_has_the_row_of_each_kind():
 @pytest.mark.ci
 def test_each_reserved_prefix_in_the_source_has_a_kind():
     found = set()
-    for top in ROOT / "coordinator", ROOT / "client/coordinator_client":
+    for top in ROOT / "coordinator", ROOT / "client":
         for path in top.rglob("*.py"):
             text = "" if path.match("subtrees/kinds.py") else path.read_text()
             found.update(re.findall(r'"(/system/[\w/-]*)', text))

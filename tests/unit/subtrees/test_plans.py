@@ -8,6 +8,8 @@ from itertools import cycle
 
 import pytest
 
+from coordctl.subtrees import mover
+from coordctl.subtrees.sources import WRITE, Cluster
 from coordinator.errors import Status
 from coordinator.gateways.subtrees.gateway import SubtreeService
 from coordinator.schemas.prover import Prover
@@ -15,8 +17,6 @@ from coordinator.state import commands as c
 from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator.state.znodes.acls import OPEN
 from coordinator_client import errors
-from coordinator_client.cli.subtrees import mover
-from coordinator_client.cli.subtrees.sources import WRITE, Cluster
 from tests.support.bus import Bus
 from tests.unit.subtrees.conftest import ANNS
 from tests.unit.subtrees.test_commands import before_writes

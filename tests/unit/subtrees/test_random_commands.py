@@ -18,8 +18,8 @@ from pathlib import Path
 
 import pytest
 
+from coordctl.subtrees import mover
 from coordinator.errors import Status
-from coordinator_client.cli.subtrees import mover
 from tests.unit.subtrees.shared_store import (
     AREAS,
     FLAGS,

@@ -5,11 +5,11 @@ import shlex
 
 import pytest
 
+from coordctl.subtrees import mover, undo
 from coordinator.gateways.subtrees import revisions
 from coordinator.state import commands as c
 from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator_client._sync import keys
-from coordinator_client.cli.subtrees import mover, undo
 from tests.unit.subtrees.conftest import ANNS, BOBS
 from tests.unit.subtrees.test_commands import before_writes
 
@@ -195,7 +195,7 @@ async def test_a_team_undoes_its_part_of_a_revision_with_hidden_keys(here):
 
 
 async def test_a_long_undo_shows_each_of_its_steps(here, monkeypatch):
-    monkeypatch.setattr("coordinator_client.cli.subtrees.report.LOG_PERIOD_S", 0)
+    monkeypatch.setattr("coordctl.subtrees.report.LOG_PERIOD_S", 0)
     await write(here, a=b"1")
     lines = (await here.ctl("undo", await write(here, a=None, b=b"2"))).stderr.splitlines()
     assert {"read 2 keys", "planned 2 of 2 keys", "checked 2 of 2 keys", "2 of 2 keys"} <= {*lines}

@@ -12,17 +12,17 @@ import random
 import pytest
 
 from coordinator.node.channels.patterns import Pattern
-from coordinator_client._shared.budget import OverBudget, limited
-from coordinator_client._shared.configuration import values
-from coordinator_client._shared.configuration.documents import read_properties
-from coordinator_client._shared.configuration.merged import Merged
-from coordinator_client._shared.configuration.schemas.checks import Unfit, check
-from coordinator_client._shared.configuration.sources import Request, find_sources
-from coordinator_client._shared.configuration.text import InvalidDocument
-from coordinator_client._shared.configuration.typed import bind
-from coordinator_client._shared.flags import definitions, flagd, targeting
-from coordinator_client._shared.flags.evaluation import read_flag
-from coordinator_client._shared.flags.faults import Fault
+from coordinator_common.budget import OverBudget, limited
+from coordinator_common.configuration import values
+from coordinator_common.configuration.documents import read_properties
+from coordinator_common.configuration.merged import Merged
+from coordinator_common.configuration.schemas.checks import Unfit, check
+from coordinator_common.configuration.sources import Request, find_sources
+from coordinator_common.configuration.text import InvalidDocument
+from coordinator_common.configuration.typed import bind
+from coordinator_common.flags import definitions, flagd, targeting
+from coordinator_common.flags.evaluation import read_flag
+from coordinator_common.flags.faults import Fault
 from tests.support.thoroughness import share
 from tests.unit.work.costs import MIB, measured
 

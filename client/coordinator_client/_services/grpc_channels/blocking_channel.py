@@ -24,9 +24,9 @@ from coordinator_client._services.grpc_channels.method_calls import MethodCalls
 from coordinator_client._services.grpc_channels.outcomes import never_left, verdict
 from coordinator_client._services.grpc_channels.subchannels import Pick, Subchannel, SubchannelTable
 from coordinator_client._services.grpc_channels.view import View
-from coordinator_client._shared import validation
-from coordinator_client._shared.grpc_channel import open_channel
 from coordinator_client._transport import io_sync as io
+from coordinator_common import validation
+from coordinator_common.grpc_channel import open_channel
 
 __all__ = ["BalancedChannel", "grpc_channel"]
 

@@ -16,8 +16,8 @@ from coordinator_client._process import forks
 from coordinator_client._services.balancing import Balancer, Call, Ejection, Policy
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
-from coordinator_client._shared.service_rules import PROTOCOL
 from coordinator_client.errors import NoInstance
+from coordinator_common.service_rules import PROTOCOL
 
 __all__ = ["Pick", "Subchannel", "SubchannelTable", "target_of"]
 

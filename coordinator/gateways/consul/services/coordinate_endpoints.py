@@ -27,7 +27,7 @@ from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import Put, Range, Selector, Write
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
-from coordinator_client._shared.service_rules import id_fault
+from coordinator_common.service_rules import id_fault
 
 
 class CoordinateEndpoints:

@@ -15,8 +15,8 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.records import OwnCheck, full_id
 from coordinator.gateways.consul.services.requests import CatalogCheck, Check
 from coordinator.settings.core import Limits
-from coordinator_client._shared.check_definitions import COUNT_MAX, DAY_MS, TIMEOUT_MS_MAX
-from coordinator_client._shared.service_rules import NOTE_SIZE_MAX, RESULTS
+from coordinator_common.check_definitions import COUNT_MAX, DAY_MS, TIMEOUT_MS_MAX
+from coordinator_common.service_rules import NOTE_SIZE_MAX, RESULTS
 
 TIMEOUT_MS_DEFAULT = 10_000
 DEREGISTER_MS_MIN = 60_000

@@ -46,7 +46,7 @@ from coordinator.node.serving.requests import check_request_size, size_of_put
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn, unchanged
 from coordinator.state.model import SYSTEM, Cause
 from coordinator.state.view import with_prefix
-from coordinator_client._shared.service_rules import (
+from coordinator_common.service_rules import (
     NOTE_SIZE_MAX,
     OPERATORS_STATUSES,
     PORTS_MAX,

@@ -15,7 +15,7 @@ from msgspec import inspect
 
 from coordinator.gateways.consul.calls import BOOLEANS
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator_client._shared.budget import CHARACTERS_PER_STEP, Budget, OverBudget
+from coordinator_common.budget import CHARACTERS_PER_STEP, Budget, OverBudget
 
 SIZE_MAX = 8_192
 DEPTH_MAX = 32

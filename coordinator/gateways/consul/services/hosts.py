@@ -38,7 +38,7 @@ from coordinator.gateways.interface import User
 from coordinator.state.accounts import Need
 from coordinator.state.model import SYSTEM, Access
 from coordinator.work.steps import Pace
-from coordinator_client._shared.service_rules import CHECKS_MAX, id_fault, service_fault
+from coordinator_common.service_rules import CHECKS_MAX, id_fault, service_fault
 
 LOST_S_MAX = 72 * 3600.0
 """A host is removed after its agent was silent for this long, as by Consul's `reconnect_timeout`."""

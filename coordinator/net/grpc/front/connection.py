@@ -37,8 +37,8 @@ from coordinator.net.rpc import LargeReply, Message, stopping
 from coordinator.settings.core import MIB
 from coordinator.work.scheduler import Kind, overloaded
 from coordinator.work.steps import SMALL_BYTES_MAX
-from coordinator_client._shared.http2.errors import ErrorCode
-from coordinator_client._shared.http2.events import (
+from coordinator_common.http2.errors import ErrorCode
+from coordinator_common.http2.events import (
     ConnectionEnded,
     Content,
     Headers,
@@ -46,14 +46,14 @@ from coordinator_client._shared.http2.events import (
     Reset,
     Trailers,
 )
-from coordinator_client._shared.http2.frames import DATA, PING
-from coordinator_client._shared.http2.messages import (
+from coordinator_common.http2.frames import DATA, PING
+from coordinator_common.http2.messages import (
     PREFIX_BYTES,
     InvalidMessages,
     MessageReader,
     message_prefix,
 )
-from coordinator_client._shared.http2.server import ServerConnection
+from coordinator_common.http2.server import ServerConnection
 
 UNSENT_BYTES_MAX = 64 * 1024
 """While more bytes of a stream wait for its window, its method has to wait."""

@@ -15,10 +15,10 @@ from coordinator.errors import Status
 from coordinator.net.dead_peers import SHARED_SOCKET
 from coordinator.net.grpc.front.responses import Refusal, http_refusal
 from coordinator.net.grpc.front.server_state import Http1Factory, ServerState
-from coordinator_client._shared.http2.errors import ErrorCode
-from coordinator_client._shared.http2.events import Content, Field, Headers, Reset, Trailers
-from coordinator_client._shared.http2.header_compression import encode_block
-from coordinator_client._shared.http2.server import ServerConnection
+from coordinator_common.http2.errors import ErrorCode
+from coordinator_common.http2.events import Content, Field, Headers, Reset, Trailers
+from coordinator_common.http2.header_compression import encode_block
+from coordinator_common.http2.server import ServerConnection
 
 LAST_CHUNK = b"0\r\n\r\n"
 SIZE_BYTES_MAX = 1 << 62

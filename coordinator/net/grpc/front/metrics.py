@@ -9,7 +9,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from coordinator.errors import Status
-from coordinator_client._shared.http2.limits import Counters
+from coordinator_common.http2.limits import Counters
 
 STATUSES = 17
 """How many gRPC status codes there are, including OK."""

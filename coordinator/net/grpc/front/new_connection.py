@@ -10,8 +10,8 @@ from coordinator.limit_log import address_of
 from coordinator.net.encryption import ALPN_HTTP1
 from coordinator.net.grpc.front.connection import FrontConnection
 from coordinator.net.grpc.front.server_state import ServerState
-from coordinator_client._shared.http2.errors import ErrorCode
-from coordinator_client._shared.http2.frames import PREFACE, goaway, settings
+from coordinator_common.http2.errors import ErrorCode
+from coordinator_common.http2.frames import PREFACE, goaway, settings
 
 QUIET_S = 0.1
 """A server that stops closes connections that are older than this and have sent nothing."""

@@ -11,7 +11,7 @@ from functools import lru_cache
 
 from coordinator.errors import RequestError, Status
 from coordinator.net.grpc.common import STATUS_METADATA, status_details
-from coordinator_client._shared.http2.header_compression import encode_block
+from coordinator_common.http2.header_compression import encode_block
 
 Fields = tuple[tuple[bytes, bytes], ...]
 

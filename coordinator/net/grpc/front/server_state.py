@@ -25,7 +25,7 @@ from coordinator.net.grpc.front.users import Users
 from coordinator.net.rpc import Service, stopping
 from coordinator.settings.core import MIB, Limits, Timing
 from coordinator.work.scheduler import current_scheduler
-from coordinator_client._shared.http2.limits import Http2Limits, Rate
+from coordinator_common.http2.limits import Http2Limits, Rate
 
 Http1Factory = Callable[[], asyncio.Protocol]
 """Creates a protocol that serves one HTTP/1 connection."""

@@ -2,10 +2,10 @@
 
 import pytest
 
+from coordctl.options import Options
 from coordinator_client import InvalidArgument, Tls, Unavailable, aio
 from coordinator_client._model.calls import parse_urls
-from coordinator_client._shared.contexts import find_target
-from coordinator_client.cli.options import Options
+from coordinator_common.contexts import find_target
 
 
 @pytest.mark.parametrize(

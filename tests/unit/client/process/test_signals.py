@@ -14,9 +14,9 @@ import pytest
 import coordinator_client
 from coordinator_client import CoordinatorError, errors
 from coordinator_client._process import handover, signals
-from coordinator_client._shared.logs import log
 from coordinator_client._transport.choice import GRPCIO, HTTP2
 from coordinator_client._transport.mailbox_sync import Flag
+from coordinator_common.logs import log
 from tests.support.waiting import wait_until
 from tests.unit.client.process.points import (
     OPERATIONS,

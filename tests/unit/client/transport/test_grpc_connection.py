@@ -7,17 +7,6 @@ from collections.abc import Callable
 import pytest
 
 from coordinator.net.grpc.common import KEEP_ALIVE_S, KEEP_ALIVE_TIMEOUT_S
-from coordinator_client._shared.http2 import (
-    Content,
-    Counters,
-    ErrorCode,
-    Event,
-    Headers,
-    Http2Limits,
-    encode_block,
-)
-from coordinator_client._shared.http2.messages import message_prefix
-from coordinator_client._shared.http2.server import ServerConnection
 from coordinator_client._transport.failures import Code, Failure
 from coordinator_client._transport.grpc_connection import (
     ANSWER_S,
@@ -30,6 +19,17 @@ from coordinator_client._transport.grpc_connection import (
 from coordinator_client._transport.interface import LastingReceiver
 from coordinator_client._transport.outcomes import NO_STATUS, REFUSED
 from coordinator_client._transport.request_heads import RequestHeads
+from coordinator_common.http2 import (
+    Content,
+    Counters,
+    ErrorCode,
+    Event,
+    Headers,
+    Http2Limits,
+    encode_block,
+)
+from coordinator_common.http2.messages import message_prefix
+from coordinator_common.http2.server import ServerConnection
 
 ASK = RequestHeads("n1", False).find("/s/M", None)
 HEAD = encode_block([(b":status", b"200"), (b"content-type", b"application/grpc")])

@@ -16,16 +16,6 @@ import pytest
 
 import coordinator_client
 from coordinator_client import Tls
-from coordinator_client._shared.http2 import (
-    Content,
-    ErrorCode,
-    Event,
-    Headers,
-    Http2Limits,
-    Reset,
-)
-from coordinator_client._shared.http2.server import ServerConnection
-from coordinator_client._shared.tls import secured
 from coordinator_client._transport import (
     destination,
     grpc_connection,
@@ -34,6 +24,16 @@ from coordinator_client._transport import (
 )
 from coordinator_client._transport.failures import CallFailed, Code, Failure
 from coordinator_client._transport.http2_async import Http2Transport
+from coordinator_common.http2 import (
+    Content,
+    ErrorCode,
+    Event,
+    Headers,
+    Http2Limits,
+    Reset,
+)
+from coordinator_common.http2.server import ServerConnection
+from coordinator_common.tls import secured
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.waiting import wait_until
 from tests.unit.client.children import Child

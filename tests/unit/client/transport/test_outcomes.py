@@ -6,7 +6,6 @@ import pytest
 
 from coordinator.errors import RequestError, Status
 from coordinator.net.grpc.common import status_details
-from coordinator_client._shared.http2 import Block, ErrorCode
 from coordinator_client._transport.failures import CallFailed, Code
 from coordinator_client._transport.outcomes import (
     REFUSED,
@@ -15,6 +14,7 @@ from coordinator_client._transport.outcomes import (
     outcome_of,
     refusal,
 )
+from coordinator_common.http2 import Block, ErrorCode
 
 
 def trailers(*fields: tuple[str, str]) -> Block:

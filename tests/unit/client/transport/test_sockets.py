@@ -6,7 +6,6 @@ import time
 
 import pytest
 
-from coordinator_client._shared.tls import explain, is_distrust, is_unclear
 from coordinator_client._transport import sockets
 from coordinator_client._transport.sockets import (
     NotConnected,
@@ -15,6 +14,7 @@ from coordinator_client._transport.sockets import (
     peer_of,
     reason_of,
 )
+from coordinator_common.tls import explain, is_distrust, is_unclear
 
 
 def listening(host: str = "127.0.0.1") -> socket.socket:

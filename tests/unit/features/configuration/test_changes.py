@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from coordinator.state.commands import Command, Compact, TrimArchive
-from coordinator_client._shared.configuration.keys import faults_of
+from coordinator_common.configuration.keys import faults_of
 from tests.unit.gateways.rest.conftest import Rest
 from tests.unit.state.workload import bundle
 

@@ -9,10 +9,10 @@ import pytest
 
 from coordinator.state.commands import Put, Write
 from coordinator.state.schemas import proof_of, schema_key
-from coordinator_client._shared.configuration.keys import programs_of
-from coordinator_client._shared.configuration.reports import report_of
-from coordinator_client._shared.configuration.rollouts import Program
-from coordinator_client._shared.configuration.sources import Request
+from coordinator_common.configuration.keys import programs_of
+from coordinator_common.configuration.reports import report_of
+from coordinator_common.configuration.rollouts import Program
+from coordinator_common.configuration.sources import Request
 from tests.unit.gateways.rest.conftest import Rest
 
 

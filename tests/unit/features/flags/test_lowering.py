@@ -6,8 +6,8 @@ import pytest
 
 from coordinator.node.writes.kill_switches import _ways_on
 from coordinator.settings.core import Limits
-from coordinator_client._shared.flags.definitions import Rollout, Step
-from coordinator_client._shared.flags.rollouts import overruled
+from coordinator_common.flags.definitions import Rollout, Step
+from coordinator_common.flags.rollouts import overruled
 from tests.support.waiting import until
 from tests.unit.features.flags.conftest import open_stage
 from tests.unit.features.flags.test_rollouts import rollout

@@ -10,7 +10,7 @@ from msgspec import UNSET
 
 from coordinator.features.flags.checking import review_flag
 from coordinator.features.flags.shares import groups_of
-from coordinator_client._shared.flags.evaluation import read_flag
+from coordinator_common.flags.evaluation import read_flag
 from tests.unit.features.flags.conftest import Stage
 
 FLAG = {"variants": {"a": 1, "b": 2, "c": 3}, "defaultVariant": "a"}

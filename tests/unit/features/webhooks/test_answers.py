@@ -19,7 +19,7 @@ from coordinator.features.webhooks.definitions import (
 from coordinator.features.webhooks.sender import retry_after_s, sign
 from coordinator.state.commands import GrantPermission, Put, Write
 from coordinator.state.model import Access, Permission
-from coordinator_client._shared.webhook_keys import Definition, definition_key
+from coordinator_common.webhook_keys import Definition, definition_key
 from tests.support.waiting import idle, soon, until
 from tests.unit.features.webhooks.conftest import open_stage
 

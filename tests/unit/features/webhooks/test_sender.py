@@ -17,7 +17,7 @@ from coordinator.features.webhooks.sender import NotDelivered, Sender, sign
 from coordinator.net.outbound import resolver as resolver_module
 from coordinator.net.outbound.networks import WebhookNetworks
 from coordinator.net.outbound.resolver import Address, Resolver
-from coordinator_client._shared.webhook_keys import parse_url
+from coordinator_common.webhook_keys import parse_url
 from tests.support.certificates import Authority
 from tests.support.loopback import need_addresses
 from tests.support.ports import NOWHERE

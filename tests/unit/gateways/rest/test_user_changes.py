@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from coordctl.permissions import needed_for
 from coordinator.gateways.rest import user_changes
-from coordinator_client._shared.purposes import PURPOSES
-from coordinator_client.cli.permissions import needed_for
+from coordinator_common.purposes import PURPOSES
 from tests.unit.gateways.rest.test_users import Users, team
 
 __all__ = ["team"]

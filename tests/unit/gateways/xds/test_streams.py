@@ -20,7 +20,7 @@ from coordinator.settings.core import Limits, Settings
 from coordinator.state import commands
 from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator.state.view import prefix_end
-from coordinator_client._shared.xds import ID_WITH_ADDRESS_LIST, ID_WITH_FALLBACK
+from coordinator_common.xds import ID_WITH_ADDRESS_LIST, ID_WITH_FALLBACK
 from tests.clients.xds.wire import XdsStream, fields, localities
 from tests.support.bus import Bus
 from tests.support.hosting import Hosted, listed

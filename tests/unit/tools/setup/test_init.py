@@ -16,7 +16,7 @@ from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import load
 from coordinator.tools.certs.authority import describe
 from coordinator.tools.setup.systemd import read_archive, read_folder
-from coordinator_client._shared.contexts import find_context
+from coordinator_common.contexts import find_context
 
 
 def init(folder, *arguments, code=0):

@@ -3,8 +3,8 @@
 import pytest
 
 from coordinator.tools.setup.members import takes_part
-from coordinator_client._shared.diagnosis.troubles import TROUBLES
 from coordinator_client.pb.cluster_pb2 import StatusResponse
+from coordinator_common.diagnosis.troubles import TROUBLES
 
 
 @pytest.mark.parametrize("trouble", ["", *TROUBLES])

@@ -15,8 +15,8 @@ from coordinator.tools.certs.authority import describe
 from coordinator.tools.certs.folder import CertificateFolder
 from coordinator.tools.endpoints import Endpoints
 from coordinator.tools.setup.systemd import read_folder
-from coordinator_client._shared.contexts import ContextFile, find_context
 from coordinator_client.pb.cluster_pb2 import Member, MemberListResponse, StatusResponse
+from coordinator_common.contexts import ContextFile, find_context
 
 
 class Refused(grpc.RpcError):

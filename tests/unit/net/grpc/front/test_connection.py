@@ -19,8 +19,8 @@ from coordinator.net.grpc.front import connection, server
 from coordinator.net.grpc.front.connection import peer_of
 from coordinator.net.rpc import CLIENT
 from coordinator.settings.core import Limits, Timing
-from coordinator_client._shared.http2.server import ServerConnection
 from coordinator_client.pb import kv_pb2 as pb
+from coordinator_common.http2.server import ServerConnection
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.waiting import idle, until
 from tests.unit.net.grpc.echoing import SHARED, Echoing, put, serving

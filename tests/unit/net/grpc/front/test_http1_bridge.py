@@ -16,7 +16,7 @@ from coordinator.net.grpc.front.http1_bridge import ResponseReader, chunk, reque
 from coordinator.net.grpc.front.server import FrontServer
 from coordinator.net.http.listener import HttpListener
 from coordinator.settings.core import Limits
-from coordinator_client._shared.http2.events import Field
+from coordinator_common.http2.events import Field
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.waiting import until
 from tests.unit.net.grpc.echoing import put, serving

@@ -17,7 +17,7 @@ from coordinator.net.grpc.front import diversions, server
 from coordinator.net.grpc.front.new_connection import ClientProtocol, NewConnection, detect_protocol
 from coordinator.net.http.listener import HttpListener
 from coordinator.settings.core import Limits, Timing
-from coordinator_client._shared.http2.frames import PREFACE
+from coordinator_common.http2.frames import PREFACE
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.waiting import idle, until
 from tests.unit.net.grpc.echoing import Echoing, put, serving

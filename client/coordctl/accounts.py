@@ -1,0 +1,374 @@
+"""Commands on users, roles and authentication: login, logout, user, role, auth."""
+
+from __future__ import annotations
+
+import os
+from datetime import UTC, datetime, timedelta
+from typing import Any, BinaryIO
+
+import click
+
+from coordctl import arguments, output
+from coordctl.options import options, shared_options, warn
+from coordctl.passwords import password_file, read_password
+from coordctl.permissions import (
+    beyond,
+    chosen,
+    keys_options,
+    layout_of,
+    permission_json,
+    spell,
+    spell_plain,
+)
+from coordctl.service_names import service_names
+from coordinator_client import Access, errors
+from coordinator_client._model.calls import parse_endpoints
+from coordinator_client._transport.credentials import USER_VARIABLE, StoredTokens
+from coordinator_common.service_rules import portable_service
+
+ACCESS = click.Choice([access.value for access in Access])
+
+
+def report(line: str, **document: Any) -> None:
+    """Prints what a command did."""
+    options().printer.result(document, line)
+
+
+def show_names(field: str, names: tuple[str, ...]) -> None:
+    printer = options().printer
+    if printer.as_json:
+        printer.json({field: list(names)})
+        return
+    for name in names:
+        printer.line(name)
+
+
+# --- log-in ---------------------------------------------------------------------------------------
+
+
+@click.command(short_help="Logs in, so that later commands need no password.")
+@click.argument("name", type=arguments.text, required=False)
+@password_file
+@shared_options
+def login(name: str | None, password_file: BinaryIO | None) -> None:
+    """Logs in, so that later commands and programs need no password.
+
+    The token is stored in a file that only you can read, for the nodes in --endpoints. It is valid until it expires, or
+    until the password is changed.
+    """
+    given, password = options().credentials
+    name = name or given or os.environ.get(USER_VARIABLE)
+    if not name:
+        raise click.UsageError("the name of the user is missing")
+    if password is None or name != given:
+        password = read_password(password_file, f"Password of {name}")
+    with options().connect(name, password) as client:
+        issued = client.issue_token(name, password)
+    path = StoredTokens().store(
+        parse_endpoints(options().endpoints), name, issued.token, round(issued.ttl_s * 1000)
+    )
+    expires = output.time(datetime.now(UTC) + timedelta(seconds=issued.ttl_s))
+    report(f"logged in as {name} until {expires}", user=name, expires=expires, path=str(path))
+
+
+@click.command(short_help="Deletes the token that `login` stored.")
+@shared_options
+def logout() -> None:
+    """Deletes the token that `login` stored for the nodes in --endpoints."""
+    found = StoredTokens().forget(parse_endpoints(options().endpoints))
+    report("logged out" if found else "you were not logged in", logged_out=found)
+
+
+# --- authentication -------------------------------------------------------------------------------
+
+
+@click.group()
+def auth() -> None:
+    """Turns authentication on and off, and explains permissions."""
+
+
+@auth.command("enable")
+@shared_options
+def enable_auth() -> None:
+    """Turns authentication on. Needs a user `root` with the role `root`."""
+    with options().connect() as client:
+        client.enable_auth()
+    report("authentication is on", enabled=True)
+
+
+@auth.command("disable")
+@shared_options
+def disable_auth() -> None:
+    """Turns authentication off: every client may do everything."""
+    with options().connect() as client:
+        client.disable_auth()
+    report("authentication is off", enabled=False)
+
+
+@auth.command("status")
+@shared_options
+def auth_status() -> None:
+    """Shows whether authentication is on, and who you are."""
+    with options().connect() as client:
+        status = client.auth_status()
+    who = f"you are {status.user}" if status.user else "you are not logged in"
+    roles = f", with the roles {', '.join(status.roles)}" if status.roles else ""
+    report(
+        f"authentication is {'on' if status.enabled else 'off'}; {who}{roles}",
+        enabled=status.enabled,
+        user=status.user or None,
+        roles=list(status.roles),
+        revision=status.revision,
+    )
+
+
+@auth.command("explain", short_help="Shows whether a user may access keys, and why.")
+@click.argument("name", type=arguments.text)
+@click.argument("access", type=ACCESS, required=False)
+@click.argument("key", type=arguments.key, required=False)
+@keys_options
+@shared_options
+def explain(name: str, access: str | None, key: bytes | None, **keys: Any) -> None:
+    """Shows whether a user may access keys, and why: explain ann read /shop/ --prefix, or ann --register payments."""
+    asked = chosen(access, key, **keys)
+    with options().connect() as client:
+        for permission in asked.permissions(asked.layout(client)):
+            found = client.explain_access(
+                name,
+                permission.access,
+                permission.key,
+                range_end=permission.range_end or None,
+            )
+            if not found:
+                break
+    report(
+        f"{'allowed' if found else 'denied'}: {found.reason}",
+        allowed=found.allowed,
+        reason=found.reason,
+    )
+
+
+# --- users ----------------------------------------------------------------------------------------
+
+
+@click.group()
+def user() -> None:
+    """Adds, changes and lists users."""
+
+
+@user.command("add")
+@click.argument("name", type=arguments.text)
+@click.option("--no-password", is_flag=True, help="The user needs a client certificate.")
+@password_file
+@shared_options
+def add_user(name: str, no_password: bool, password_file: BinaryIO | None) -> None:
+    """Adds a user."""
+    if no_password and password_file is not None:
+        raise click.UsageError("give either --no-password or --password-file, not both")
+    password = (
+        None if no_password else read_password(password_file, f"New password of {name}", new=True)
+    )
+    with options().connect() as client:
+        client.add_user(name, password)
+    report(f"added user {name}", user=name)
+
+
+@user.command("delete")
+@click.argument("name", type=arguments.text)
+@shared_options
+def delete_user(name: str) -> None:
+    """Deletes a user."""
+    with options().connect() as client:
+        client.delete_user(name)
+    report(f"deleted user {name}", user=name)
+
+
+@user.command("passwd")
+@click.argument("name", type=arguments.text)
+@password_file
+@shared_options
+def change_password(name: str, password_file: BinaryIO | None) -> None:
+    """Changes the password of a user, who then has to log in again."""
+    password = read_password(password_file, f"New password of {name}", new=True)
+    with options().connect() as client:
+        # The cluster would accept the change and store no password, as etcd does.
+        if not client.get_user(name).has_password:
+            raise click.UsageError(
+                "this user was added without a password, and can't get one: "
+                "use `coordctl token create`, or add another user"
+            )
+        client.change_password(name, password)
+    report(f"changed the password of {name}", user=name)
+
+
+@user.command("list")
+@shared_options
+def list_users() -> None:
+    """Lists the names of all users."""
+    with options().connect() as client:
+        found = client.users()
+    show_names("users", found)
+
+
+@user.command("get")
+@click.argument("name", type=arguments.text)
+@shared_options
+def get_user(name: str) -> None:
+    """Shows the roles of a user."""
+    with options().connect() as client:
+        found = client.get_user(name)
+    roles = ", ".join(found.roles) or "none"
+    kind = "" if found.has_password else "  (no password, only a certificate)"
+    report(
+        f"{name}  roles: {roles}{kind}",
+        user=name,
+        roles=list(found.roles),
+        has_password=found.has_password,
+    )
+
+
+@user.command("grant")
+@click.argument("name", type=arguments.text)
+@click.argument("role", type=arguments.text)
+@shared_options
+def grant_role(name: str, role: str) -> None:
+    """Gives a role to a user."""
+    with options().connect() as client:
+        client.grant_role(name, role)
+    report(f"{name} has the role {role}", user=name, role=role)
+
+
+@user.command("revoke")
+@click.argument("name", type=arguments.text)
+@click.argument("role", type=arguments.text)
+@shared_options
+def revoke_role(name: str, role: str) -> None:
+    """Takes a role from a user."""
+    with options().connect() as client:
+        client.revoke_role(name, role)
+    report(f"{name} no longer has the role {role}", user=name, role=role)
+
+
+# --- roles ----------------------------------------------------------------------------------------
+
+
+@click.group()
+def role() -> None:
+    """Adds, changes and lists roles, and what they may do."""
+
+
+@role.command("add")
+@click.argument("name", type=arguments.text)
+@shared_options
+def add_role(name: str) -> None:
+    """Adds a role without permissions."""
+    with options().connect() as client:
+        client.add_role(name)
+    report(f"added role {name}", role=name)
+
+
+@role.command("delete")
+@click.argument("name", type=arguments.text)
+@shared_options
+def delete_role(name: str) -> None:
+    """Deletes a role, and takes it from all users."""
+    with options().connect() as client:
+        client.delete_role(name)
+    report(f"deleted role {name}", role=name)
+
+
+@role.command("list")
+@shared_options
+def list_roles() -> None:
+    """Lists the names of all roles."""
+    with options().connect() as client:
+        found = client.roles()
+    show_names("roles", found)
+
+
+@role.command("get", short_help="Shows what a role may do.")
+@click.argument("name", type=arguments.text)
+@shared_options
+def get_role(name: str) -> None:
+    """Shows what a role may do, each line as `role grant` and `role revoke` accept it."""
+    with options().connect() as client:
+        found, layout = client.get_role(name), layout_of(client)
+        names = service_names(client)
+    printer = options().printer
+    grants = list(spell(found.permissions, layout, None if printer.as_json else names))
+    if printer.as_json:
+        permissions = list(map(permission_json, found.permissions))
+        printer.json({"role": name, "permissions": permissions, "grants": grants})
+        return
+    for line in grants:
+        printer.line(line)
+
+
+def typed_services(keys: dict[str, Any]) -> dict[str, str]:
+    """Returns the services in the options of `role grant` or `role revoke` as they were typed, by portable name."""
+    return {portable_service(name): name for name in (*keys["register"], *keys["discover"])}
+
+
+@role.command("grant", short_help="Lets a role access keys.")
+@click.argument("name", type=arguments.text)
+@click.argument("access", type=ACCESS, required=False)
+@click.argument("key", type=arguments.key, required=False)
+@keys_options
+@shared_options
+def grant(name: str, access: str | None, key: bytes | None, **keys: Any) -> None:
+    """Lets a role access keys: grant ROLE --app shop, or grant ROLE read-write /shop/ --prefix.
+
+    An option that names a purpose only adds rights. ACCESS and KEY replace the role's permission for exactly these
+    keys, and a warning says what that takes away.
+    """
+    granted = chosen(access, key, **keys)
+    with options().connect() as client:
+        layout = granted.layout(client)
+        held = client.get_role(name).permissions
+        for permission in (changes := granted.to_grant(held, layout)):
+            client.grant_permission(
+                name,
+                permission.access,
+                permission.key,
+                range_end=permission.range_end or None,
+            )
+    named = granted.permissions(layout)
+    text = ", ".join(spell(named, layout, typed_services(keys)))
+    lost = warn_of_loss(name, spell_plain(beyond(held, changes)))
+    report(f"{name} has {text}", role=name, granted=list(spell(named, layout)), **lost)
+
+
+def warn_of_loss(name: str, lost: list[str]) -> dict[str, list[str]]:
+    """Warns of access that a role has lost although the command did not name it; returns it as a field for JSON."""
+    for each in lost:
+        warn(f"this took away {each} from the role {name}, which had it in the same permission")
+    return {"taken_away": lost} if lost else {}
+
+
+@role.command("revoke")
+@click.argument("name", type=arguments.text)
+@click.argument("access", required=False)
+@click.argument("key", required=False)
+@keys_options
+@shared_options
+def revoke(name: str, access: str | None, key: str | None, **keys: Any) -> None:
+    """Takes a permission from a role. The arguments are those with which it was granted; ACCESS may be left out."""
+    if key is None:
+        access, key = None if access is None else Access.READ_WRITE.value, access
+    elif access not in ACCESS.choices:
+        raise click.UsageError(f"ACCESS must be one of {', '.join(ACCESS.choices)}")
+    revoked = chosen(access, None if key is None else arguments.key(key), **keys)
+    with options().connect() as client:
+        layout = revoked.layout(client)
+        named, held = revoked.permissions(layout), client.get_role(name).permissions
+        taken = revoked.to_revoke(held, layout) if revoked.named else named
+        if not taken:
+            raise errors.NotFound(
+                f"{name} has none of these permissions, or only as parts of wider ones, which stay: revoke them as "
+                "`coordctl role get` shows them"
+            )
+        for permission in taken:
+            client.revoke_permission(name, permission.key, range_end=permission.range_end or None)
+    text = ", ".join(spell(named, layout, typed_services(keys)))
+    lost = warn_of_loss(name, spell_plain(beyond(held, taken)))
+    report(f"{name} no longer has {text}", role=name, revoked=list(spell(named, layout)), **lost)

@@ -1,0 +1,81 @@
+"""Types of arguments: bytes, keys, text, whole numbers, percentages, NAME=VALUE pairs."""
+
+from __future__ import annotations
+
+import os
+from typing import Any
+
+import click
+
+from coordinator_common.printing import read_key, visible
+
+INT64_MAX = (1 << 63) - 1
+
+
+def raw(value: str | bytes) -> bytes:
+    """Returns the bytes of an argument, whether or not they are UTF-8."""
+    return os.fsencode(value)
+
+
+def key(value: str | bytes) -> bytes:
+    r"""Returns the bytes of a key, which may be quoted as `coordctl` prints it: `$'/a\xff'`."""
+    return read_key(os.fsencode(value))
+
+
+def text(value: str) -> str:
+    """Returns an argument that must be UTF-8."""
+    if not is_utf8(value):
+        raise click.BadParameter(f"{visible(value)} is not UTF-8")
+    return value
+
+
+def number(value: str | int) -> int:
+    """Returns a revision, an id or a limit: a whole number from 0 to 2^63 - 1."""
+    try:
+        found = int(value)
+    except ValueError:
+        found = -1
+    if not 0 <= found <= INT64_MAX:
+        raise click.BadParameter(
+            f"{visible(str(value))} is not a whole number from 0 to {INT64_MAX}"
+        )
+    return found
+
+
+def percent(value: str | float) -> float:
+    """Returns a number from 0 to 100, which may end with a percent sign."""
+    try:
+        found = float(str(value).strip().removesuffix("%"))
+    except ValueError:
+        found = -1
+    if not 0 <= found <= 100:
+        raise click.BadParameter(
+            f"{visible(str(value))} is not a percentage from 0 to 100, such as 12.5 or 50%"
+        )
+    return found
+
+
+def session_id(value: str | int) -> int:
+    """Returns the id of a session, which is negative for some leases of etcd clients."""
+    text = str(value)
+    return -number(text[1:]) if text.startswith("-") else number(text)
+
+
+def is_utf8(text: str) -> bool:
+    """Returns whether text can be encoded. Arguments that are not UTF-8 contain surrogates, which can't."""
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        return False
+    return True
+
+
+def pairs(context: click.Context, parameter: click.Parameter, given: tuple[str, ...]) -> Any:
+    """Returns `NAME=VALUE` options as a dictionary."""
+    found = {}
+    for pair in given:
+        name, equals, value = pair.partition("=")
+        if not equals or not name:
+            raise click.BadParameter(f"{pair!r} is not of the form NAME=VALUE")
+        found[name] = value
+    return found

@@ -1,0 +1,191 @@
+"""The command `cert`."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Collection, Sequence
+from pathlib import Path
+
+import click
+
+from coordctl import arguments
+from coordctl.accounts import report
+from coordctl.options import EXIT_FAILED, options, print_error, shared_options
+from coordctl.survey import examined_members
+from coordinator_client import Client, KeyValue, errors
+from coordinator_common import revoked, validation
+from coordinator_common.diagnosis.authorities import TRUSTING, files_of, reports_trust
+from coordinator_common.diagnosis.facts import ExaminedMember, Vitals
+from coordinator_common.revoked import Identity, is_among
+
+FILE_SIZE_BYTES_MAX = 1024 * 1024
+NAME_LENGTH_MAX = 64
+PAUSE_S = 0.1
+
+
+@click.group()
+def cert() -> None:
+    """Revokes certificates on all nodes. `coordinator certs` creates them."""
+
+
+@cert.command("revoke", short_help="Revokes certificates for good, and ends their connections.")
+@click.argument("files", metavar="[FILE]...", nargs=-1, type=click.Path(path_type=Path))
+@click.option(
+    "--serial",
+    "serials",
+    type=arguments.text,
+    multiple=True,
+    metavar="HEX",
+    help="Serial number of a certificate whose file is lost, as openssl prints it; counts for all authorities.",
+)
+@click.option(
+    "--force", is_flag=True, help="Revoke it although a member uses it, and so cut that off."
+)
+@shared_options
+def revoke(files: tuple[Path, ...], serials: tuple[str, ...], force: bool) -> None:
+    """Revokes the certificates in FILE for good, on all nodes, and ends their connections.
+
+    Exits with 1 unless every member confirms that. If the key of a certificate is beside it, a copy goes to the folder
+    `revoked` there, and `coordinator certs` won't renew it.
+    """
+    found = {file: _read(file) for file in files}
+    names = {each.id: each.name[:NAME_LENGTH_MAX] for each, _ in found.values()}
+    try:
+        names |= {f"{revoked.serial_number(text):X}": "" for text in serials}
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--serial") from None
+    if not names:
+        raise click.UsageError("name a FILE, or a serial number with --serial")
+    _check_not_own(names)
+    with options().connect() as client:
+        cut_off = _check_members(examined_members(client), names, force)
+        _check_room(client, names)
+        revision = 0
+        for id, name in names.items():
+            note = json.dumps({"name": name}, ensure_ascii=False)
+            revision = client.put(_key(id), note).revision
+        for file, (each, content) in found.items():
+            if file.with_suffix(".key").exists():
+                each.copy_beside(file).parent.mkdir(exist_ok=True)
+                each.copy_beside(file).write_bytes(content)
+        unconfirmed = _await_members(client, revision, cut_off)
+    listed = ", ".join(f"{id} ({name})" if name else id for id, name in names.items())
+    report(f"revoked {listed}", revoked=list(names), unconfirmed=list(unconfirmed))
+    for name, why in unconfirmed.items():
+        print_error(f"{name} {why}")
+    if unconfirmed:
+        click.get_current_context().exit(EXIT_FAILED)
+
+
+@cert.command("list")
+@shared_options
+def list_revoked() -> None:
+    """Lists the certificates that `revoke` has revoked."""
+    with options().connect() as client:
+        kvs = _stored(client)
+    found = [
+        {"id": id, "name": str((validation.json_object(kv.value) or {}).get("name", ""))}
+        for kv in kvs
+        if revoked.ID.fullmatch(id := kv.key.removeprefix(revoked.ROOT).decode("latin-1"))
+    ]
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"revoked": found})
+    else:
+        printer.table(("id", "name"), ([*each.values()] for each in found))
+
+
+def _read(file: Path) -> tuple[Identity, bytes]:
+    """Returns the first certificate in a file, also in PEM."""
+    with file.open("rb") as opened:
+        content = opened.read(FILE_SIZE_BYTES_MAX)
+    try:
+        found = revoked.identify_pem(content)
+    except ValueError:
+        raise errors.InvalidArgument(f"{file} is not a certificate in PEM") from None
+    if found.is_authority:
+        raise errors.InvalidArgument(
+            f"{file} is that of an authority, which can only be replaced: see `coordinator certs replace-authority`"
+        )
+    if not revoked.ID.fullmatch(found.id):
+        raise errors.InvalidArgument(f"the serial number in {file} is too long")
+    # The file may also hold a private key.
+    begin, end = b"-----BEGIN CERTIFICATE-----", b"-----END CERTIFICATE-----"
+    return found, begin + content.partition(begin)[2].partition(end)[0] + end + b"\n"
+
+
+def _check_not_own(ids: Collection[str]) -> None:
+    """Whoever revokes keeps a way in."""
+    tls = options().tls
+    if tls is not None and tls.cert_file and is_among(_read(Path(tls.cert_file))[0].id, ids):
+        raise errors.InvalidArgument(
+            "this command connects with that certificate: keep a copy of it, replace it with "
+            "`coordinator certs renew DIR NAME`, and revoke the copy"
+        )
+
+
+def _check_members(
+    members: Sequence[ExaminedMember], ids: Collection[str], force: bool
+) -> set[str]:
+    """Returns the members that use one of the certificates. Raises InvalidArgument if that is a mistake."""
+    if not any(_may_check(each.vitals) for each in members):
+        raise errors.InvalidArgument(
+            f"no member asks for certificates, as none has {' or '.join(TRUSTING)}"
+        )
+    using = {
+        each.name
+        for each in members
+        if each.vitals and any(is_among(file.id, ids) for file in each.vitals.certificates)
+    }
+    voters, names = [each for each in members if each.voter], ", ".join(sorted(using))
+    left = [each for each in voters if each.vitals and each.name not in using]
+    if using and 2 * len(left) <= len(voters):
+        raise errors.InvalidArgument(
+            f"without {names}, the cluster would have no majority: install new certificates first"
+        )
+    if using and not force:
+        raise errors.InvalidArgument(
+            f"the certificate is in use by {names}: install a new one there first, or cut the member off with --force"
+        )
+    return using
+
+
+def _check_room(client: Client, ids: Collection[str]) -> None:
+    if len({kv.key for kv in _stored(client)} | set(map(_key, ids))) > revoked.REVOCATIONS_MAX:
+        raise errors.InvalidArgument(
+            f"at most {revoked.REVOCATIONS_MAX} certificates can be revoked: use `coordinator certs revoke`"
+        )
+
+
+def _stored(client: Client) -> Sequence[KeyValue]:
+    return client.range(revoked.ROOT, prefix=True).kvs
+
+
+def _key(id: str) -> bytes:
+    return revoked.ROOT + id.encode()
+
+
+def _may_check(vitals: Vitals | None) -> bool:
+    """Returns False if a member is known to ask nobody for a certificate."""
+    return vitals is None or not vitals.complete or not files_of(vitals).keys().isdisjoint(TRUSTING)
+
+
+def _await_members(client: Client, revision: int, cut_off: Collection[str]) -> dict[str, str]:
+    """Waits until the members refuse what was revoked up to a revision; returns why some may not, by name."""
+    deadline = time.monotonic() + options().timeout_s
+    while True:
+        late, old = {}, {}
+        for member in examined_members(client):
+            name, vitals = member.name, member.vitals
+            if name in cut_off or not _may_check(vitals):
+                continue
+            if vitals is not None and not reports_trust(vitals):
+                old[name] = (
+                    "runs a version that ignores this: upgrade it, or give it the list of `coordinator certs revoke`"
+                )
+            elif vitals is None or vitals.revocations_revision < revision:
+                late[name] = "has not confirmed it, and will refuse it once it has caught up"
+        if not late or time.monotonic() >= deadline:
+            return old | late
+        time.sleep(PAUSE_S)

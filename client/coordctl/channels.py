@@ -1,0 +1,93 @@
+"""Commands on channels: publish, subscribe, channels."""
+
+from __future__ import annotations
+
+import sys
+
+import click
+
+from coordctl import arguments, output
+from coordctl.options import options, shared_options
+from coordctl.signals import closing_on_interrupt
+from coordinator_client import ChannelMessage
+
+
+@click.command(short_help="Sends a message to the subscribers of a channel.")
+@click.argument("channel", type=arguments.key)
+@click.argument("message", required=False, type=arguments.raw)
+@shared_options
+def publish(channel: bytes, message: bytes | None) -> None:
+    """Sends a message to everyone who has subscribed to a channel now.
+
+    If MESSAGE is missing or -, it is read from standard input.
+    """
+    content = sys.stdin.buffer.read() if message is None or message == b"-" else message
+    with options().connect() as client:
+        receivers = client.publish(channel, content)
+    options().printer.result({"receivers": receivers}, f"delivered to {receivers}")
+
+
+@click.command(short_help="Prints the messages of channels as they come.")
+@click.argument("channels", metavar="[CHANNEL]...", nargs=-1, type=arguments.key)
+@click.option(
+    "--pattern",
+    "patterns",
+    multiple=True,
+    type=arguments.key,
+    help="Subscribe to all channels that match, such as 'news.*'. May be given several times.",
+)
+@click.option("--count", type=click.IntRange(min=1), help="Exit after this many messages.")
+@shared_options
+def subscribe(channels: tuple[bytes, ...], patterns: tuple[bytes, ...], count: int | None) -> None:
+    """Prints the messages of channels as they come, until interrupted."""
+    if not channels and not patterns:
+        raise click.UsageError("give a CHANNEL or a --pattern")
+    with (
+        options().connect() as client,
+        client.subscribe(*channels, patterns=patterns) as messages,
+        closing_on_interrupt(client.close),
+    ):
+        for number, message in enumerate(messages, 1):
+            show_message(message)
+            if number == count:
+                return
+
+
+def show_message(message: ChannelMessage) -> None:
+    printer = options().printer
+    if not printer.as_json:
+        printer.line(f"{output.key(message.channel)}  {output.text(message.value)}")
+        return
+    pattern = {} if message.pattern is None else output.field("pattern", message.pattern)
+    printer.json(
+        {
+            **output.field("channel", message.channel),
+            **output.field("value", message.value),
+            **pattern,
+        }
+    )
+
+
+@click.command("channels", short_help="Lists the channels that are in use.")
+@click.argument("pattern", required=False, type=arguments.key)
+@shared_options
+def list_channels(pattern: bytes | None) -> None:
+    """Lists the channels that are in use, or those that match a pattern."""
+    with options().connect() as client:
+        found = client.channels(pattern)
+    printer = options().printer
+    if printer.as_json:
+        rows = [
+            {
+                **output.field("name", each.name),
+                "subscribers": each.subscribers,
+                "rate": round(each.rate, 1),
+            }
+            for each in found
+        ]
+        printer.json({"channels": rows})
+    else:
+        printer.table(
+            ("channel", "subscribers", "messages/s"),
+            ((output.key(each.name), each.subscribers, f"{each.rate:.1f}") for each in found),
+        )

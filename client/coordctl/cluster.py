@@ -1,0 +1,256 @@
+"""Commands on the cluster: members and their changes, leadership, upgrades, snapshots."""
+
+from __future__ import annotations
+
+import dataclasses
+import sys
+import time
+
+import click
+
+from coordctl import arguments, completion, output
+from coordctl.options import (
+    EXIT_FAILED,
+    options,
+    print_error,
+    shared_options,
+)
+from coordctl.survey import examined_members
+from coordinator_client import Member, errors
+from coordinator_client._model.calls import parse_endpoints
+from coordinator_common.diagnosis.recovery import compare_copies
+from coordinator_common.sizes import size_text
+
+MEMBER_COLUMNS = ("name", "client", "peer", "role", "lag", "connected", "id")
+
+
+@click.command()
+@shared_options
+def members() -> None:
+    """Lists the members of the cluster, as `member list` does."""
+    show_members()
+
+
+@click.group()
+def member() -> None:
+    """Lists, adds, promotes and removes members. MEMBER is the name or the id of a member."""
+
+
+@member.command("list")
+@shared_options
+def list_members() -> None:
+    """Lists the members of the cluster."""
+    show_members()
+
+
+def show_members() -> None:
+    with options().connect() as client:
+        found = client.members(lag=True)
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"members": [output.member_json(one) for one in found]})
+    else:
+        printer.table(MEMBER_COLUMNS, map(member_row, found))
+
+
+def member_row(one: Member) -> tuple[object, ...]:
+    role = "leader" if one.leader else "voter" if one.voter else "learner"
+    connected = "yes" if one.connected else "no"
+    return one.name, one.client_address, one.peer_address, role, one.lag, connected, one.id
+
+
+@member.command("add")
+@click.argument("name", type=arguments.text)
+@click.argument("peer_address", type=arguments.text)
+@shared_options
+def add(name: str, peer_address: str) -> None:
+    """Adds a member as a learner, which does not vote yet.
+
+    It listens for other members at PEER_ADDRESS (host:port). Start its node with `coordinator serve --join`, and
+    promote it once it has caught up.
+    """
+    with options().connect() as client:
+        added = client.add_member(name, peer_address)
+    show_added("added", added, "start its node with")
+
+
+@member.command("replace", short_help="Replaces a member that lost its data.")
+@click.argument("member", type=arguments.text, shell_complete=completion.members)
+@click.argument("peer_address", type=arguments.text, required=False)
+@shared_options
+def replace(member: str, peer_address: str | None) -> None:
+    """Removes a member that lost its data, and adds a learner with its name.
+
+    PEER_ADDRESS is by default that of the old member. Then start its node with an empty data folder and --rejoin; it
+    becomes a voter when it has caught up. A majority of the voters must run.
+    """
+    with options().connect() as client:
+        try:
+            members = client.members(linearizable=True)
+        except errors.TlsMismatch:
+            raise
+        except (errors.Unavailable, errors.DeadlineExceeded):
+            print_error(
+                "nothing was changed: replacing a member needs a majority of the voters, which does not answer. Keep "
+                f"the data folder of {member}, and start the nodes that are down. If that is not enough, "
+                f"{compare_copies()}"
+            )
+            raise
+        named = [one for one in members if one.name == member]
+        old = next(iter(named or (one for one in members if str(one.id) == member)), None)
+        if old is None:
+            raise errors.NotFound(f"there is no member {member}: use `coordctl member add`")
+        if old.connected and old.client_address:
+            raise errors.RequestRefused(f"{old.name} runs and is connected: stop its node first")
+        address = peer_address or old.peer_address
+        # What the cluster would refuse only after the removal.
+        if parse_endpoints(address) != (address,):
+            raise errors.InvalidArgument("PEER_ADDRESS must be one host:port")
+        if any(one.peer_address == address and one is not old for one in members):
+            raise errors.InvalidArgument(f"another member has the address {address}")
+        client.remove_member(old.id)
+        try:
+            added = client.add_member(old.name, address)
+        except errors.CoordinatorError:
+            print_error(
+                f"{old.name} is removed; go on with `coordctl member add {old.name} {address}`"
+            )
+            raise
+    show_added("replaced", added, "if the nodes ask for no client certificates, its node needs")
+
+
+def show_added(what: str, added: Member, before_secret: str) -> None:
+    printer = options().printer
+    if printer.as_json:
+        secret = {"join_secret": added.join_secret} if added.join_secret else {}
+        printer.json({"member": output.member_json(added), **secret})
+    else:
+        show_change(what, added)
+        if added.join_secret:
+            printer.line(f"{before_secret} --join-secret {added.join_secret}")
+
+
+@member.command("promote")
+@click.argument("member", type=arguments.text, shell_complete=completion.members)
+@click.option("--wait", is_flag=True, help="Wait until it has caught up, for at most --timeout.")
+@shared_options
+def promote(member: str, wait: bool) -> None:
+    """Makes a learner a voter. Fails if the learner has not caught up with the log."""
+    with options().connect() as client:
+        show_change("promoted", client.promote_member(member, wait=wait))
+
+
+@member.command("remove")
+@click.argument("member", type=arguments.text, shell_complete=completion.members)
+@click.option(
+    "--force", is_flag=True, help="Remove it even if the remaining voters have no quorum now."
+)
+@shared_options
+def remove(member: str, force: bool) -> None:
+    """Removes a member permanently; its node stops. Exits with 3 if there is no such member."""
+    with options().connect() as client:
+        client.remove_member(member, force=force)
+    options().printer.result({"removed": member}, f"removed {member}")
+
+
+@member.command(
+    "update-address", short_help="Changes the address where other members reach a member."
+)
+@click.argument("member", type=arguments.text, shell_complete=completion.members)
+@click.argument("peer_address", type=arguments.text)
+@shared_options
+def update_address(member: str, peer_address: str) -> None:
+    """Changes the address (host:port) where MEMBER listens for other members."""
+    with options().connect() as client:
+        show_change("updated", client.update_member_address(member, peer_address))
+
+
+def show_change(what: str, one: Member) -> None:
+    options().printer.result(
+        {"member": output.member_json(one)},
+        f"{what} {one.name}  id {one.id}  peer {one.peer_address}",
+    )
+
+
+@click.command("move-leader")
+@click.argument("target", required=False, type=arguments.text, shell_complete=completion.members)
+@shared_options
+def move_leader(target: str | None) -> None:
+    """Transfers the leadership to another member. The default is the voter with the most complete log.
+
+    Writes wait during the transfer.
+    """
+    with options().connect() as client:
+        leader = client.transfer_leadership(target)
+    options().printer.result({"leader_name": leader}, f"leader {leader}")
+
+
+@click.group(short_help="Completes an upgrade that has kept the old format.")
+def upgrade() -> None:
+    """Completes an upgrade during which the setting hold_format has kept the old format."""
+
+
+@upgrade.command("finalize")
+@shared_options
+def finalize() -> None:
+    """Switches the cluster to the newest format. No node can go back to an earlier release afterwards.
+
+    Fails, and changes nothing, while a member is down, or knows fewer formats than another.
+    """
+    with options().connect() as client:
+        format = client.finalize_upgrade()
+        # A node of the earlier release knows no newer format, so it reports that there is nothing to do.
+        known = {
+            each.name: each.vitals.format_max for each in examined_members(client) if each.vitals
+        }
+    if (newest := max(known.values(), default=0)) > format:
+        older = ", ".join(name for name in sorted(known) if known[name] < newest)
+        print_error(
+            f"the cluster keeps format {format}, because not all members know format {newest}: upgrade "
+            f"{older or 'the others'}, then finalize the upgrade"
+        )
+        click.get_current_context().exit(EXIT_FAILED)
+    options().printer.result({"format": format}, f"the cluster uses format {format}")
+
+
+PROGRESS_PERIOD_S = 0.5
+
+
+@click.group()
+def snapshot() -> None:
+    """Saves backups, for `coordinator restore`."""
+
+
+@snapshot.command("save", short_help="Saves the state of the cluster to a file.")
+@click.argument("file", type=click.Path(dir_okay=False))
+@shared_options
+def save(file: str) -> None:
+    """Saves the state, with everything that was written before the call, to FILE.
+
+    Progress goes to standard error. FILE appears once the snapshot is complete, its checksum is correct, and it is on
+    disk. Only you can read it (mode 600), as it holds secrets. --timeout limits the wait for each piece. Needs the role
+    root, or the role backup and the right to read all keys.
+    """
+    printed_s = 0.0
+
+    def progress(received: int, size: int) -> None:
+        nonlocal printed_s
+        now_s = time.monotonic()
+        if received == size or now_s - printed_s > PROGRESS_PERIOD_S:
+            printed_s = now_s
+            share = 100 * received // size
+            print(f"{size_text(received)} of {size_text(size)}, {share} %", file=sys.stderr)
+
+    with options().connect() as client:
+        try:
+            saved = client.save_snapshot(file, progress=progress)
+        except OSError as error:
+            if isinstance(error, TimeoutError):
+                raise
+            print_error(f"can't write {file}: {error.strerror}")
+            click.get_current_context().exit(EXIT_FAILED)
+    options().printer.result(
+        dataclasses.asdict(saved),
+        f"saved {saved.path}  revision {saved.revision}  index {saved.index}  term {saved.term}  "
+        f"{size_text(saved.size_bytes)}  blake2b {saved.checksum}",
+    )

@@ -1,0 +1,154 @@
+"""The command group `coordctl`."""
+
+from __future__ import annotations
+
+import importlib
+import sys
+from collections import UserDict
+from typing import Any
+
+import click
+from click.shell_completion import add_completion_class
+
+from coordctl.completion import Bash
+from coordctl.options import ErrorExits, prefer_own, shared_options
+from coordinator_client._version import __version__
+from coordinator_common.commit import with_commit
+from coordinator_common.habits import KnowsHabits
+
+TASKS = {
+    "Keys": {
+        "put": "keys:put",
+        "get": "keys:get",
+        "ls": "keys:ls",
+        "del": "keys:delete",
+        "edit": "editor:edit",
+        "watch": "keys:watch",
+        "history": "keys:history",
+        "undo": "subtrees.undo:undo",
+        "txn": "keys:txn",
+    },
+    "Trees of keys": {
+        "cp": "subtrees.commands:cp",
+        "mv": "subtrees.commands:mv",
+        "diff": "subtrees.commands:diff",
+        "export": "subtrees.commands:export",
+        "import": "subtrees.commands:import_keys",
+        "du": "sizes:du",
+    },
+    "Services": {
+        "register": "services:register",
+        "deregister": "services:deregister",
+        "services": "services:services",
+        "subscribers": "subscribers:subscribers",
+        "drain": "services:drain",
+        "maintenance": "services:maintenance",
+        "dismiss": "services:dismiss",
+        "machine": "machines:machine",
+        "proxies": "services:proxies",
+        "xds": "xds:xds",
+    },
+    "Configuration and flags": {
+        "config": "config:config",
+        "flag": "flags:flag",
+    },
+    "Locks and sessions": {
+        "lock": "locks:lock",
+        "session": "sessions:session",
+    },
+    "Messages": {
+        "publish": "channels:publish",
+        "subscribe": "channels:subscribe",
+        "channels": "channels:list_channels",
+        "webhook": "webhooks:webhook",
+    },
+    "Connecting": {
+        "context": "contexts:context",
+        "login": "accounts:login",
+        "logout": "accounts:logout",
+    },
+    "Access and quotas": {
+        "auth": "accounts:auth",
+        "user": "accounts:user",
+        "role": "accounts:role",
+        "token": "tokens:token",
+        "cert": "certificates:cert",
+        "audit": "audit:audit",
+        "quota": "quotas:quota",
+        "top": "quotas:top",
+    },
+    "Cluster": {
+        "status": "health:status",
+        "doctor": "health:doctor",
+        "members": "cluster:members",
+        "member": "cluster:member",
+        "move-leader": "cluster:move_leader",
+        "snapshot": "cluster:snapshot",
+        "upgrade": "cluster:upgrade",
+    },
+}
+"""The module and the function of each command, under its heading in the help."""
+PARTS = {
+    "config": (
+        "config_files.commands:push",
+        "config_files.commands:pull",
+        "config_history:history",
+        "config_history:diff",
+        "config_history:rollback",
+    )
+}
+"""Commands of a group that other modules define."""
+
+
+def _load(place: str) -> Any:
+    module, _, function = place.partition(":")
+    return getattr(importlib.import_module(f"coordctl.{module}"), function)
+
+
+class _Commands(UserDict[str, Any]):
+    """Imports a command when it is used, as all of them together take longer than most do their work."""
+
+    def __getitem__(self, name: str) -> Any:
+        if isinstance(place := self.data[name], str):
+            command = _load(place)
+            for part in PARTS.get(name, ()):
+                command.add_command(_load(part))
+            prefer_own(command)
+            self.data[name] = command
+        return self.data[name]
+
+
+class _ByTask(KnowsHabits, ErrorExits):
+    """Lists the commands by task in the help."""
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, self.commands))
+        # Programs that read the help find the commands below this heading.
+        formatter.write_paragraph()
+        formatter.write_heading("Commands")
+        for heading, names in TASKS.items():
+            # A narrow terminal wraps the sentences instead of cutting them.
+            rows = [
+                (name.ljust(width), self.commands[name].get_short_help_str(sys.maxsize))
+                for name in names
+            ]
+            with formatter.section(heading):
+                formatter.write_dl(rows)
+
+
+add_completion_class(Bash)
+
+
+@click.group(
+    cls=_ByTask,
+    commands=_Commands(entry for task in TASKS.values() for entry in task.items()),
+    context_settings={"help_option_names": ["-h", "--help"]},
+)
+@click.version_option(with_commit(__version__), prog_name="coordctl")
+@shared_options
+def root() -> None:
+    """Works with a Coordinator cluster: keys, configuration, channels, flags, locks, services, users, members.
+
+    Exit codes: 0 success, 1 failed, 2 invalid command line or request, 3 not found, 4 unavailable (nothing was
+    changed), 5 outcome unknown (the write may or may not have been applied).
+    """

@@ -1,0 +1,134 @@
+"""Shell completion of keys, services, instances and members, which asks the cluster."""
+
+from __future__ import annotations
+
+import functools
+import logging
+import os
+import re
+import shlex
+from collections.abc import Callable, Iterable
+from time import monotonic
+
+import click
+from click.shell_completion import BashComplete, CompletionItem
+
+from coordctl.options import options
+from coordctl.service_names import service_names
+from coordinator_client import Client, errors
+from coordinator_common.printing import spell_key
+
+TIMEOUT_S = 1.0
+"""For each call, and for the search of further keys."""
+KEYS_MAX = 200
+"""The most keys and folders that are offered."""
+
+Find = Callable[[Client, click.Context, str], Iterable[str]]
+Complete = Callable[[click.Context, click.Parameter, str], list[str]]
+
+
+def _from_cluster(find: Find) -> Complete:
+    """Makes a function for `shell_complete`. It asks for no password, and offers nothing after an error."""
+
+    @functools.wraps(find)
+    def complete(context: click.Context, parameter: click.Parameter, typed: str) -> list[str]:
+        logging.disable()
+        try:
+            with context.scope(cleanup=False):
+                options().timeout_s = min(options().timeout_s, TIMEOUT_S)
+                with options().connect(may_ask=False) as client:
+                    return [name for name in find(client, context, typed) if name.startswith(typed)]
+        except (errors.CoordinatorError, OSError):
+            return []
+        finally:
+            logging.disable(logging.NOTSET)
+
+    return complete
+
+
+@_from_cluster
+def keys(client: Client, context: click.Context, typed: str) -> Iterable[str]:
+    """Returns the keys that begin with what was typed, up to the next slash."""
+    prefix, ends_at = os.fsencode(typed), monotonic() + TIMEOUT_S
+    found: dict[bytes, bytes] = {}  # with the first key of each
+    after, more = b"", True
+    # With a delimiter, the node would count all children, however many there are.
+    while more and len(found) < KEYS_MAX and not (found and monotonic() > ends_at):
+        page = client.range(
+            prefix, prefix=True, keys_only=True, local=True, limit=KEYS_MAX, start_after=after
+        )
+        for kv in page.kvs:
+            end = kv.key.find(b"/", len(prefix) or 1) + 1
+            found.setdefault(kv.key[:end] if end else kv.key, kv.key)
+            # Skips the rest of a folder.
+            after = max(kv.key, kv.key[:end] + b"\xff") if end else kv.key
+        more = page.more
+    # Shells insert what all candidates begin with, and a space if there is only one.
+    if more:
+        found[prefix] = prefix
+    elif len(found) == 1:
+        found |= {key: key for key in found.values()}
+    # What must be escaped can't be passed to the shell.
+    return [text for key in found if (text := spell_key(key)).encode() == key]
+
+
+@_from_cluster
+def services(client: Client, context: click.Context, typed: str) -> Iterable[str]:
+    """Returns the names of the services as they were registered; a portable one only if it alone fits."""
+    names = service_names(client, local=True)
+    found = client.services(local=True)
+    return [names[each] if names[each].startswith(typed) else each for each in found]
+
+
+@_from_cluster
+def instances(client: Client, context: click.Context, typed: str) -> Iterable[str]:
+    """Returns the ids of the instances of the service in the argument `service`."""
+    return [each.id for each in client.instances(context.params["service"] or "", local=True)]
+
+
+@_from_cluster
+def members(client: Client, context: click.Context, typed: str) -> Iterable[str]:
+    """Returns the names of the members."""
+    return [each.name for each in client.members()]
+
+
+class Bash(BashComplete):
+    """Unlike click's own, this keeps words with a colon whole, such as endpoints, and quotes what it inserts."""
+
+    source_template = """\
+%(complete_func)s() {
+    local type value
+    while IFS=, read -r type value || [[ $type ]]; do
+        case $type in
+            dir) compopt -o dirnames ;;
+            file) compopt -o default ;;
+            plain) COMPREPLY+=("$value") ;;
+        esac
+    done < <(env %(complete_var)s=bash_complete _TYPED_LINE="${COMP_LINE:0:COMP_POINT}" _TYPED_END="$2" "$1")
+}
+complete -o nosort -F %(complete_func)s %(prog_name)s
+"""
+
+    def complete(self) -> str:
+        line = os.environ.get("_TYPED_LINE")
+        if line is None:
+            # From a shell that has loaded click's script.
+            return super().complete()
+        for quote in ("", "'", '"'):
+            try:
+                # The dot makes a word of an empty one.
+                _, *words, last = shlex.split(f"{line}.{quote}")
+            except ValueError:
+                continue
+            typed = last[:-1]
+            items = self.get_completions(words, typed)
+            if typed.startswith("-") and "=" in typed:
+                typed = typed.partition("=")[2]
+            return "\n".join(self._line_of(item, typed, quote) for item in items)
+        return ""
+
+    def _line_of(self, item: CompletionItem, typed: str, quote: str) -> str:
+        """bash replaces only the end of a word, after a colon or an open quote."""
+        rest = str(item.value)[len(typed) :]
+        escaped = re.sub(r"[^\w/.,:=@%+-]", lambda found: f"{quote}\\{found[0]}{quote}", rest)
+        return f"{item.type},{os.environ.get('_TYPED_END', '')}{escaped}"

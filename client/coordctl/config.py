@@ -1,0 +1,393 @@
+"""The command `config`: documents with the settings of programs."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, BinaryIO
+
+import click
+
+from coordctl import arguments, output
+from coordctl.config_files.stored import SCHEMAS
+from coordctl.edits import put_keeping_session
+from coordctl.options import EXIT_FAILED, options, print_error, shared_options, warn
+from coordinator_client import (
+    Client,
+    Delete,
+    InvalidArgument,
+    Key,
+    KeyValue,
+    PermissionDenied,
+    Put,
+    errors,
+)
+from coordinator_common.configuration import review
+from coordinator_common.configuration.changes import loses_changes, show_difference
+from coordinator_common.configuration.documents import FORMATS
+from coordinator_common.configuration.keys import (
+    DEFAULT_LABEL,
+    DEFAULT_PROFILE,
+    ROOT,
+    Place,
+    faults_of,
+    place_of,
+    prefix_of,
+)
+from coordinator_common.configuration.merged import Merged
+from coordinator_common.configuration.placeholders import text_of
+from coordinator_common.configuration.profiles import NO_PLATFORM, PLATFORMS, split_profiles
+from coordinator_common.configuration.rollouts import NEXT, NextVersion, Program, read_next
+from coordinator_common.configuration.sources import Request, find_sources
+from coordinator_common.configuration.text import InvalidDocument, decode
+from coordinator_common.printing import visible
+from coordinator_common.validation import json_object
+
+
+def _one_profile(value: str) -> str:
+    if "," in value:
+        raise click.BadParameter("a document has one profile, and a comma separates several")
+    return arguments.text(value)
+
+
+def _profile_option(command: Any) -> Any:
+    return click.option(
+        "-p",
+        "--profile",
+        type=_one_profile,
+        metavar="TEXT",
+        default=DEFAULT_PROFILE,
+        show_default=True,
+        help="The profile of the document.",
+    )(command)
+
+
+def _label_option(command: Any) -> Any:
+    return click.option("--label", type=arguments.text, default=DEFAULT_LABEL, show_default=True)(
+        command
+    )
+
+
+@click.group(short_help="Shows and changes the configuration of programs.")
+def config() -> None:
+    """Shows and changes the configuration of programs (docs/guides/app-settings.md)."""
+
+
+def _read(client: Client, application: str) -> tuple[KeyValue, ...]:
+    return client.range(prefix_of(application), prefix=True).kvs
+
+
+# --- reading ----------------------------------------------------------------------------------------
+
+
+@config.command("list")
+@click.argument("application", type=arguments.text, required=False)
+@shared_options
+def list_documents(application: str | None) -> None:
+    """Lists all documents, or those of one application."""
+    with options().connect() as client:
+        prefix = ROOT if application is None else prefix_of(application)
+        kvs = client.range(prefix, prefix=True).kvs
+    rows = []
+    for kv in kvs:
+        following = read_next(kv.value) if kv.name.endswith(NEXT) else None
+        place = place_of(kv.key.removesuffix(NEXT.encode()))
+        if place is not None:
+            rows.append((place, kv, following))
+    printer = options().printer
+    if printer.as_json:
+        printer.json(
+            {
+                "documents": [
+                    {
+                        "key": kv.name,
+                        "application": place.application,
+                        "profile": place.profile,
+                        "label": place.label,
+                        "revision": kv.mod_revision,
+                        **({"percent": following.percent} if following else {}),
+                    }
+                    for place, kv, following in rows
+                ]
+            }
+        )
+        return
+    printer.table(
+        ("application", "profile", "label", "key", "revision"),
+        (
+            (
+                place.application,
+                place.profile,
+                place.label,
+                output.key(kv.key) + (f" ({following.percent:g} %)" if following else ""),
+                kv.mod_revision,
+            )
+            for place, kv, following in rows
+        ),
+    )
+
+
+@config.command(short_help="Prints the values that a program gets, and their sources.")
+@click.argument("application", type=arguments.text)
+@click.option(
+    "-p",
+    "--profile",
+    type=arguments.text,
+    multiple=True,
+    help="Several, also with commas: the last one wins.",
+)
+@_label_option
+@click.option("--next", "early", is_flag=True, help="With the next versions of documents.")
+@click.option(
+    "--platform",
+    type=click.Choice(list(PLATFORMS)),
+    default=NO_PLATFORM,
+    help="The cloud platform on which the program runs, for parts that depend on it.",
+)
+@shared_options
+def show(
+    application: str, profile: tuple[str, ...], label: str, early: bool, platform: str
+) -> None:
+    """Prints what a program gets, and from which document each value is."""
+    profile = split_profiles(profile)
+    if not all(profile):
+        raise click.BadParameter("a profile is empty", param_hint="--profile")
+    request = Request(
+        (application,), profile or (DEFAULT_PROFILE,), label, Program(early=early), platform
+    )
+    with options().connect() as client:
+        kvs = [kv for name in request.all_applications for kv in _read(client, name)]
+    try:
+        merged = Merged(find_sources(((kv.key, kv.value) for kv in kvs), request))
+        properties, settings = merged.properties, merged.settings()
+    except InvalidDocument as error:
+        raise InvalidArgument(str(error)) from None
+    known = {place.profile for kv in kvs if (place := place_of(kv.key)) is not None}
+    for name in sorted({*profile} - {*known, DEFAULT_PROFILE}):
+        print_error(f"no document is for the profile {name}")
+    origins = {
+        str(name): source.title.removeprefix("coordinator:")
+        for name, source in merged.origins.items()
+    }
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"settings": settings, "sources": origins})
+    else:
+        printer.table(
+            ("property", "value", "from"),
+            ((name, text_of(value), origins[name]) for name, value in sorted(properties.items())),
+        )
+
+
+@config.command(short_help="Lists programs that can't use their configuration, and why.")
+@click.argument("application", type=arguments.text)
+@shared_options
+def faults(application: str) -> None:
+    """Lists programs that can't use the newest documents or lack values for placeholders, and why."""
+    with options().connect() as client:
+        kvs = client.range(faults_of(application), prefix=True).kvs
+    reports = (json_object(kv.value) for kv in kvs)
+    # Anybody may write there.
+    found = [
+        each
+        for each in reports
+        if each and "error" in each and isinstance(each.get("profiles"), list)
+    ]
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"faults": found})
+    else:
+        printer.table(
+            ("instance", "profiles", "error"),
+            (
+                (each.get("instance"), ",".join(map(str, each["profiles"])), each["error"])
+                for each in found
+            ),
+        )
+
+
+# --- writing ----------------------------------------------------------------------------------------
+
+
+def _written(key: str, revision: int) -> None:
+    options().printer.result(
+        {"key": key, "revision": revision}, f"{output.key(key.encode())}  revision {revision}"
+    )
+
+
+def _read_file(file: BinaryIO, place: Place) -> tuple[Place, str]:
+    """Returns the place of a document, with its format, and its text, however it was saved. Raises InvalidArgument."""
+    place = replace(place, format=place.format or Path(file.name).name.rpartition(".")[2].lower())
+    if place.format not in FORMATS:
+        raise click.UsageError(f"the format is unknown: add --format {'|'.join(FORMATS)}")
+    try:
+        return place, review.checked(place, file.read())
+    except InvalidDocument as error:
+        raise InvalidArgument(f"{file.name}: {error}") from None
+
+
+def _read_schema(file: BinaryIO) -> str:
+    """Returns the text of a schema, however it was saved. Raises InvalidArgument."""
+    try:
+        return decode(file.read())
+    except InvalidDocument as error:
+        raise InvalidArgument(f"{file.name}: {error}") from None
+
+
+_format_option = click.option(
+    "--format", type=click.Choice(FORMATS), help="By default, the extension of FILE."
+)
+
+
+@config.command()
+@click.argument("application", type=arguments.text)
+@click.argument("file", type=click.File("rb"))
+@_profile_option
+@_label_option
+@_format_option
+@shared_options
+def put(application: str, file: BinaryIO, profile: str, label: str, format: str | None) -> None:
+    """Writes a document. A file that can't be read is refused, and line ends and encodings are made uniform.
+
+    Warns if another document of the profile hides its values, or if an empty file replaces a document.
+    """
+    place, text = _read_file(file, Place(application, profile, label, format or ""))
+    entries = {}
+    with options().connect() as client:
+        # A user may be allowed to write without reading.
+        with contextlib.suppress(PermissionDenied):
+            entries = {kv.key: kv.value for kv in _read(client, application)}
+        _written(place.key, put_keeping_session(client, place.key, text).revision)
+    key = place.key.encode()
+    for warning in review.warnings(place, entries.get(key), entries | {key: text.encode()}):
+        warn(warning)
+
+
+def _find_document(client: Client, application: str, profile: str, label: str) -> KeyValue:
+    """Returns the only document of a profile and label. Raises InvalidArgument."""
+    found = [
+        kv
+        for kv in _read(client, application)
+        if (place := place_of(kv.key)) is not None
+        and place.format
+        and (place.profile, place.label) == (profile, label)
+    ]
+    if len(found) != 1:
+        raise InvalidArgument(
+            f"{application} has {len(found)} documents with the profile {profile} and the label {label}, not one"
+        )
+    return found[0]
+
+
+@config.command(short_help="Gives a document a JSON Schema.")
+@click.argument("application", type=arguments.text)
+@click.argument("file", type=click.File("rb"), required=False)
+@_profile_option
+@_label_option
+@click.option("--delete", is_flag=True, help="Let the document have no schema any more.")
+@shared_options
+def schema(application: str, file: BinaryIO | None, profile: str, label: str, delete: bool) -> None:
+    """Gives a document a JSON Schema, which all later versions must fit."""
+    if (file is None) != delete:
+        raise click.UsageError("give either FILE or --delete")
+    with options().connect() as client:
+        key = SCHEMAS + _find_document(client, application, profile, label).name
+        if file is None:
+            _written(key, client.delete(key).revision)
+        else:
+            _written(key, put_keeping_session(client, key, _read_schema(file)).revision)
+
+
+@config.command(short_help="Gives a new version of a document to some programs first.")
+@click.argument("application", type=arguments.text)
+@click.argument("file", type=click.File("rb"), required=False)
+@_profile_option
+@_label_option
+@click.option(
+    "--percent",
+    type=arguments.percent,
+    metavar="PERCENT",
+    help="The share of instances that get it. 100: all programs get it, which ends the rollout.",
+)
+@click.option(
+    "--instances",
+    multiple=True,
+    metavar="NAME=VALUE",
+    callback=arguments.pairs,
+    help="Instances with this label get it, too. Several: with all of them.",
+)
+@click.option("--cancel", is_flag=True, help="Nobody gets it; the rollout ends.")
+@click.option(
+    "--overwrite",
+    is_flag=True,
+    help="With --percent 100: replaces the document even if that undoes changes since the rollout began.",
+)
+@shared_options
+def rollout(
+    application: str,
+    file: BinaryIO | None,
+    profile: str,
+    label: str,
+    percent: float | None,
+    instances: dict[str, str],
+    cancel: bool,
+    overwrite: bool,
+) -> None:
+    """Gives a new version of a document to some programs first, and later to all.
+
+    FILE is only needed to begin. If the document has changed since then, and the new version lacks that change,
+    --percent 100 is refused and shows the difference.
+    """
+    with options().connect() as client:
+        document = _find_document(client, application, profile, label)
+        next_key = document.name + NEXT
+        before = client.get(next_key)
+        following = None if before is None else read_next(before.value)
+        if file is not None:
+            place = place_of(document.key)
+            assert place is not None
+            following = NextVersion(_read_file(file, place)[1])
+        if following is None:
+            raise click.UsageError("there is no next version yet: give its FILE")
+        following = following.changed(percent, instances or None)
+        operations: list[Put | Delete] = [
+            Put(next_key, following.encode(), before.session if before else 0)
+        ]
+        same = [Key(next_key).mod_revision == (0 if before is None else before.mod_revision)]
+        if cancel or following.percent == 100:
+            operations = [Delete(next_key)]
+            if not cancel:
+                if before is not None and not overwrite:
+                    _refuse_to_undo(client, document, before.create_revision, following.document)
+                same.append(Key(document.key).mod_revision == document.mod_revision)
+                operations.append(Put(document.name, following.document, document.session))
+        done = client.txn().when(*same).then(*operations).commit()
+    check_unchanged(done.succeeded)
+    _written(document.name, done.revision)
+
+
+def _refuse_to_undo(client: Client, document: KeyValue, revision: int, following: str) -> None:
+    """Raises RequestRefused if a next version lacks changes of its document since a revision."""
+    if document.mod_revision <= revision:
+        return
+    earlier = client.history(document.key, limit=1, before_revision=revision + 1)
+    began = next((each.kv.value for each in earlier if not each.deleted), None)
+    place = place_of(document.key)
+    assert place is not None
+    if loses_changes(place.format, began, document.value, following.encode()):
+        for line in show_difference(document.name, document.value, following.encode()):
+            click.echo(visible(line), err=True)
+        raise errors.RequestRefused(
+            f"{output.key(document.key)} was changed at revision {document.mod_revision}, after its rollout began, "
+            "and the new version lacks that change, so nothing was written: give a FILE that has it, or add "
+            "--overwrite to make the changes above",
+            "DOCUMENT_CHANGED",
+        )
+
+
+def check_unchanged(succeeded: bool) -> None:
+    """Ends the command if the conditions of its transaction did not hold."""
+    if not succeeded:
+        print_error("somebody else has changed the configuration at the same time: try again")
+        click.get_current_context().exit(EXIT_FAILED)

@@ -1,0 +1,405 @@
+"""The commands `config push` and `config pull`."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+from typing import Any, NoReturn
+
+import click
+
+from coordctl import arguments, output
+from coordctl.config_files.folder import Folder, read_folder
+from coordctl.config_files.layout import (
+    Match,
+    is_document,
+    match_files,
+    name_files,
+    possible_applications,
+    shows_application,
+    usual_paths,
+)
+from coordctl.config_files.stored import Stored, read_schemas, read_stored
+from coordctl.options import (
+    EXIT_FAILED,
+    EXIT_USAGE,
+    options,
+    print_error,
+    shared_options,
+    warn,
+)
+from coordinator_client import Client, Delete, Key, LimitExceeded, PermissionDenied, Put
+from coordinator_common.configuration import review
+from coordinator_common.configuration.changes import show_difference
+from coordinator_common.configuration.documents import FORMATS
+from coordinator_common.configuration.keys import (
+    DEFAULT_LABEL,
+    Place,
+    place_of,
+    prefix_of,
+)
+from coordinator_common.configuration.rollouts import NEXT
+from coordinator_common.configuration.text import InvalidDocument
+
+
+@dataclass(frozen=True)
+class Change:
+    """A document that differs between the folder and the cluster."""
+
+    place: Place
+    path: PurePosixPath | None
+    before: bytes | None
+    after: bytes | None
+
+    @property
+    def key(self) -> bytes:
+        """The key of the document."""
+        return self.place.key.encode()
+
+    @property
+    def kind(self) -> str:
+        """What happens to it."""
+        return "create" if self.before is None else "delete" if self.after is None else "update"
+
+
+def _folder_options(command: Any) -> Any:
+    for option in (
+        click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing."),
+        click.option(
+            "--exclude",
+            multiple=True,
+            metavar="PATTERN",
+            help="Ignore files and folders with such a name or path, such as 'ci/*.yml'. May be repeated.",
+        ),
+        click.option(
+            "--label",
+            type=arguments.text,
+            default=DEFAULT_LABEL,
+            show_default=True,
+            help="The label of the documents.",
+        ),
+    ):
+        command = option(command)
+    return command
+
+
+def _refuse(faults: Iterable[str]) -> NoReturn:
+    for fault in faults:
+        print_error(fault)
+    print_error("nothing was changed")
+    click.get_current_context().exit(EXIT_USAGE)
+
+
+def _compare(
+    client: Client, folder: Folder, label: str, applications: Collection[str]
+) -> tuple[Stored, dict[PurePosixPath, Match]]:
+    """Returns what the cluster has, and the document of each file."""
+    if unreadable := [path for path in folder.files if not arguments.is_utf8(str(path))]:
+        _refuse(f"{path}: the name is not UTF-8" for path in unreadable)
+    possible = {name for path in folder.files for name in possible_applications(path)}
+    stored = read_stored(client, {*applications, *possible})
+    for name in applications:
+        if name in stored.denied:
+            raise stored.denied[name]
+    matches = match_files(folder.names(applications), stored.documents(label), label)
+    first: dict[Place, PurePosixPath] = {}
+    twice = [
+        f"{other} and {path} are both {match.place.key}: remove one, or use --exclude"
+        for path, match in matches.items()
+        if (other := first.setdefault(match.place, path)) != path
+    ]
+    if twice:
+        _refuse(twice)
+    return stored, dict(sorted(matches.items()))
+
+
+def _same(place: Place, one: bytes, other: bytes) -> bool:
+    try:
+        return one == other or review.normalised(place.format, one) == review.normalised(
+            place.format, other
+        )
+    except InvalidDocument:
+        return False
+
+
+def _report(changes: Iterable[Change], dry_run: bool, revision: int | None = None) -> None:
+    """Prints the result of a command."""
+    printer = options().printer
+    listed = [
+        {"change": each.kind, "key": each.place.key, "file": each.path and str(each.path)}
+        for each in changes
+    ]
+    if printer.as_json:
+        printer.json({"changes": listed, "dry_run": dry_run, "revision": revision})
+    elif not listed:
+        printer.line("nothing to change")
+    else:
+        printer.table(("change", "key", "file"), (list(row.values()) for row in listed))
+        if dry_run or revision:
+            printer.line("dry run: nothing was changed" if dry_run else f"revision {revision}")
+
+
+# --- push -------------------------------------------------------------------------------------------
+
+
+@click.command(short_help="Writes the documents of a folder in one transaction.")
+@click.argument(
+    "directory", metavar="DIR", type=click.Path(exists=True, file_okay=False, path_type=Path)
+)
+@click.option(
+    "--prune",
+    is_flag=True,
+    help="Also delete the documents without a file, of the applications that have files or are named by --application.",
+)
+@click.option(
+    "--all", "prune_all", is_flag=True, help="With --prune: of all applications that you may read."
+)
+@click.option(
+    "--application",
+    "applications",
+    type=arguments.text,
+    multiple=True,
+    metavar="NAME",
+    help="Says that NAME is an application, such as order-service, and not one with a profile. May be repeated.",
+)
+@_folder_options
+@shared_options
+def push(
+    directory: Path,
+    prune: bool,
+    prune_all: bool,
+    applications: tuple[str, ...],
+    label: str,
+    exclude: tuple[str, ...],
+    dry_run: bool,
+) -> None:
+    """Writes the documents in DIR, which is laid out as a Spring Cloud Config repository, in one transaction.
+
+    Prints the differences first. Nothing changes if a file is invalid, or if somebody changes one of these documents
+    at the same time.
+    """
+    if prune_all and not prune:
+        raise click.UsageError("--all needs --prune")
+    folder = read_folder(directory, exclude)
+    for path in folder.skipped:
+        warn(f"{path} is skipped: it is no document")
+    if not folder.files and not (prune and applications):
+        _refuse([f"{directory} has no documents: their names end with {', '.join(FORMATS)}"])
+    with options().connect() as client:
+        stored, matches = _compare(client, folder, label, applications)
+        changes = _changed_files(folder, matches, stored, label)
+        places = {match.place for match in matches.values()}
+        if prune:
+            kept = _excluded_documents(folder, stored, label)
+            owners = {*applications} | {
+                match.place.application
+                for path, match in matches.items()
+                if shows_application(path, match.place)
+            }
+            pruned = _without_files(stored, label, places | kept, None if prune_all else owners)
+            if pruned and folder.links:
+                _refuse(
+                    f"{path} is a link to a folder, so --prune can't see its files: replace it, or use --exclude"
+                    for path in folder.links
+                )
+            changes += pruned
+        _review(client, changes, stored, dry_run)
+        printer = options().printer
+        for change in () if printer.as_json else changes:
+            for line in show_difference(output.key(change.key), change.before, change.after):
+                printer.line(line)
+        revision = _commit(client, changes, places, stored) if changes and not dry_run else None
+    _report(changes, dry_run, revision)
+
+
+def _changed_files(
+    folder: Folder, matches: Mapping[PurePosixPath, Match], stored: Stored, label: str
+) -> list[Change]:
+    """Returns the files that differ from their documents; ends the command if any of them is invalid."""
+    documents = stored.documents(label)
+    changes, faults = [], []
+    for path, match in matches.items():
+        place, content = match.place, folder.files[path]
+        if place.application in stored.denied:
+            raise PermissionDenied(
+                f"{path}: you may not read {prefix_of(place.application)}: use --exclude"
+            )
+        before = documents[place].value if place in documents else None
+        unchanged = before is not None and _same(place, before, content)
+        try:
+            text = review.checked(place, content)
+        except InvalidDocument as error:
+            if unchanged:
+                warn(f"{path}: {error}; {place.key} has the same fault")
+            else:
+                faults.append(f"{path}: {error}")
+            continue
+        if match.guessed:
+            warn(
+                f"{path} is taken for the application {place.application} with the profile {place.profile}; "
+                "if that is wrong, name its application with --application"
+            )
+        if not unchanged:
+            changes.append(Change(place, path, before, text.encode()))
+    if faults:
+        _refuse(faults)
+    return changes
+
+
+def _excluded_documents(folder: Folder, stored: Stored, label: str) -> set[Place]:
+    """Returns the documents of the files that `--exclude` names, be they absent, which stay as they are."""
+    documents = stored.documents(label)
+    named = [PurePosixPath(each) for each in folder.patterns]
+    paths = dict.fromkeys([*folder.excluded, *filter(is_document, named)], ())
+    found = {each.place for each in match_files(paths, documents, label).values()}
+    return found | {each for each in documents if any(map(folder.is_excluded, usual_paths(each)))}
+
+
+def _without_files(
+    stored: Stored, label: str, places: Collection[Place], applications: Collection[str] | None
+) -> list[Change]:
+    """Returns the deletes for `--prune`. `applications`: whose documents; None: of all."""
+    unmatched = [
+        Change(place, None, kv.value, None)
+        for place, kv in stored.documents(label).items()
+        if place not in places
+    ]
+    if applications is None:
+        return unmatched
+    if others := sorted({each.place.application for each in unmatched} - {*applications}):
+        warn(
+            f"not pruned, as no file is clearly theirs: {review.some(others)}; add --application or --all"
+        )
+    return [each for each in unmatched if each.place.application in applications]
+
+
+def _review(client: Client, changes: Collection[Change], stored: Stored, dry_run: bool) -> None:
+    """Prints warnings; ends the command if a document does not fit its schema."""
+    after: dict[str, dict[bytes, bytes]] = defaultdict(dict)
+    for key, value in (stored.entries | {each.key: each.after for each in changes}).items():
+        if value is not None and (place := place_of(key.removesuffix(NEXT.encode()))):
+            after[place.application][key] = value
+    written = [each for each in changes if each.after is not None]
+    schemas = read_schemas(client, {each.place.application for each in written})
+    if schemas is None and dry_run:
+        warn("schemas were not checked, as you may not read them")
+    faults = []
+    for change in written:
+        place = change.place
+        for warning in review.warnings(place, change.before, after[place.application]):
+            warn(warning)
+        try:
+            for warning in review.check_schema(place, change.after or b"", schemas or {}):
+                warn(warning)
+        except InvalidDocument as error:
+            faults.append(f"{change.path} does not fit its schema: {error}")
+    if faults:
+        _refuse(faults)
+
+
+def _commit(
+    client: Client, changes: Collection[Change], places: Iterable[Place], stored: Stored
+) -> int:
+    """Applies the changes unless a document is not as it was read any more. Returns the revision."""
+    operations: dict[bytes, Put | Delete] = {}
+    for change in changes:
+        if change.after is not None:
+            before = stored.kvs.get(change.key)
+            operations[change.key] = Put(change.key, change.after, before.session if before else 0)
+            continue
+        # The version of a rollout would go on without its document.
+        for key in {change.key, change.key + NEXT.encode()} & stored.kvs.keys():
+            operations[key] = Delete(key)
+    unchanged = [
+        Key(key).mod_revision == (stored.kvs[key].mod_revision if key in stored.kvs else 0)
+        for key in sorted({*operations, *(place.key.encode() for place in places)})
+    ]
+    try:
+        done = client.txn().when(*unchanged).then(*operations.values()).commit(bulk=True)
+    except LimitExceeded:
+        print_error("nothing was changed; --exclude lets you push a large folder in parts")
+        raise
+    if not done.succeeded:
+        print_error("somebody else has changed these documents at the same time: try again")
+        click.get_current_context().exit(EXIT_FAILED)
+    return done.revision
+
+
+# --- pull -------------------------------------------------------------------------------------------
+
+
+@click.command(short_help="Saves the documents to a folder.")
+@click.argument("directory", metavar="DIR", type=click.Path(file_okay=False, path_type=Path))
+@click.option("--prune", is_flag=True, help="Also delete the files whose documents don't exist.")
+@click.option(
+    "--application",
+    "applications",
+    type=arguments.text,
+    multiple=True,
+    metavar="NAME",
+    help="Only this application. May be repeated.  [default: all that you may read]",
+)
+@_folder_options
+@shared_options
+def pull(
+    directory: Path,
+    prune: bool,
+    applications: tuple[str, ...],
+    label: str,
+    exclude: tuple[str, ...],
+    dry_run: bool,
+) -> None:
+    """Saves the documents to DIR, laid out as a Spring Cloud Config repository: the reverse of `config push`.
+
+    A document that has a file in DIR already stays in that file. The files that it writes get mode 600.
+    """
+    folder = read_folder(directory, exclude)
+    with options().connect() as client:
+        stored, matches = _compare(client, folder, label, applications)
+
+    def wanted(place: Place) -> bool:
+        name = place.application
+        return name in applications if applications else name not in stored.denied
+
+    documents = stored.documents(label)
+    if prune and folder.files and not documents:
+        _refuse([f"there are no documents with the label {label}: --prune would delete every file"])
+    kept = _excluded_documents(folder, stored, label)
+    paths = {match.place: path for path, match in matches.items()}
+    new = [
+        place for place in documents if wanted(place) and place not in paths and place not in kept
+    ]
+    paths |= name_files(new, folder.names(()), documents, label)
+    changes = []
+    for place, path in paths.items():
+        before = folder.files.get(path)
+        if not wanted(place):
+            continue
+        if place not in documents:
+            if prune:
+                changes.append(Change(place, path, before, None))
+            else:
+                warn(f"{path} has no document: `config push` would create it, --prune deletes it")
+        elif before is None or not _same(place, before, documents[place].value):
+            folder.check_writable(path)
+            changes.append(Change(place, path, before, documents[place].value))
+    for key in stored.kvs:
+        other = place_of(key.removesuffix(NEXT.encode()))
+        if (
+            other
+            and other.label == label
+            and wanted(other)
+            and (other not in documents or documents[other].key != key)
+        ):
+            warn(
+                f"{output.key(key)} is left out: single values, files and rollouts are no documents"
+            )
+    for change in () if dry_run else changes:
+        assert change.path is not None
+        if change.after is None:
+            (directory / change.path).unlink()
+        else:
+            folder.write(change.path, change.after)
+    _report(changes, dry_run)

@@ -1,0 +1,106 @@
+"""Finds, reads and writes the files in a folder of settings."""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
+from pathlib import Path, PurePosixPath
+from typing import NoReturn
+
+from coordctl.config_files.layout import format_of, is_document
+from coordinator_common.configuration.documents import read_properties
+from coordinator_common.configuration.text import InvalidDocument
+from coordinator_common.files import private
+
+UNMENTIONED = ("*.md", "readme*", "license*", "codeowners")
+"""Files of which nobody needs to be told that they are no documents."""
+
+
+@dataclass
+class Folder:
+    """A folder as it was when it was read."""
+
+    root: Path
+    patterns: Sequence[str] = ()
+    """Those of the names and paths that the user wants to be ignored."""
+    files: dict[PurePosixPath, bytes] = field(default_factory=dict)
+    """The documents, by their paths below `root`."""
+    skipped: list[PurePosixPath] = field(default_factory=list)
+    """What is no document."""
+    links: list[PurePosixPath] = field(default_factory=list)
+    """Links to folders, which are not followed."""
+    excluded: list[PurePosixPath] = field(default_factory=list)
+    """The documents that the user wants to be ignored."""
+
+    def is_excluded(self, path: PurePosixPath) -> bool:
+        """Returns whether a path is to be ignored, whether or not it exists."""
+        levels = (path, *path.parents[:-1])
+        return any(
+            _matches(name, self.patterns) for each in levels for name in (each.name, str(each))
+        )
+
+    def names(self, applications: Collection[str]) -> dict[PurePosixPath, set[str]]:
+        """Returns each file with the names that the user, or the file itself, gives to applications."""
+        return {path: {*applications, *self._declared(path)} for path in self.files}
+
+    def _declared(self, path: PurePosixPath) -> list[str]:
+        try:
+            parts = read_properties(format_of(path), self.files[path])
+        except InvalidDocument:
+            return []
+        return [str(name) for part in parts if (name := part.get("spring.application.name"))]
+
+    def check_writable(self, path: PurePosixPath) -> None:
+        """Raises OSError if a file would be outside of the folder, or replace something that is no document."""
+        target = self.root / path
+        if not target.parent.resolve().is_relative_to(self.root.resolve()):
+            raise OSError(errno.EINVAL, "a link leads out of the folder", str(target))
+        if target.is_symlink():
+            raise OSError(errno.EINVAL, "it is a link, and its document differs", str(target))
+        if path not in self.files and target.exists():
+            raise OSError(errno.EEXIST, "it exists, and is not this document", str(target))
+
+    def write(self, path: PurePosixPath, content: bytes) -> None:
+        """Writes a file that only its owner can read. Raises OSError."""
+        # Again, as a file system that ignores case may take a new file for another one.
+        self.check_writable(path)
+        self.root.mkdir(0o700, parents=True, exist_ok=True)
+        (self.root / path).parent.mkdir(0o700, exist_ok=True)
+        private.replace(self.root / path, content, durable=False)
+
+
+def read_folder(root: Path, excluded: Sequence[str]) -> Folder:
+    """Returns the documents in a folder and below it, apart from hidden ones. Raises OSError.
+
+    `excluded`: patterns for names or paths.
+    """
+
+    def fail(error: OSError) -> NoReturn:
+        # With --prune, the documents of a folder that can't be read would be deleted.
+        raise error
+
+    found = Folder(root, [str(PurePosixPath(each)) for each in excluded])
+    is_excluded = found.is_excluded
+    for parent, folders, names in os.walk(root, onerror=fail) if root.exists() else ():
+        below = PurePosixPath(Path(parent).relative_to(root))
+        folders[:] = sorted(name for name in folders if not name.startswith("."))
+        links = [name for name in folders if Path(parent, name).is_symlink()]
+        found.links += (below / name for name in links if not is_excluded(below / name))
+        for path in (below / name for name in sorted(names + links) if not name.startswith(".")):
+            if not is_document(path):
+                if not is_excluded(path) and not _matches(path.name.lower(), UNMENTIONED):
+                    found.skipped.append(path)
+            elif is_excluded(path):
+                found.excluded.append(path)
+            elif (root / path).is_file():
+                found.files[path] = (root / path).read_bytes()
+            else:
+                raise OSError(errno.EINVAL, "it is no regular file", str(root / path))
+    return found
+
+
+def _matches(name: str, patterns: Sequence[str]) -> bool:
+    return any(fnmatchcase(name, pattern) for pattern in patterns)

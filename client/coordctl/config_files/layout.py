@@ -1,0 +1,188 @@
+"""Which file of a Spring Cloud Config repository is which document. No I/O.
+
+Spring decides what `orders-api.yml` is when a program asks: the application `orders-api`, or the profile `api` of
+`orders`. Here it must be one of both, so the other files and the stored documents decide.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from pathlib import PurePosixPath
+from urllib.parse import unquote
+
+from coordinator_common.configuration.documents import FORMATS
+from coordinator_common.configuration.keys import DEFAULT_PROFILE, SHARED, Place
+
+USUAL_PROFILES = frozenset(
+    {DEFAULT_PROFILE, "dev", "development", "local", "test", "qa", "uat", "stage", "staging"}
+    | {"preprod", "prod", "production"}
+)
+"""Names that are taken for profiles without further evidence."""
+NEUTRAL_FOLDERS = frozenset({"config", "configs", "shared", "common", "src", "main", "resources"})
+"""Folders that are not named after an application."""
+OTHER_TOOLS = (
+    "*.schema.json",
+    "compose.y*ml",
+    "docker-compose*.y*ml",
+    "catalog-info.yaml",
+    "mkdocs.yml",
+    "package.json",
+    "package-lock.json",
+    "pyproject.toml",
+    "renovate.json",
+)
+"""Files that look like documents, but are none."""
+
+_UNSAFE = re.compile(r'[%/\\:*?"<>|\x00-\x1f\x7f]|^\.|\.(?=schema$)')
+
+Owner = tuple[str, str]
+"""An application and a profile."""
+
+
+@dataclass(frozen=True)
+class Match:
+    """The document of a file."""
+
+    place: Place
+    guessed: bool = False
+    """Whether nothing shows that its name is not meant in another way."""
+
+
+def format_of(path: PurePosixPath) -> str:
+    """Returns the format that the extension of a file names."""
+    return path.suffix[1:].lower()
+
+
+def is_document(path: PurePosixPath) -> bool:
+    """Returns whether the name of a file is that of a document."""
+    return format_of(path) in FORMATS and not any(
+        fnmatchcase(path.name, each) for each in OTHER_TOOLS
+    )
+
+
+def possible_applications(path: PurePosixPath) -> set[str]:
+    """Returns all applications that a file may be for."""
+    certain = _certain_owner(path)
+    return {application for application, _ in ([certain] if certain else _splits(path.stem))}
+
+
+def shows_application(path: PurePosixPath, place: Place) -> bool:
+    """Returns whether a file shows that its folder is about the application of its document.
+
+    `orders-api.yml` does not show that for `orders`, which may belong to another team.
+    """
+    return place.profile in USUAL_PROFILES or _certain_owner(path) is not None
+
+
+def match_files(
+    files: Mapping[PurePosixPath, Collection[str]], stored: Collection[Place], label: str
+) -> dict[PurePosixPath, Match]:
+    """Returns the document of each file.
+
+    `files`: with names that are said to be applications. `stored`: the documents in the cluster.
+    """
+    certain = {path: _certain_owner(path) for path in files}
+    existing = {(place.application, place.profile) for place in stored}
+    known = existing | set(filter(None, certain.values()))
+    applications = {application for application, _ in known}
+    profiles = {profile for _, profile in known} | USUAL_PROFILES
+    stems = {unquote(path.stem) for path in files}
+    # `orders-api-prod.yml` shows that `orders-api.yml` beside it is an application.
+    applications |= {
+        application
+        for path in files
+        for application, profile in _splits(path.stem)[1:]
+        if not certain[path] and profile in profiles and application in stems
+    }
+    found = {}
+    # An application's own file comes before those of its profiles.
+    for path in sorted(files, key=lambda path: (len(path.stem), path)):
+        splits = _splits(path.stem)
+        named = [each for each in splits if each[0] in files[path] or each in existing]
+        of_known = [each for each in splits if each[0] in applications]
+        with_profile = [each for each in splits[1:] if each[1] in profiles]
+        sure = named or [each for each in of_known if each in (splits[0], *with_profile)]
+        owner = certain[path] or (sure or of_known or with_profile[::-1] or splits)[0]
+        guessed = not (certain[path] or sure or len(splits) == 1 or owner in with_profile)
+        application, profile = owner
+        applications.add(application)
+        if profile == DEFAULT_PROFILE:
+            folders = [name for name in path.parts[:-1] if name in USUAL_PROFILES]
+            profile = folders[-1] if folders else profile
+        found[path] = Match(Place(application, profile, label, format_of(path)), guessed)
+    return found
+
+
+def _splits(stem: str) -> list[Owner]:
+    """Returns all ways to read a name, the longest application first."""
+    hyphens = [index for index in range(len(stem) - 2, 0, -1) if stem[index] == "-"]
+    parts = [(stem, DEFAULT_PROFILE), *((stem[:index], stem[index + 1 :]) for index in hyphens)]
+    return [(unquote(application), unquote(profile)) for application, profile in parts]
+
+
+def _certain_owner(path: PurePosixPath) -> Owner | None:
+    """Returns the owner of a file that is named `application…`, or lies in the folder of its application."""
+    general = USUAL_PROFILES | NEUTRAL_FOLDERS
+    folders = [unquote(name) for name in path.parts[:-1] if name not in general]
+    home = folders[-1] if folders else SHARED
+    for application, profile in _splits(path.stem)[::-1]:
+        if application in (SHARED, home):
+            return home, profile
+    return (home, path.stem) if folders and path.stem in USUAL_PROFILES else None
+
+
+def name_files(
+    places: Collection[Place],
+    beside: Mapping[PurePosixPath, Collection[str]],
+    stored: Collection[Place],
+    label: str,
+) -> dict[Place, PurePosixPath]:
+    """Returns new paths for documents, which `match_files` reads correctly for this cluster and for an empty one.
+
+    They are in the top folder, unless a name could be misread there. `beside`: the files that exist.
+    """
+    unclear: set[str] = set()
+    while True:
+        paths = {place: _path_of(place, place.application in unclear) for place in places}
+        counts = Counter([*paths.values(), *beside])
+        files = {**dict.fromkeys(paths.values(), ()), **beside}
+        readings = [match_files(files, known, label) for known in ((), stored)]
+        misread = {
+            place.application
+            for place, path in paths.items()
+            if counts[path] > 1
+            or not is_document(path)
+            or any(each[path] != Match(place) for each in readings)
+        }
+        if misread <= unclear:
+            return paths
+        unclear |= misread
+
+
+def usual_paths(place: Place) -> list[PurePosixPath]:
+    """Returns the paths that the file of a document usually has, among them all that `name_files` gives it."""
+    plain, in_folder = _path_of(place, False), _path_of(place, True)
+    of_profile = PurePosixPath(
+        _encode(place.profile), f"{_encode(place.application)}.{place.format}"
+    )
+    found = [plain, in_folder, in_folder.with_name(plain.name)]
+    return [*found, of_profile] if place.profile in USUAL_PROFILES - {DEFAULT_PROFILE} else found
+
+
+def _path_of(place: Place, in_folder: bool) -> PurePosixPath:
+    application = _encode(place.application)
+    end = "" if place.profile == DEFAULT_PROFILE else f"-{_encode(place.profile)}"
+    if not in_folder:
+        return PurePosixPath(f"{application}{end}.{place.format}")
+    if application in USUAL_PROFILES | NEUTRAL_FOLDERS:
+        application = f"%{ord(application[0]):02X}{application[1:]}"
+    return PurePosixPath(application, f"{SHARED}{end}.{place.format}")
+
+
+def _encode(name: str) -> str:
+    """Returns a name as a part of a path that is not hidden, and can't lead to another folder."""
+    return _UNSAFE.sub(lambda found: f"%{ord(found[0]):02X}", name)

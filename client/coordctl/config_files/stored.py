@@ -1,0 +1,77 @@
+"""Reads the configuration in a cluster, as far as the user may."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+
+from coordinator_client import Client, KeyValue, NotFound, PermissionDenied
+from coordinator_common.configuration.keys import ROOT, Place, place_of, prefix_of
+
+SCHEMAS = "/system/schemas"
+"""The key of a schema is this, followed by that of the document."""
+
+
+@dataclass
+class Stored:
+    """Keys below `ROOT`."""
+
+    kvs: dict[bytes, KeyValue] = field(default_factory=dict)
+    denied: dict[str, PermissionDenied] = field(default_factory=dict)
+    """The applications that the user may not read."""
+
+    @property
+    def entries(self) -> dict[bytes, bytes]:
+        """The keys with their values."""
+        return {key: kv.value for key, kv in self.kvs.items()}
+
+    def documents(self, label: str) -> dict[Place, KeyValue]:
+        """Returns the documents with a label."""
+        return {
+            place: kv
+            for key, kv in self.kvs.items()
+            if (place := place_of(key))
+            and place.format
+            and place.label == label
+            and place.key.encode() == key
+        }
+
+
+def read_stored(client: Client, applications: Collection[str]) -> Stored:
+    """Returns all configuration; for a user who may not read all, that of `applications` and of its roles."""
+    with contextlib.suppress(PermissionDenied):
+        return Stored({kv.key: kv for kv in client.range_all(ROOT, prefix=True)})
+    found = Stored()
+    revision = client.status().revision
+    for application in sorted({*applications, *_granted(client)}):
+        try:
+            kvs = client.range_all(prefix_of(application), prefix=True, revision=revision)
+            found.kvs |= {kv.key: kv for kv in kvs}
+        except PermissionDenied as error:
+            found.denied[application] = error
+    return found
+
+
+def _granted(client: Client) -> set[str]:
+    """Returns the applications that the permissions of the user name."""
+    found = set()
+    for role in client.auth_status().roles:
+        with contextlib.suppress(PermissionDenied, NotFound):
+            for permission in client.get_role(role).permissions:
+                # A key of the application, if the permission is for its prefix.
+                if place := place_of(permission.key + b"default/name"):
+                    found.add(place.application)
+    return found
+
+
+def read_schemas(client: Client, applications: Iterable[str]) -> dict[bytes, bytes] | None:
+    """Returns the schemas of applications by the keys of their documents; None if the user may not read them."""
+    for prefixes in ([ROOT], map(prefix_of, sorted(applications))):
+        with contextlib.suppress(PermissionDenied):
+            return {
+                kv.key.removeprefix(SCHEMAS.encode()): kv.value
+                for prefix in prefixes
+                for kv in client.range_all(SCHEMAS + prefix, prefix=True)
+            }
+    return None

@@ -1,0 +1,193 @@
+"""The commands `config history`, `config diff` and `config rollback`."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator
+from itertools import groupby, pairwise
+
+import click
+
+from coordctl import arguments, output
+from coordctl.config import check_unchanged
+from coordctl.options import options, shared_options
+from coordinator_client import (
+    Client,
+    Delete,
+    Event,
+    EventBatch,
+    EventType,
+    InvalidArgument,
+    Key,
+    KeyValue,
+    KeyVersion,
+    Put,
+)
+from coordinator_common.configuration.changes import differences, show_difference
+from coordinator_common.configuration.keys import ROOT, prefix_of
+
+HISTORY_TIMEOUT_S = 30.0
+
+
+_document_option = click.option(
+    "--document", type=arguments.key, metavar="KEY", help="Only this document."
+)
+
+
+def _read(
+    client: Client, application: str, document: bytes | None, revision: int = 0
+) -> tuple[KeyValue, ...]:
+    """Returns all keys of an application, or one document. Raises Compacted if a version is no longer kept."""
+    key, prefix = document or prefix_of(application), document is None
+    found = client.range(key, prefix=prefix, revision=revision)
+    if not found.more:
+        return found.kvs
+    return tuple(client.range_all(key, prefix=prefix, revision=revision or found.revision))
+
+
+def _check_document(application: str, document: bytes | None) -> None:
+    if document is not None and not document.startswith(prefix_of(application).encode()):
+        raise click.UsageError(
+            f"--document must be a key that begins with {prefix_of(application)}"
+        )
+
+
+def _entries(kvs: Iterable[KeyValue]) -> dict[bytes, bytes]:
+    return {kv.key: kv.value for kv in kvs}
+
+
+def _batches(client: Client, application: str) -> Iterator[EventBatch]:
+    """Yields all changes that are kept, the oldest first."""
+    try:
+        versions = client.history(prefix_of(application), prefix=True)
+    except InvalidArgument:
+        yield from _watched_batches(client, application)
+        return
+    ordered = sorted(versions, key=lambda version: (version.kv.mod_revision, version.kv.key))
+    for revision, group in groupby(ordered, lambda version: version.kv.mod_revision):
+        yield EventBatch(revision, tuple(map(_event, group)))
+
+
+def _event(version: KeyVersion) -> Event:
+    kind = EventType.DELETE if version.deleted else EventType.PUT
+    return Event(kind, version.kv, None, version.cause, version.author, version.time)
+
+
+def _watched_batches(client: Client, application: str) -> Iterator[EventBatch]:
+    """Yields all changes since the last compaction, from a node whose release has no history of a prefix."""
+    status = client.status()
+    start = status.compacted_revision + 1
+    with client.watch(
+        prefix_of(application), prefix=True, start_revision=start, progress=True
+    ) as watch:
+        while watch.next_revision <= status.revision:
+            watch.request_progress()
+            batch = watch.next(HISTORY_TIMEOUT_S)
+            if batch.events:
+                yield batch
+
+
+@click.command(short_help="Prints who changed a configuration, when, and what.")
+@click.argument("application", type=arguments.text)
+@shared_options
+def history(application: str) -> None:
+    """Prints who changed the configuration of an application, when, and what; the newest change first."""
+    with options().connect() as client:
+        batches = list(_batches(client, application))[::-1]
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"changes": list(map(output.batch_json, batches))})
+        return
+    printer.table(
+        ("revision", "time", "author", "change", "key"),
+        (
+            (
+                batch.revision,
+                output.time(event.time),
+                event.author,
+                "put" if event.is_put else "delete",
+                output.key(event.key),
+            )
+            for batch in batches
+            for event in batch.events
+        ),
+    )
+
+
+@click.command(short_help="Prints what differs between two revisions.")
+@click.argument("application", type=arguments.text)
+@click.argument("before", type=arguments.number)
+@click.argument("after", type=arguments.number, default=0)
+@_document_option
+@shared_options
+def diff(application: str, before: int, after: int, document: bytes | None) -> None:
+    """Prints what differs between two revisions; without AFTER, between a revision and now."""
+    _check_document(application, document)
+    with options().connect() as client:
+        found = differences(
+            _entries(_read(client, application, document, before)),
+            _entries(_read(client, application, document, after)),
+        )
+    printer = options().printer
+    if printer.as_json:
+        shown = [
+            {"key": output.name_json(key)}
+            | ({} if old is None else output.field("before", old))
+            | ({} if new is None else output.field("after", new))
+            for key, (old, new) in found.items()
+        ]
+        printer.json({"differences": shown})
+        return
+    for key, (old, new) in found.items():
+        for line in show_difference(output.key(key), old, new):
+            printer.line(line)
+
+
+class _Rollback(click.Command):
+    """Refuses a document in `--key`, which earlier releases took. Ignoring it would roll back all documents."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        keys = [value for name, value in pairwise(args) if name == "--key"]
+        keys += [each.removeprefix("--key=") for each in args if each.startswith("--key=")]
+        if len(keys) > 1 or any(key.startswith(ROOT) and not os.path.isfile(key) for key in keys):
+            raise click.UsageError(
+                "--key is the private key of the client certificate: name a document with --document",
+                ctx,
+            )
+        return super().parse_args(ctx, args)
+
+
+@click.command(cls=_Rollback, short_help="Restores an application as it was at a revision.")
+@click.argument("application", type=arguments.text)
+@click.argument("revision", type=arguments.number)
+@_document_option
+@shared_options
+def rollback(application: str, revision: int, document: bytes | None) -> None:
+    """Restores an application as it was at a revision, in one transaction.
+
+    Changes nothing, and exits with 1, if a version of that revision is no longer kept. Deleted documents of sessions
+    don't return.
+    """
+    _check_document(application, document)
+    with options().connect() as client:
+        now = _read(client, application, document)
+        sessions = {kv.key: kv.session for kv in now}
+        then = _read(client, application, document, revision)
+        # A document of a session would return without it, and never end.
+        lasting = [kv for kv in then if not kv.session or kv.key in sessions]
+        changes = differences(_entries(now), _entries(lasting))
+        operations = [
+            Delete(name) if value is None else Put(name, value, sessions.get(name))
+            for name, (_, value) in changes.items()
+        ]
+        known = {kv.key: kv.mod_revision for kv in now}
+        same = [Key(name).mod_revision == known.get(name, 0) for name in changes]
+        done = client.txn().when(*same).then(*operations).commit(bulk=True)
+    check_unchanged(done.succeeded)
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"revision": done.revision, "keys": list(map(output.name_json, changes))})
+        return
+    for name, (_, value) in changes.items():
+        printer.line(f"{'deleted' if value is None else 'restored'} {output.key(name)}")
+    printer.line(f"revision {done.revision}")

@@ -1,0 +1,96 @@
+"""The commands `coordctl context`."""
+
+from __future__ import annotations
+
+import os
+
+import click
+
+from coordctl import arguments
+from coordctl.options import complete_context, given_options, printer, shared_options
+from coordinator_client._model.calls import parse_urls
+from coordinator_client.errors import InvalidArgument
+from coordinator_common.contexts import FIELDS, FILES, NAME, ContextFile, find_context
+
+
+@click.group(short_help="Stores how to connect to a cluster under a name.")
+def context() -> None:
+    """Stores the endpoints, certificates and user of a cluster under a name, for --context."""
+
+
+@context.command("set", short_help="Creates or changes a context.")
+@click.argument("name", type=arguments.text, shell_complete=complete_context)
+@shared_options
+def set_context(name: str) -> None:
+    """Creates the context NAME, or changes it, from the options of this command.
+
+    With --context, it begins as a copy of that one. An empty option removes its value.
+    """
+    if not NAME.fullmatch(name):
+        raise InvalidArgument("a name has 1 to 63 letters, digits, dots, dashes and underscores")
+    stored, given = ContextFile(), given_options()
+    source = given.get("context")
+    values = dict(find_context(source) if source else stored.contexts.get(name, {}))
+    for field in given.keys() & FIELDS:
+        value = given[field]
+        values[field] = os.path.abspath(value) if value and field in FILES else value
+    if not values.get("endpoints"):
+        raise InvalidArgument("a context needs --endpoints")
+    if ":" in values.get("user", ""):
+        raise InvalidArgument(
+            "a context stores no password: give only the user, and use coordctl login"
+        )
+    parse_urls(values["endpoints"])
+    stored.contexts[name] = {field: values[field] for field in FIELDS if values.get(field)}
+    stored.save()
+    _report("set", name)
+
+
+@context.command("use", short_help="Chooses the default context.")
+@click.argument("name", type=arguments.text, required=False, shell_complete=complete_context)
+@shared_options
+def use(name: str | None) -> None:
+    """Makes NAME the context of commands that are given no endpoints; without NAME, none."""
+    stored = ContextFile()
+    if name:
+        stored.find(name)
+    stored.current = name or ""
+    stored.save()
+    _report("using", name)
+
+
+@context.command("list")
+@shared_options
+def list_contexts() -> None:
+    """Lists the contexts."""
+    stored, out = ContextFile(), printer()
+    found = sorted(stored.contexts.items())
+    if out.as_json:
+        listed = [{"name": name, "current": name == stored.current, **each} for name, each in found]
+        out.json({"contexts": listed})
+    else:
+        rows = (
+            ("*" * (name == stored.current), name, each["endpoints"], each.get("user", ""))
+            for name, each in found
+        )
+        out.table(("current", "name", "endpoints", "user"), rows)
+
+
+@context.command("delete")
+@click.argument("name", type=arguments.text, shell_complete=complete_context)
+@shared_options
+def delete(name: str) -> None:
+    """Deletes the context NAME, but not its certificates."""
+    stored = ContextFile()
+    stored.find(name)
+    del stored.contexts[name]
+    if stored.current == name:
+        stored.current = ""
+    stored.save()
+    _report("deleted", name)
+
+
+def _report(what: str, name: str | None) -> None:
+    printer().result(
+        {"context": name or None}, f"{what} {f'context {name}' if name else 'no context'}"
+    )

@@ -1,0 +1,157 @@
+"""The command `coordctl edit`."""
+
+from __future__ import annotations
+
+import codecs
+import contextlib
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import click
+
+from coordctl import arguments, completion, output, value_checks
+from coordctl.keys import show_put
+from coordctl.options import (
+    EXIT_INTERRUPTED,
+    options,
+    print_error,
+    shared_options,
+    warn,
+)
+from coordctl.signals import left_to_child
+from coordinator_client import Client, Get, Key, KeyValue, Put, PutResult, errors
+from coordinator_client._sync.flag_schedules import why_stopped
+from coordinator_common.configuration import review
+from coordinator_common.configuration.keys import place_of, prefix_of
+from coordinator_common.flags import table
+from coordinator_common.flags.rollouts import stop_notice
+
+NAME_LENGTH_MAX = 64
+_LINE_END = re.compile(rb"\r?\n")
+
+
+@click.command(short_help="Opens the value of a key in your editor.")
+@click.argument("key", type=arguments.key, shell_complete=completion.keys)
+@shared_options
+def edit(key: bytes) -> None:
+    """Opens the value of a key in $VISUAL, $EDITOR or vi, and writes it back unless others have changed the key.
+
+    The key keeps its session, its ACL, its flags and its line ends. If the value did not end with a line break, the one
+    that editors add is removed. Feature flags, documents and services are checked as by their own commands. If your
+    text can't be written, it stays in a file, which the error names.
+    """
+    with options().connect() as client:
+        found = client.range(key)
+        if not found.kvs:
+            raise errors.NotFound(f"no key {output.key(key)}; `coordctl put` creates one")
+        (old,) = found.kvs
+        value_checks.require_editable(client, key)
+        file = Path(tempfile.mkdtemp(prefix="coordctl-"), _file_name(key))
+        result = None
+        try:
+            file.write_bytes(old.value)
+            _run_editor(file)
+            if (value := _edited(file.read_bytes(), old.value)) != old.value:
+                value_checks.check(key, value)
+                result = _write_back(client, old, value, found.cluster_id)
+        except BaseException:
+            _keep_if_changed(file, old.value)
+            raise
+        shutil.rmtree(file.parent, ignore_errors=True)
+        if result is not None:
+            # The write has succeeded, even if the user may not read the keys beside it.
+            with contextlib.suppress(errors.CoordinatorError):
+                _warn_of_effects(client, old, value, result.revision)
+    printer = options().printer
+    if printer.as_json:
+        revision = old.mod_revision if result is None else result.revision
+        printer.json({**output.field("key", key), "revision": revision, "changed": bool(result)})
+    elif result is None:
+        printer.line(f"{output.key(key)}  not changed")
+    else:
+        show_put(result)
+
+
+def _file_name(key: bytes) -> str:
+    """Returns a name that ends like the key, by which editors choose the syntax."""
+    name = re.sub(rb"[^\w.-]", b"_", key.rpartition(b"/")[2]).decode()
+    return name[-NAME_LENGTH_MAX:].lstrip(".-") or "value"
+
+
+def _run_editor(file: Path) -> None:
+    editor = os.environ.get("VISUAL") or os.environ.get("EDITOR")
+    if sys.platform == "win32":
+        editor = editor or "notepad"
+    if not editor and not (sys.stdin and sys.stdin.isatty()):
+        raise errors.InvalidArgument(
+            "vi needs a terminal: set $VISUAL to another editor, or use `coordctl put`"
+        )
+    editor = editor or "vi"
+    with left_to_child():
+        # As in git, the variable is a command of the shell, such as `code --wait`.
+        if sys.platform == "win32":
+            code = subprocess.call(f'{editor} "{file}"', shell=True)
+        else:
+            code = subprocess.call(
+                ["/bin/sh", "-c", f'trap : INT QUIT; {editor} "$@"', "coordctl", file]
+            )
+    if code == EXIT_INTERRUPTED:
+        raise KeyboardInterrupt
+    if code:
+        raise errors.CoordinatorError(f"the editor ({editor}) failed, so nothing was written")
+
+
+def _edited(text: bytes, before: bytes) -> bytes:
+    """Returns a saved file without what editors change unasked."""
+    if not before.startswith(codecs.BOM_UTF8):
+        text = text.removeprefix(codecs.BOM_UTF8)
+    binary = b"\0" in before
+    if not before.endswith(b"\n") and text.endswith(b"\n"):
+        text = text[:-1] if binary or before.endswith(b"\r") else text[:-1].removesuffix(b"\r")
+    ends = set(_LINE_END.findall(before))
+    return _LINE_END.sub(ends.pop(), text) if len(ends) == 1 and not binary else text
+
+
+def _warn_of_effects(client: Client, old: KeyValue, value: bytes, revision: int) -> None:
+    if old.key.startswith(table.PREFIX):
+        name = table.name_of(old.key)
+        if stopped := why_stopped(client, name, value, revision):
+            warn(stop_notice(name, stopped))
+    elif (place := place_of(old.key)) and place.format:
+        found = client.range_all(prefix_of(place.application), prefix=True)
+        entries = {kv.key: kv.value for kv in found} | {place.key.encode(): value}
+        for warning in review.warnings(place, old.value, entries):
+            warn(warning)
+
+
+def _write_back(client: Client, old: KeyValue, value: bytes, cluster_id: int) -> PutResult:
+    """Writes a value if the key is still at the version that was read. Raises CoordinatorError."""
+    # Revisions mean nothing in another cluster, and the editor may have been open for days.
+    if client.range(old.key, keys_only=True).cluster_id != cluster_id:
+        raise errors.ClusterMismatch(
+            "the cluster was recreated or restored, so nothing was written"
+        )
+    txn = client.txn().when(Key(old.key).mod_revision == old.mod_revision)
+    done = txn.then(Put(old.key, value, old.session)).otherwise(Get(old.key)).commit()
+    (response,) = done.responses
+    if isinstance(response, PutResult):
+        return response
+    change = "deleted" if response is None else "changed"
+    raise errors.RequestRefused(
+        f"{output.key(old.key)} was {change} while you edited it, so nothing was written"
+    )
+
+
+def _keep_if_changed(file: Path, before: bytes) -> None:
+    """Names the file if it has text of the user. Otherwise removes it, but not what an editor has saved beside it."""
+    with contextlib.suppress(OSError):
+        if file.read_bytes() == before:
+            file.unlink()
+            file.parent.rmdir()
+    if file.parent.exists():
+        print_error(f"your text is in {file if file.exists() else file.parent}")

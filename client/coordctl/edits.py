@@ -1,0 +1,97 @@
+"""A person who changes the value of a key does not mean to take it out of its session, as a plain put does."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+import click
+from msgspec.structs import replace
+
+from coordctl import output
+from coordctl.options import EXIT_FAILED, print_error, warn
+from coordinator_client import (
+    Client,
+    Key,
+    Nested,
+    PermissionDenied,
+    Put,
+    PutResult,
+    TxnResult,
+)
+from coordinator_common.validation import to_bytes
+
+ATTEMPTS_MAX = 10
+
+
+def session_of(client: Client, key: str | bytes) -> int:
+    """Returns the session that owns a key; 0: none. Raises PermissionDenied."""
+    found = client.range(key, prefix=False, keys_only=True).kvs
+    return found[0].session if found else 0
+
+
+def put_keeping_session(
+    client: Client, key: str | bytes, value: str | bytes, *, prev: bool = False
+) -> PutResult:
+    """Writes a key, which stays in its session if it has one. Warns where that can't be ensured."""
+    name = to_bytes(key, "key")
+    for _ in range(ATTEMPTS_MAX):
+        try:
+            session = session_of(client, key)
+        except PermissionDenied:
+            result = client.put(key, value, prev=prev)
+            warn(f"you may not read {output.key(name)}: if it had a session, it has none any more")
+            return result
+        if not session:
+            result = client.put(key, value, prev=True)
+            if result.prev is not None and result.prev.session:
+                _warn_of_leaving(name, result.prev.session)
+            return result if prev else replace(result, prev=None)
+        put = Put(key, value, session, prev=prev)
+        try:
+            done = client.txn().when(Key(key).session == session).then(put).commit()
+        except PermissionDenied:
+            print_error(
+                f"{output.key(name)} belongs to session {session}, and keeping it there needs the right to write "
+                "all keys of that session; put --session 0 takes it out"
+            )
+            raise
+        if done.succeeded:
+            print_error(f"{output.key(name)} still ends with session {session}")
+            (written,) = done.responses
+            assert isinstance(written, PutResult)
+            return written
+    print_error("others keep changing the key; try again")
+    click.get_current_context().exit(EXIT_FAILED)
+
+
+def commit_with_warnings(client: Client, nested: Nested) -> TxnResult:
+    """Runs a transaction as it is written, and warns of each key that a put without `session` takes out of one."""
+    sessions = {}
+    for key in set(_plain_puts(nested)):
+        with contextlib.suppress(PermissionDenied):
+            sessions[key] = session_of(client, key)
+    result = (
+        client.txn().when(*nested.when).then(*nested.then).otherwise(*nested.otherwise).commit()
+    )
+    for key in _plain_puts(nested, result):
+        if session := sessions.pop(key, 0):
+            _warn_of_leaving(key, session)
+    return result
+
+
+def _plain_puts(nested: Nested, result: TxnResult | None = None) -> Iterator[bytes]:
+    """Yields the keys of the puts without `session`; with a result, of those that were executed."""
+    operations = (*nested.then, *nested.otherwise)
+    if result is not None:
+        operations = tuple(nested.then if result.succeeded else nested.otherwise)
+    for place, operation in enumerate(operations):
+        if isinstance(operation, Nested):
+            inner = None if result is None else result.responses[place]
+            yield from _plain_puts(operation, inner if isinstance(inner, TxnResult) else None)
+        elif isinstance(operation, Put) and operation.session is None and not operation.sequence:
+            yield to_bytes(operation.key, "key")
+
+
+def _warn_of_leaving(key: bytes, session: int) -> None:
+    warn(f"{output.key(key)} belonged to session {session}, and no longer ends with it")

@@ -1,0 +1,38 @@
+"""Asks several endpoints at once, as to find out whether they belong to one cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from concurrent.futures import Future
+from threading import Thread
+from typing import TypeVar
+
+from coordinator_client import Client
+from coordinator_common.mixed_clusters import mixed_clusters
+
+ResultT = TypeVar("ResultT")
+
+
+def compare_endpoints(client: Client, timeout_s: float) -> str:
+    """Returns a message if the endpoints serve different clusters. A node without a majority serves none."""
+    connection, endpoints = client._connection, client.endpoints
+    if len(endpoints) == 1:
+        return ""
+    found = at_once(lambda each: connection.find_cluster(each, timeout_s), endpoints)
+    return mixed_clusters(dict(zip(endpoints, found, strict=True)))
+
+
+def at_once(ask: Callable[[str], ResultT], addresses: Iterable[str]) -> list[ResultT]:
+    """Like `map`, with a thread for each address. Unlike those of an executor, they don't delay an exit by Ctrl-C."""
+
+    def run(address: str, result: Future[ResultT]) -> None:
+        try:
+            result.set_result(ask(address))
+        except Exception as error:
+            result.set_exception(error)
+
+    results: list[Future[ResultT]] = []
+    for address in addresses:
+        results.append(Future())
+        Thread(target=run, args=(address, results[-1]), daemon=True).start()
+    return [result.result() for result in results]

@@ -1,0 +1,478 @@
+"""Commands on feature flags: they list, write, switch, roll out, evaluate, import and export them."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import sys
+import time
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+from typing import Any, BinaryIO
+
+import click
+import msgspec
+
+from coordctl import arguments
+from coordctl.edits import put_keeping_session
+from coordctl.keys import fail_not_found
+from coordctl.options import options, print_error, shared_options
+from coordinator_client import Client, KeyValue
+from coordinator_client._model.compares import Key
+from coordinator_client._model.operations import Put
+from coordinator_client._sync.flag_edits import (
+    Edited,
+    checked,
+    edit_flag,
+    find_flag,
+    replacement,
+    switch_flag,
+)
+from coordinator_client._sync.flag_schedules import why_stopped
+from coordinator_client.errors import (
+    CoordinatorError,
+    InvalidArgument,
+    LimitExceeded,
+    PermissionDenied,
+)
+from coordinator_common.configuration.text import InvalidDocument, decode
+from coordinator_common.files import private
+from coordinator_common.files.json_text import read_json
+from coordinator_common.flags import use
+from coordinator_common.flags.definitions import (
+    DISABLED,
+    ENABLED,
+    ROOT,
+    SWITCHED_OFF,
+    Definition,
+    Rollout,
+)
+from coordinator_common.flags.evaluation import Flag
+from coordinator_common.flags.faults import Fault
+from coordinator_common.flags.flagd import not_exported, read_flagd, write_flagd
+from coordinator_common.flags.rollouts import (
+    resumed,
+    stop_notice,
+    why_steps_ended,
+    with_percent,
+)
+from coordinator_common.flags.switch import (
+    status_of,
+    stays_off_notice,
+    switched_off,
+    variant_for,
+    who_gets,
+)
+from coordinator_common.flags.table import FlagTable
+from coordinator_common.printing import json_text
+
+PART_FLAGS = 100
+PART_SIZE_BYTES = 1024 * 1024
+"""What an import writes in one transaction, if one request can't hold all flags."""
+DAY_S = 86_400
+ON_OFF: dict[str, Any] = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+"""The definition of a new flag that was given none."""
+
+
+@click.group()
+def flag() -> None:
+    """Changes what running programs do: feature flags."""
+
+
+def read_readable(client: Client, prefix: str) -> Sequence[KeyValue]:
+    """Returns the keys with a prefix that the user may read; raises PermissionDenied if it may read none."""
+    try:
+        return list(client.range_all(prefix, prefix=True))
+    except PermissionDenied:
+        with client.watch(prefix, prefix=True, snapshot=True, readable_only=True) as watch:
+            return watch.next(options().timeout_s).kvs
+
+
+def read_flags(client: Client) -> FlagTable[KeyValue]:
+    """Returns all flags that the user may read. Those with a wrong definition are as they were before."""
+    table = FlagTable[KeyValue]()
+    table.replace(read_readable(client, ROOT))
+    for name in table.lost():
+        versions = client.history(ROOT + name)
+        table.restore(name, [each.kv for each in versions if not each.deleted])
+    return table
+
+
+def read_flag(name: str) -> Flag:
+    """Returns a flag; raises NotFound."""
+    with options().connect() as client:
+        table, _ = find_flag(client, name)
+    report_fault(name, table.faults.get(name))
+    return table.flags[name]
+
+
+def report_fault(name: str, fault: str | None) -> None:
+    if fault:
+        print_error(f"the definition of flag {name} can't be used: {fault}")
+
+
+def change(name: str, edit: Callable[[Definition], Definition]) -> None:
+    """Changes a flag, but not its switch."""
+    with options().connect() as client:
+        edited = edit_flag(client, name, edit)
+    off = edited.after.state == ENABLED and switched_off(edited.after) is not None
+    show_edited(name, edited, stays_off=off)
+
+
+def show_edited(name: str, edited: Edited, *, stays_off: bool = False, gets: str = "") -> None:
+    report_fault(name, edited.fault)
+    stopped = why_steps_ended(edited.before, edited.after)
+    show_written(name, edited.revision, stopped, stays_off=stays_off, gets=gets)
+
+
+def show_written(
+    name: str, revision: int, stopped: str = "", *, stays_off: bool = False, gets: str = ""
+) -> None:
+    """`stopped`: why the write has stopped the flag's schedule. `gets`: what users get now."""
+    printer = options().printer
+    details = {"stopped": stopped, "switched_off": stays_off, "gets": gets}
+    document = {"flag": name, "revision": revision} | {k: v for k, v in details.items() if v}
+    printer.result(document, f"{name}  revision {revision}")
+    if printer.as_json:
+        return
+    if gets:
+        printer.line(f"users get: {gets}")
+    if stopped:
+        printer.line(stop_notice(name, stopped))
+    if stays_off:
+        printer.line(stays_off_notice(name))
+
+
+@flag.command("list")
+@click.option(
+    "--stale",
+    type=click.FloatRange(min=0),
+    metavar="DAYS",
+    help="Only flags that can probably be deleted: unchanged for so many days, and not evaluated since then, or the "
+    "same for all users.",
+)
+@shared_options
+def list_flags(stale: float | None) -> None:
+    """Lists all flags, with what their users get."""
+    with options().connect() as client:
+        table = read_flags(client)
+        try:
+            uses = list(client.range_all(use.ROOT, prefix=True))
+        except PermissionDenied:
+            if stale is not None:
+                # Flags in use would look stale.
+                raise
+            uses = []
+        times = {kv.key.removeprefix(use.PREFIX): use.read_time(kv.value) for kv in uses}
+        rows = []
+        for name, found in sorted(table.flags.items()):
+            evaluated_s = times.get(table.records[name].key.removeprefix(ROOT.encode()))
+            if stale is None or is_stale(client, found, evaluated_s, time.time() - stale * DAY_S):
+                rows.append(describe(found, evaluated_s))
+    for name, fault in table.faults.items():
+        report_fault(name, fault)
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"flags": rows})
+    else:
+        for row in rows:
+            if row["switched_off"] and row["status"] == "off":
+                row["status"] = SWITCHED_OFF
+        columns = ("key", "type", "status", "gets", "evaluated")
+        printer.table(columns, ([row[column] for column in columns] for row in rows))
+
+
+def is_stale(client: Client, found: Flag, evaluated_s: float | None, before_s: float) -> bool:
+    """Returns whether a flag has not changed since a time, and was not evaluated since, or is the same for all."""
+    if not found.constant and (evaluated_s or 0.0) >= before_s:
+        return False
+    (last,) = client.history(ROOT + found.key, limit=1)
+    return last.time is not None and last.time.timestamp() < before_s
+
+
+def describe(found: Flag, evaluated_s: float | None) -> dict[str, Any]:
+    rollout = found.definition.rollout
+    return {
+        "key": found.key,
+        "type": found.kind,
+        "state": found.definition.state,
+        "rollout": None if rollout is None else f"{rollout.variant} {rollout.percent:g}%",
+        "constant": found.constant,
+        "status": status_of(found.definition),
+        "gets": who_gets(found.definition),
+        "switched_off": switched_off(found.definition) is not None,
+        "evaluated": None if evaluated_s is None else use.write_time(evaluated_s).decode(),
+    }
+
+
+@flag.command("show")
+@click.argument("name", type=arguments.text)
+@shared_options
+def show(name: str) -> None:
+    """Prints the definition of flag NAME."""
+    document = msgspec.to_builtins(read_flag(name).definition)
+    if options().printer.as_json:
+        options().printer.json(document)
+    else:
+        print(json_text(document), end="")
+
+
+@flag.command("put", short_help="Creates a flag, or replaces its definition.")
+@click.argument("name", type=arguments.text)
+@click.argument("definition", required=False, type=arguments.text)
+@shared_options
+def put(name: str, definition: str | None) -> None:
+    """Creates flag NAME, or replaces its definition, which is JSON; with -, it is read from standard input.
+
+    Without DEFINITION, it is a new flag with the values on and off, which is off. A flag that is switched off stays
+    so, and a schedule that was stopped starts only if the definition changes it.
+    """
+    with options().connect() as client:
+        if definition is None:
+            unborn = Key(ROOT + name).version == 0
+            created = (
+                client.txn()
+                .when(unborn)
+                .then(Put(ROOT + name, checked(name, ON_OFF).value))
+                .commit()
+            )
+            if not created.succeeded:
+                raise InvalidArgument(f"there is a flag {name} already: give its new definition")
+            show_written(name, created.revision)
+        else:
+            content = sys.stdin.buffer.read() if definition == "-" else definition.encode()
+            try:
+                document = read_json(decode(content))
+            except InvalidDocument as error:
+                raise InvalidArgument(f"the definition is not JSON: {error}") from None
+            value, stays_off, stopped = replacement(client, name, document)
+            revision = put_keeping_session(client, ROOT + name, value).revision
+            stopped = stopped or why_stopped(client, name, value, revision)
+            show_written(name, revision, stopped, stays_off=stays_off)
+
+
+@flag.command("on", short_help="Switches a flag on.")
+@click.argument("name", type=arguments.text)
+@shared_options
+def on(name: str) -> None:
+    """Switches flag NAME on: its rule and its rollout apply again. Without these, everybody gets the on variant.
+
+    That is the variant named on, or else the one that is true.
+    """
+    switch(name, True)
+
+
+@flag.command("off", short_help="Switches a flag off for everybody.")
+@click.argument("name", type=arguments.text)
+@click.option(
+    "--variant",
+    type=arguments.text,
+    help="What everybody gets.  [default: the variant named off, or else the one that is false]",
+)
+@shared_options
+def off(name: str, variant: str | None) -> None:
+    """Switches flag NAME off: everybody gets the off variant, whatever the defaults of the programs are.
+
+    The rule and the percentage are kept for `flag on`. Scheduled steps are removed. It also works in a full cluster.
+    """
+    switch(name, False, variant)
+
+
+def switch(name: str, on: bool, variant: str | None = None) -> None:
+    with options().connect() as client:
+        edited = switch_flag(client, name, on, variant)
+    show_edited(name, edited, gets=who_gets(edited.after))
+
+
+@flag.command("rollout")
+@click.argument("name", type=arguments.text)
+@click.argument("percent", type=arguments.percent)
+@click.option(
+    "--variant", type=arguments.text, help="What these users get.  [default: as before, or on]"
+)
+@click.option(
+    "--resume", is_flag=True, help="Starts the steps above PERCENT of a stopped schedule again."
+)
+@shared_options
+def rollout(name: str, percent: float, variant: str | None, resume: bool) -> None:
+    """Gives a variant of flag NAME to PERCENT of the users. Raising it only adds users.
+
+    Lowering it, or setting it to 0, removes all scheduled steps. If the on variant is also the flag's default, the off
+    variant becomes the default.
+    """
+
+    def edit(definition: Definition) -> Definition:
+        before = definition.rollout or Rollout(variant="on")
+        try:
+            changed = (resumed if resume else with_percent)(before, percent)
+        except Fault as fault:
+            raise InvalidArgument(f"flag {name}: {fault}") from None
+        changed = msgspec.structs.replace(changed, variant=variant or before.variant)
+        default = definition.default_variant
+        if default == changed.variant == variant_for(definition, on=True):
+            # After `flag on`, the other users would get the same variant.
+            default = variant_for(definition, on=False) or default
+        return msgspec.structs.replace(definition, rollout=changed, default_variant=default)
+
+    change(name, edit)
+
+
+@flag.command("disable", short_help="Disables a flag, so that programs use their own defaults.")
+@click.argument("name", type=arguments.text)
+@shared_options
+def disable(name: str) -> None:
+    """Disables flag NAME: every program uses the default in its own code, which need not be off. See `flag off`."""
+    change(name, lambda definition: msgspec.structs.replace(definition, state=DISABLED))
+    printer = options().printer
+    if not printer.as_json:
+        printer.line("disabled: each program now uses the default in its own code, on or off")
+
+
+@flag.command("enable")
+@click.argument("name", type=arguments.text)
+@shared_options
+def enable(name: str) -> None:
+    """Enables flag NAME again, as it was."""
+    change(name, lambda definition: msgspec.structs.replace(definition, state=ENABLED))
+
+
+@flag.command("evaluate")
+@click.argument("name", type=arguments.text)
+@click.argument("id", metavar="[USER]", required=False, type=arguments.text)
+@click.option(
+    "--attribute",
+    type=arguments.text,
+    multiple=True,
+    callback=arguments.pairs,
+    metavar="NAME=VALUE",
+    help="An attribute of the user; JSON such as 17 or true, or else text.",
+)
+@shared_options
+def evaluate(name: str, id: str | None, attribute: dict[str, str]) -> None:
+    """Shows which value of flag NAME a user gets, and why. USER is its id."""
+    found = read_flag(name)
+    result = found.evaluate(id, {key: read_value(text) for key, text in attribute.items()})
+    if result.error is not None:
+        raise InvalidArgument(result.message)
+    result = result.for_default(name, None)
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"value": result.value, "variant": result.variant, "reason": result.reason})
+    elif result.variant is None:
+        printer.line(f"the default in the program  {result.reason}")
+    else:
+        shown = json.dumps(result.value, ensure_ascii=False)
+        printer.line(f"{result.variant}  {shown}  {result.reason}")
+
+
+def read_value(text: str) -> Any:
+    """Returns the value of an attribute."""
+    try:
+        return read_json(text)
+    except InvalidDocument:
+        return text
+
+
+@flag.command("delete")
+@click.argument("name", type=arguments.text)
+@shared_options
+def delete(name: str) -> None:
+    """Deletes flag NAME: every program uses its own default. Exits with 3 if there is no such flag."""
+    with options().connect() as client:
+        result = client.delete(ROOT + name)
+    if not result.deleted:
+        fail_not_found(f"there is no flag {name}")
+    show_written(name, result.revision)
+
+
+@flag.command("import", short_help="Writes the flags of a file in flagd's format.")
+@click.argument("file", type=click.File("rb"))
+@shared_options
+def import_flags(file: BinaryIO) -> None:
+    """Writes the flags in FILE, a file of flagd in JSON or YAML; - is standard input.
+
+    Flags with the same names are replaced; those that are switched off stay so, as do stopped schedules. What the file
+    says beyond its flags is listed on standard error.
+    """
+    try:
+        found = read_flagd(file.read())
+    except Fault as fault:
+        raise InvalidArgument(str(fault)) from None
+    with options().connect() as client:
+        present = {}
+        with contextlib.suppress(PermissionDenied):
+            present = {kv.key: kv for kv in read_readable(client, ROOT)}
+        puts, kept_off, stopped = [], [], {}
+        for name, definition in found.flags.items():
+            kv = present.get((ROOT + name).encode())
+            kept = checked(name, msgspec.to_builtins(definition), b"" if kv is None else kv.value)
+            puts.append(Put(ROOT + name, kept.value, None if kv is None else kv.session))
+            if kept.stays_off:
+                kept_off.append(name)
+            if kept.stopped:
+                stopped[name] = kept.stopped
+        try:
+            client.txn().then(*puts).commit(bulk=True)
+        except LimitExceeded as error:
+            if error.reason != "LIMIT_EXCEEDED":
+                raise
+            write_in_parts(client, puts)
+    report_left_out(found.left_out)
+    printer = options().printer
+    if printer.as_json:
+        details = {"left_out": found.left_out, "switched_off": kept_off, "stopped": stopped}
+        printer.json({"written": len(puts)} | {k: v for k, v in details.items() if v})
+    else:
+        printer.line(f"wrote {len(puts)} flags")
+        for name in kept_off:
+            printer.line(stays_off_notice(name))
+        for name, reason in stopped.items():
+            printer.line(stop_notice(name, reason))
+
+
+def write_in_parts(client: Client, puts: Sequence[Put]) -> None:
+    """Writes flags that are too large for one request."""
+    parts: list[list[Put]] = [[]]
+    size_bytes = 0
+    for each in puts:
+        size_bytes += len(each.value)
+        if parts[-1] and (len(parts[-1]) == PART_FLAGS or size_bytes > PART_SIZE_BYTES):
+            parts.append([])
+            size_bytes = len(each.value)
+        parts[-1].append(each)
+    for part in parts:
+        # Without conditions, `otherwise` never runs, but its rights and limits are checked.
+        client.txn().otherwise(*part).commit()
+    for number, part in enumerate(parts):
+        try:
+            client.txn().then(*part).commit()
+        except CoordinatorError:
+            written = sum(map(len, parts[:number]))
+            print_error(f"the first {written} of {len(puts)} flags are written: import again")
+            raise
+
+
+def report_left_out(descriptions: Iterable[str]) -> None:
+    for each in descriptions:
+        print_error(f"left out: {each}")
+
+
+@flag.command("export", short_help="Prints or saves all flags in flagd's format.")
+@click.argument("file", type=click.Path(dir_okay=False, allow_dash=True), default="-")
+@shared_options
+def export(file: str) -> None:
+    """Prints all flags as a file of flagd, or saves them to FILE with mode 600.
+
+    Rollouts become rules. Their steps and gates are left out, and listed on standard error.
+    """
+    with options().connect() as client:
+        table = read_flags(client)
+    definitions = {name: table.flags[name].definition for name in sorted(table.flags)}
+    content = json_text(write_flagd(definitions)).encode()
+    if file == "-":
+        options().printer.raw(content, newline=False)
+    else:
+        private.check_target(Path(file))
+        private.replace(Path(file), content)
+    report_left_out(not_exported(definitions))
+    report_left_out(f"flag {name}, which has no valid definition" for name in table.lost())

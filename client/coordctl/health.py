@@ -1,0 +1,173 @@
+"""Commands on the health of the cluster: `status` and `doctor`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import click
+import msgspec
+
+from coordctl import output
+from coordctl.options import (
+    EXIT_FAILED,
+    EXIT_UNAVAILABLE,
+    error_message,
+    options,
+    print_error,
+    shared_options,
+)
+from coordctl.survey import ENDPOINTS_CHECK, NO_ANSWER, Answer, survey
+from coordinator_client import MemberStatus, errors
+from coordinator_common.diagnosis.rules import Diagnosis, Finding, summarize
+
+STATUS_COLUMNS = ("name", "endpoint", "role", "term", "revision", "applied", "keys", "sessions")
+STATUS_CHECKS = ("majority", "members", "troubles", "versions", "certificates", "addresses")
+"""Those whose findings `status` prints: they explain its table."""
+STYLES = {"critical": "bold red", "warning": "yellow", "info": "", "ok": "green"}
+
+EXIT_CODES = {"ok": 0, "warning": 1, "critical": 2}
+EXIT_UNKNOWN = 3
+"""These are the codes of Nagios's plugins, which most monitoring systems understand."""
+
+
+@click.command(short_help="Shows the status of every member.")
+@click.option("--digest", is_flag=True, help="Also show the digest of each member's state.")
+@shared_options
+def status(digest: bool) -> None:
+    """Shows the status of every member, and says if there is no majority.
+
+    Exits with 4 if none replies, and with 1 if the endpoints belong to different clusters.
+
+    FORMAT is that of the state and the journal. With TLS, EXPIRES is the day on which the first of the member's
+    certificates does. Very old releases report neither. In JSON, `majority` is whether a majority runs and has a
+    leader; null if no node answers.
+    """
+    with options().connect() as client:
+        found = survey(client, digest=digest)
+    statuses = [each.status for each in found.answers if isinstance(each.status, MemberStatus)]
+    findings = found.diagnosis.findings if found.diagnosis else []
+    printer = options().printer
+    if printer.as_json:
+        lost = any(each.check == "majority" and each.severity == "critical" for each in findings)
+        majority = None if found.diagnosis is None else not lost
+        printer.json({"members": list(map(answer_json, found.answers)), "majority": majority})
+    else:
+        # New columns come last, as scripts count them.
+        columns = [*STATUS_COLUMNS, *["digest"] * digest, "version", "format"]
+        columns += ["expires"] * any(each.certificate_expiry for each in statuses)
+        printer.table(columns, (answer_row(each)[: len(columns)] for each in found.answers))
+        held = any(each.format_held for each in statuses)
+        for each in findings:
+            if each.check in STATUS_CHECKS and (
+                each.severity != "info" or (held and each.check == "versions")
+            ):
+                printer.line(f"{each.severity.upper()}: {each.problem}", STYLES[each.severity])
+        for message, names in alarms(statuses).items():
+            printer.line(f"ALARM of {', '.join(names)}: {message}", style="bold red")
+    for each in findings:
+        if each.check == ENDPOINTS_CHECK:
+            print_error(f"{each.problem} {each.advice}")
+            click.get_current_context().exit(EXIT_FAILED)
+    if not statuses:
+        for why in failures(found.answers):
+            print_error(why)
+        click.get_current_context().exit(EXIT_UNAVAILABLE)
+
+
+def alarms(statuses: Iterable[MemberStatus]) -> dict[str, list[str]]:
+    """Returns the message of each alarm, with the names of the members that report it."""
+    found: dict[str, list[str]] = {}
+    for each in statuses:
+        for alarm in each.alarms:
+            found.setdefault(alarm.message, []).append(each.name)
+    return found
+
+
+def failures(answers: Iterable[Answer]) -> list[str]:
+    return [
+        error_message(each.status, each.address)
+        for each in answers
+        if isinstance(each.status, errors.CoordinatorError)
+    ]
+
+
+def answer_json(answer: Answer) -> dict[str, Any]:
+    if isinstance(answer.status, MemberStatus):
+        return output.status_json(answer.status)
+    error = error_message(answer.status, answer.address)
+    return {"endpoint": answer.address, "name": answer.name or None, "error": error}
+
+
+def answer_row(answer: Answer) -> tuple[object, ...]:
+    found = answer.status
+    if not isinstance(found, MemberStatus):
+        return answer.name, answer.address or "-", "unavailable"
+    return (
+        found.name,
+        answer.address,
+        found.role,
+        found.term,
+        found.revision,
+        found.applied_index,
+        found.key_count,
+        found.session_count,
+        *([found.digest] if found.digest else []),
+        found.version,
+        found.format or "-",
+        found.certificate_expiry.date() if found.certificate_expiry else "-",
+    )
+
+
+@click.command()
+@shared_options
+def doctor() -> None:
+    """Checks the cluster, and says what to do about each problem. Needs no leader.
+
+    It checks the majority, members and their troubles, lag, versions, clocks, disk latency and space, quotas,
+    the expiry of sessions, integrity, certificates, authorities, settings that must agree, backups, advertised
+    addresses, the keys of registries built on etcd, keys of other programs below /services/, and that the
+    endpoints belong to one cluster.
+
+    Unlike other commands, it exits as a plugin of Nagios does: 0 all is well, 1 there are warnings, 2 a problem is
+    critical or no node answers, 3 it can't check, as with a wrong password or certificate.
+    """
+    try:
+        with options().connect() as client:
+            found = survey(client)
+        diagnosis = found.diagnosis or without_members(found.answers)
+    except errors.CoordinatorError as error:
+        print_error(error_message(error, "the nodes"))
+        click.get_current_context().exit(EXIT_UNKNOWN)
+    printer = options().printer
+    if printer.as_json:
+        printer.json(msgspec.to_builtins(diagnosis))
+    else:
+        problems = [each for each in diagnosis.findings if each.severity != "info"]
+        failed = dict.fromkeys(each.check for each in problems)
+        summary = f"{len(diagnosis.checks) - len(failed)} of {len(diagnosis.checks)} checks passed"
+        summary += f"; see {', '.join(failed)}" * bool(failed)
+        printer.line(f"{diagnosis.status.upper()}: {summary}", STYLES[diagnosis.status])
+        for each in diagnosis.findings:
+            printer.line("")
+            printer.line(f"{each.severity} ({each.check}): {each.problem}", STYLES[each.severity])
+            printer.line(f"  {each.advice}")
+    click.get_current_context().exit(EXIT_CODES[diagnosis.status])
+
+
+def without_members(answers: list[Answer]) -> Diagnosis:
+    """Returns the diagnosis if no endpoint has listed the members. Raises the error of a node that refused."""
+    for each in answers:
+        if isinstance(each.status, MemberStatus):
+            raise errors.Unavailable(f"{each.address} did not list the members in time: try again")
+        if isinstance(each.status, errors.TlsMismatch) or not isinstance(each.status, NO_ANSWER):
+            raise each.status
+    finding = Finding(
+        check="majority",
+        severity="critical",
+        member="",
+        problem=f"No node answers: {'; '.join(failures(answers))}.",
+        advice="Start the nodes, or correct `--endpoints`. If they run, read their logs: a node that has lost a part "
+        "of its journal answers nobody until it has caught up.",
+    )
+    return summarize("", [finding.check], [finding])

@@ -1,0 +1,506 @@
+"""Commands on keys: put, get, ls, del, watch, history, txn."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from typing import BinaryIO
+
+import click
+
+from coordctl import arguments, completion, output
+from coordctl.edits import commit_with_warnings, put_keeping_session
+from coordctl.options import (
+    EXIT_NOT_FOUND,
+    LOCAL_HELP,
+    connection_words,
+    options,
+    print_error,
+    shared_options,
+)
+from coordctl.signals import closing_on_interrupt, postponing_interrupt
+from coordctl.transaction import TransactionError, parse
+from coordinator_client import (
+    Client,
+    CoordinatorError,
+    DeleteResult,
+    EventBatch,
+    KeyValue,
+    KeyVersion,
+    PermissionDenied,
+    PutResult,
+    RangeResult,
+    RequestRefused,
+)
+from coordinator_common.printing import visible
+from coordinator_common.subtrees.reach import EVERYTHING
+
+PAGE_KEYS_MIN = 256
+"""Size of the first page. Pages grow to PAGE_KEYS_MAX while their values take less than PAGE_SIZE_BYTES."""
+PAGE_KEYS_MAX = 16_384
+PAGE_SIZE_BYTES = 256 * 1024
+KV_COLUMNS = ("key", "value", "revision", "version", "session")
+
+
+def show_kvs(kvs: Iterable[KeyValue], keys_only: bool = False) -> None:
+    """Prints keys as a table."""
+    columns = [column for column in KV_COLUMNS if not (keys_only and column == "value")]
+    options().printer.table(
+        columns,
+        (
+            (
+                output.key(kv.key),
+                *([] if keys_only else [output.cell(kv.value)]),
+                kv.mod_revision,
+                kv.version,
+                kv.session or None,
+            )
+            for kv in kvs
+        ),
+    )
+
+
+@click.command()
+@click.argument("key", type=arguments.key, shell_complete=completion.keys)
+@click.argument("value", required=False, type=arguments.raw)
+@click.option(
+    "--ttl",
+    "ttl_s",
+    type=float,
+    metavar="SECONDS",
+    help="Delete the key after this time. It replaces the key's TTL or session.",
+)
+@click.option(
+    "--session",
+    type=arguments.number,
+    metavar="ID",
+    help="Delete the key when this session ends; 0: never. By default, a key keeps its session.",
+)
+@click.option(
+    "--sequence", is_flag=True, help="Append a number of ten digits to the key, counted per parent."
+)
+@click.option("--prev", is_flag=True, help="Also print the previous value.")
+@shared_options
+def put(
+    key: bytes,
+    value: bytes | None,
+    ttl_s: float | None,
+    session: int | None,
+    sequence: bool,
+    prev: bool,
+) -> None:
+    """Writes a key. If VALUE is missing or -, the value is read from standard input.
+
+    If standard input is empty, - writes an empty value; a missing VALUE writes nothing and exits with 2. Put -- before
+    arguments that begin with a dash: put -- KEY -5
+    """
+    if ttl_s is not None and session is not None:
+        raise click.UsageError("give either --ttl or --session, not both")
+    content = sys.stdin.buffer.read() if value is None or value == b"-" else value
+    if value is None and not content:
+        raise click.UsageError(
+            "VALUE is missing and standard input is empty, so nothing was written; "
+            "use '' to write an empty value"
+        )
+    with options().connect() as client:
+        if ttl_s is not None:
+            result = client.put(key, content, ttl_s=ttl_s, sequence=sequence, prev=prev)
+        elif session is None and not sequence:
+            result = put_keeping_session(client, key, content, prev=prev)
+        else:
+            result = client.put(key, content, session=session, sequence=sequence, prev=prev)
+    if options().printer.as_json:
+        options().printer.json(output.put_json(result))
+    else:
+        show_put(result)
+
+
+def show_put(result: PutResult) -> None:
+    before = f"  was {output.text(result.prev.value)}" if result.prev else ""
+    options().printer.line(f"{output.key(result.key)}  revision {result.revision}{before}")
+
+
+@click.command()
+@click.argument("key", type=arguments.key, shell_complete=completion.keys)
+@click.option("--prefix", is_flag=True, help="Print all keys that start with KEY, as a table.")
+@click.option(
+    "--revision", type=arguments.number, default=0, help="Read the state at this revision."
+)
+@click.option("--local", is_flag=True, help=LOCAL_HELP)
+@click.option("--limit", type=arguments.number, default=0, help="Print at most this many keys.")
+@click.option(
+    "--after",
+    type=arguments.key,
+    default=b"",
+    metavar="KEY",
+    help="With --prefix: continue after this key, such as the last one printed.",
+)
+@click.option("--keys-only", is_flag=True, help="Leave values out.")
+@click.option("--no-newline", is_flag=True, help="Print no newline after the value.")
+@shared_options
+def get(
+    key: bytes,
+    prefix: bool,
+    revision: int,
+    local: bool,
+    limit: int,
+    after: bytes,
+    keys_only: bool,
+    no_newline: bool,
+) -> None:
+    """Prints the value of a key. Exits with 3 if nothing is found."""
+    if after and not prefix:
+        raise click.UsageError("--after needs --prefix")
+    with options().connect() as client:
+        if prefix:
+            listing = Listing(client, key, revision, local, limit, after, keys_only)
+            show_listing(listing)
+            found = listing.shown > 0
+        else:
+            page = client.range(
+                key, prefix=False, revision=revision, local=local, limit=limit, keys_only=keys_only
+            )
+            found = bool(page.kvs)
+            if found:
+                show_value(page.kvs[0], keys_only, not no_newline)
+    if not found:
+        fail_not_found(f"no key {'starts with ' if prefix else ''}{output.key(key)}")
+
+
+def show_value(kv: KeyValue, keys_only: bool, newline: bool) -> None:
+    printer = options().printer
+    if printer.as_json:
+        printer.json(output.kv_json(kv, keys_only))
+    elif keys_only:
+        printer.line(output.key(kv.key))
+    else:
+        printer.raw(kv.value, newline=newline)
+
+
+class Listing:
+    """The keys that start with a prefix, all as of one revision, fetched page by page while they are printed."""
+
+    def __init__(
+        self,
+        client: Client,
+        prefix: bytes,
+        revision: int,
+        local: bool,
+        limit: int,
+        after: bytes,
+        keys_only: bool,
+    ) -> None:
+        self._client = client
+        self._prefix = prefix
+        self._limit = limit
+        self._local = local
+        self.keys_only = keys_only
+        self.shown = 0
+        self.last = after
+        """The last key that was fetched."""
+        self.page = self._fetch(revision, PAGE_KEYS_MIN)
+        self.count = self.page.count
+        self.revision = self.page.revision
+
+    def _fetch(self, revision: int, size: int) -> RangeResult:
+        if self._limit:
+            size = min(size, self._limit - self.shown)
+        return self._client.range(
+            self._prefix,
+            prefix=True,
+            revision=revision,
+            min_revision=revision,
+            limit=size,
+            start_after=self.last,
+            keys_only=self.keys_only,
+            local=self._local,
+        )
+
+    @property
+    def left(self) -> int:
+        """The number of matching keys that were not printed."""
+        return self.count - self.shown
+
+    def __iter__(self) -> Iterator[KeyValue]:
+        size = PAGE_KEYS_MIN
+        while self.page.kvs and self.page.kvs[-1].key > self.last:
+            yield from self.page.kvs
+            self.shown += len(self.page.kvs)
+            self.last = self.page.kvs[-1].key
+            if not self.page.more or self.shown == self._limit:
+                return
+            if sum(len(kv.value) for kv in self.page.kvs) < PAGE_SIZE_BYTES:
+                size = min(size * 4, PAGE_KEYS_MAX)
+            self.page = self._fetch(self.revision, size)
+
+
+def show_listing(listing: Listing) -> None:
+    printer = options().printer
+    if printer.as_json:
+        printer.json_list(
+            "kvs",
+            (output.kv_json(kv, listing.keys_only) for kv in listing),
+            lambda: {
+                "count": listing.count,
+                "more": listing.left > 0,
+                "revision": listing.revision,
+            },
+        )
+        return
+    if listing.page.kvs:
+        show_kvs(listing, listing.keys_only)
+    if listing.left > 0:
+        last = output.key(listing.last)
+        go_on = last if last.startswith("$'") else shlex.quote(last)
+        printer.line(f"… {listing.left} more; continue with --after {go_on}", style="dim")
+
+
+def show_range(found: RangeResult) -> None:
+    if found.kvs:
+        show_kvs(found.kvs)
+    if found.more:
+        options().printer.line(f"… {found.count - len(found.kvs)} more", style="dim")
+
+
+def fail_not_found(message: str) -> None:
+    print_error(message)
+    click.get_current_context().exit(EXIT_NOT_FOUND)
+
+
+@click.command()
+@click.argument("path", type=arguments.key, default=b"/", shell_complete=completion.keys)
+@click.option(
+    "--revision", type=arguments.number, default=0, help="Read the state at this revision."
+)
+@click.option("--local", is_flag=True, help=LOCAL_HELP)
+@shared_options
+def ls(path: bytes, revision: int, local: bool) -> None:
+    """Lists the names of the children of a path, one per line."""
+    with options().connect() as client:
+        found = client.children(path, revision=revision, local=local)
+    names = [name.encode(errors="surrogateescape") for name in found]
+    printer = options().printer
+    if printer.as_json:
+        printer.json({**output.field("path", path), "children": list(map(output.name_json, names))})
+        return
+    for name in names:
+        printer.line(output.key(name))
+
+
+def on_terminal() -> bool:
+    """Returns whether somebody would see a question, and could answer it."""
+    return sys.stdin.isatty() and sys.stderr.isatty()
+
+
+def confirm_deleting_everything(client: Client, prefix: bytes) -> None:
+    """Raises RequestRefused unless the user agrees."""
+    try:
+        count = f" {client.range(prefix, prefix=True, count_only=True).count:,}"
+    except PermissionDenied:
+        count = ""
+    where = f"{' below /' if prefix else ''} of the cluster at {options().endpoints}"
+    if not click.confirm(visible(f"Delete ALL{count} keys{where}?"), err=True):
+        raise RequestRefused("nothing was deleted")
+
+
+@click.command("del")
+@click.argument("key", type=arguments.key, shell_complete=completion.keys)
+@click.option(
+    "--prefix", is_flag=True, help="Delete all keys that start with KEY, in one revision."
+)
+@click.option("--prev", is_flag=True, help="Also print the deleted keys and values.")
+@click.option(
+    "--in-parts",
+    is_flag=True,
+    help="Delete a few thousand keys at a time, if there are too many for one revision.",
+)
+@click.option("-y", "--yes", is_flag=True, help="Don't ask before deleting everything.")
+@shared_options
+def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool, yes: bool) -> None:
+    """Deletes a key. Exits with 3 if there was nothing to delete.
+
+    On a terminal, it asks before it deletes the prefix '' or /. With --prefix, it prints the command that undoes it to
+    standard error.
+    """
+    with options().connect() as client:
+        if prefix and key in EVERYTHING and not yes and on_terminal():
+            confirm_deleting_everything(client, key)
+        if in_parts:
+            result, revisions = delete_in_parts(client, key, prefix, prev)
+        else:
+            result = client.delete(key, prefix=prefix, prev=prev)
+            revisions = [result.revision]
+    printer = options().printer
+    if printer.as_json:
+        printer.json(output.delete_json(result))
+    else:
+        printer.line(f"deleted {result.deleted}  revision {result.revision}")
+        if result.prevs:
+            show_kvs(result.prevs)
+    if not result.deleted:
+        fail_not_found(f"no key {'starts with ' if prefix else ''}{output.key(key)}")
+    if prefix:
+        show_undo(revisions)
+
+
+def delete_in_parts(
+    client: Client, key: bytes, prefix: bool, prev: bool
+) -> tuple[DeleteResult, list[int]]:
+    """Returns the result, and the revisions of the parts. If it can't finish, it says how to undo those."""
+    revisions, deleted = list[int](), 0
+    try:
+        # Only the reply tells the revision of a part, so Ctrl-C waits for it.
+        with postponing_interrupt() as raise_if_interrupted:
+
+            def on_part(part: DeleteResult) -> None:
+                nonlocal deleted
+                deleted += part.deleted
+                if part:
+                    revisions.append(part.revision)
+                raise_if_interrupted()
+
+            result = client.delete(key, prefix=prefix, prev=prev, in_parts=True, on_part=on_part)
+    except (KeyboardInterrupt, CoordinatorError) as error:
+        if isinstance(error, KeyboardInterrupt):
+            print_error(f"interrupted after {deleted:,} keys were deleted")
+        show_undo(revisions)
+        raise
+    return result, revisions
+
+
+def show_undo(
+    revisions: Sequence[int], others: Sequence[int] = (), elsewhere: Sequence[str] = ()
+) -> None:
+    """Prints the command that undoes revisions, if there are any; to standard error, as scripts read the output.
+
+    `others`: revisions of the cluster that the options `elsewhere` reach. Copies there go once the originals are back.
+    """
+    commands = [
+        shlex.join(["coordctl", "undo", *map(str, numbers), *words])
+        for numbers, words in ((revisions, connection_words()), (others, elsewhere))
+        if numbers
+    ]
+    if commands:
+        click.echo(visible(f"to undo this: {' && '.join(commands)}"), err=True)
+
+
+@click.command()
+@click.argument("key", type=arguments.key, shell_complete=completion.keys)
+@click.option("--prefix", is_flag=True, help="Watch all keys that start with KEY.")
+@click.option(
+    "--revision",
+    type=arguments.number,
+    default=0,
+    help="Start with the changes of this past revision.",
+)
+@click.option("--snapshot", is_flag=True, help="Start with the current keys.")
+@click.option("--prev", is_flag=True, help="Also print the previous value for each change.")
+@click.option(
+    "--count",
+    type=click.IntRange(min=1),
+    help="Exit after this many revisions; a snapshot counts as one.",
+)
+@click.option("--author", is_flag=True, help="Also print who made each change, and when.")
+@shared_options
+def watch(
+    key: bytes,
+    prefix: bool,
+    revision: int,
+    snapshot: bool,
+    prev: bool,
+    count: int | None,
+    author: bool,
+) -> None:
+    """Prints changes of a key as they happen, until interrupted."""
+    seen = 0
+    with (
+        options().connect() as client,
+        client.watch(
+            key, prefix=prefix, start_revision=revision, snapshot=snapshot, prev=prev
+        ) as batches,
+        closing_on_interrupt(client.close),
+    ):
+        for batch in batches:
+            show_batch(batch, author)
+            seen += 1
+            if seen == count:
+                return
+
+
+def show_batch(batch: EventBatch, author: bool = False) -> None:
+    printer = options().printer
+    if printer.as_json:
+        printer.json(output.batch_json(batch))
+        return
+    for kv in batch.kvs:
+        printer.line(f"{batch.revision}  is      {output.key(kv.key)}  {output.text(kv.value)}")
+    for event in batch.events:
+        before = f"  was {output.text(event.prev.value)}" if event.prev else ""
+        if event.is_put:
+            shown = f"put     {output.key(event.key)}  {output.text(event.kv.value)}"
+        else:
+            shown = f"delete  {output.key(event.key)}  {event.cause.value}"
+        style = "" if event.is_put else "red"
+        by = f"  by {event.author or '?'} at {output.time(event.time) or '?'}" if author else ""
+        printer.line(f"{batch.revision}  {shown}{before}{by}", style=style)
+
+
+@click.command(short_help="Prints who changed a key, when, and to what.")
+@click.argument("key", type=arguments.key, shell_complete=completion.keys)
+@click.option("--limit", type=arguments.number, default=0, help="Print at most this many changes.")
+@click.option("--local", is_flag=True, help=LOCAL_HELP)
+@click.option("--json", "as_json", is_flag=True, help="The same as -o json.")
+@shared_options
+def history(key: bytes, limit: int, local: bool, as_json: bool) -> None:
+    """Prints who changed a key, when, and to what, the newest change first. Exits with 3 if nothing is known.
+
+    Older changes are deleted after some time, or when there are too many.
+    """
+    with options().connect() as client:
+        versions = client.history(key, limit=limit, local=local)
+    if as_json:
+        options().output = "json"
+    printer = options().printer
+    if printer.as_json:
+        printer.json(
+            {**output.field("key", key), "versions": list(map(output.version_json, versions))}
+        )
+    elif versions:
+        printer.table(("revision", "time", "author", "change", "value"), map(history_row, versions))
+    if not versions:
+        fail_not_found(f"no change of {output.key(key)} is known")
+
+
+def history_row(version: KeyVersion) -> tuple[object, ...]:
+    kv = version.kv
+    change = f"delete ({version.cause.value})" if version.deleted else "put"
+    value = "" if version.deleted else output.cell(kv.value)
+    return kv.mod_revision, output.time(version.time), version.author, change, value
+
+
+@click.command()
+@click.argument("file", type=click.File("rb"), default="-")
+@shared_options
+def txn(file: BinaryIO) -> None:
+    """Runs a transaction. FILE, or standard input, contains it as JSON; docs/reference/scripting.md has the format."""
+    try:
+        nested = parse(file.read())
+    except TransactionError as error:
+        raise click.UsageError(visible(str(error))) from error
+    with options().connect() as client:
+        result = commit_with_warnings(client, nested)
+    printer = options().printer
+    if printer.as_json:
+        printer.json(output.txn_json(result))
+        return
+    printer.line(f"{'success' if result.succeeded else 'failure'}  revision {result.revision}")
+    for response in result.responses:
+        if isinstance(response, PutResult):
+            show_put(response)
+        elif isinstance(response, RangeResult):
+            show_range(response)
+        elif isinstance(response, KeyValue):
+            printer.line(output.text(response.value))
+        else:
+            printer.line(str(output.response_json(response)))

@@ -1,0 +1,127 @@
+"""The command `lock`."""
+
+from __future__ import annotations
+
+import time
+
+import click
+
+from coordctl import arguments
+from coordctl.child import KILL_AFTER_S, Child, require_unix
+from coordctl.options import EXIT_FAILED, options, print_error, shared_options, warn
+from coordctl.signals import dying_of_signal, raising_on_signal
+from coordinator_client import Lock, errors
+from coordinator_client._sync.lock import maybe_held, still_held
+from coordinator_client._transport.failures import Backoff
+from coordinator_common import validation
+
+FENCE_VARIABLE = "COORDINATOR_LOCK_FENCE"
+KEY_VARIABLE = "COORDINATOR_LOCK_KEY"
+NOTICE_SHARE = 0.2
+"""The part of the TTL that a command gets for ending. The time before it is left for renewing the lock."""
+
+
+@click.command()
+@click.argument("name", type=arguments.text)
+@click.option(
+    "--timeout",
+    "wait_s",
+    type=float,
+    metavar="SECONDS",
+    help="Give up with exit code 4 if the lock is not free in time; 0: don't wait.  [default: no limit]",
+)
+@click.option(
+    "--ttl",
+    type=float,
+    default=10.0,
+    show_default=True,
+    help="Seconds until the lock is lost if coordctl is not heard from.",
+)
+@click.option(
+    "--kill-after",
+    type=float,
+    default=KILL_AFTER_S,
+    show_default=True,
+    help="Seconds from SIGTERM to SIGKILL when the lock is lost, or COMMAND leaves processes behind. "
+    "At most a fifth of --ttl if the lock is about to expire.",
+)
+@click.option(
+    "--kill-daemons",
+    is_flag=True,
+    help="End all descendants of COMMAND before the lock is released, even those in another session, as after setsid "
+    "or su. Without this option, those run on and are named in a warning. It needs Linux.",
+)
+@click.argument("command", nargs=-1, required=True, metavar="-- COMMAND…")
+@shared_options
+def lock(
+    name: str,
+    wait_s: float | None,
+    ttl: float,
+    kill_after: float,
+    kill_daemons: bool,
+    command: tuple[str, ...],
+) -> None:
+    """Waits for lock NAME, and holds it while COMMAND runs. Exits with the exit code of COMMAND.
+
+    COMMAND gets the fencing token in $COORDINATOR_LOCK_FENCE, and the holder's key in $COORDINATOR_LOCK_KEY. If the
+    lock is lost or about to expire, COMMAND and its descendants are ended, and the exit code is 1. Signals are passed
+    on as by `register`.
+
+    If the cluster can't be reached at the start, the exit code is 4. A later outage does not end the wait.
+    """
+    require_unix()
+    validation.wait(kill_after, "--kill-after")
+    if wait_s is not None:
+        validation.wait(wait_s, "--timeout")
+    with dying_of_signal(), options().connect() as client:
+        wanted = client.lock(name, ttl_s=ttl)
+        try:
+            with raising_on_signal():
+                _acquire(wanted, name, wait_s)
+            session = wanted.session
+            assert session is not None
+            child = Child(
+                command,
+                variables={FENCE_VARIABLE: str(wanted.fence), KEY_VARIABLE: wanted.key.decode()},
+                may_run=lambda: maybe_held(wanted),
+                kill_after_s=kill_after,
+                remaining_s=lambda: session.remaining_s,
+                notice_s=min(kill_after, session.ttl_s * NOTICE_SHARE),
+                kill_daemons=kill_daemons,
+                daemon_warning=f"these processes run on without lock {name} (--kill-daemons would end them)",
+            )
+            held = still_held(wanted)
+            code = child.run() if held else EXIT_FAILED
+            # A late answer to a keep-alive can make it held again, after the command was ended.
+            held = held and not child.cut_short and still_held(wanted)
+        finally:
+            released = wanted.release()
+        if not (held and released):
+            reason = wanted.lost_reason or "it was not renewed within --ttl"
+            print_error(f"lock {name} was lost while the command ran: {reason}")
+            code = EXIT_FAILED
+        child.raise_if_signalled()
+    click.get_current_context().exit(code)
+
+
+def _acquire(wanted: Lock, name: str, wait_s: float | None) -> None:
+    """Like `Lock.acquire`, but joins the queue again if its place is lost, as in an outage."""
+    began_s, left_s, pauses, queued = time.monotonic(), wait_s, Backoff(1), False
+    while left_s != 0 or not queued:
+        try:
+            wanted.acquire(left_s)
+            return
+        except errors.LockTaken:
+            raise
+        except errors.SessionLost as error:
+            warn(f"{error}; waiting for lock {name} again")
+            queued = True
+        except (errors.Unavailable, errors.DeadlineExceeded):
+            if not queued:
+                raise
+        time.sleep(pauses.next_s())
+        if wait_s is not None:
+            left_s = max(0.0, began_s + wait_s - time.monotonic())
+    raise errors.DeadlineExceeded(
+        f"/locks/{name}: not acquired within {wait_s} s: no node answered in time"
+    )

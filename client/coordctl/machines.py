@@ -1,0 +1,116 @@
+"""Commands on machines: list, show, drain."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+from coordctl import arguments
+from coordctl.calls import ask
+from coordctl.options import EXIT_FAILED, options, print_error, shared_options
+from coordctl.service_names import ServiceNames, service_names
+from coordinator_client._model import calls
+from coordinator_client.pb import registry_pb2
+
+MACHINE_FIELDS = ("address", "names", "instances", "healthy", "draining")
+INSTANCE_FIELDS = ("service", "id", "address", "port", "state")
+PARTIAL = "services that you may not see are left out"
+
+
+@click.group()
+def machine() -> None:
+    """Shows what runs on each machine, and drains all of it."""
+
+
+@machine.command("list")
+@shared_options
+def list_machines() -> None:
+    """Lists the machines on which instances run."""
+    request, found = registry_pb2.MachineListRequest(), list[registry_pb2.Machine]()
+    with options().connect() as client:
+        while True:
+            reply = ask(client, calls.MACHINE_LIST, request)
+            found += reply.machines
+            if not reply.next_page_token:
+                break
+            request.page_token = reply.next_page_token
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"machines": list(map(machine_json, found)), "partial": reply.partial})
+        return
+    rows = ((m.address, " ".join(m.names), m.instances, m.healthy, m.draining) for m in found)
+    printer.table(MACHINE_FIELDS, rows)
+    if reply.partial:
+        print_error(PARTIAL)
+
+
+def machine_json(found: registry_pb2.Machine) -> dict[str, Any]:
+    return {name: getattr(found, name) for name in MACHINE_FIELDS} | {"names": list(found.names)}
+
+
+@machine.command()
+@click.argument("name", type=arguments.text, metavar="MACHINE")
+@shared_options
+def show(name: str) -> None:
+    """Lists the instances on MACHINE, an address or a name. Exits with 3 if there are none."""
+    if not name:
+        raise click.UsageError("MACHINE is empty")
+    with options().connect() as client:
+        request = registry_pb2.MachineListRequest(machine=name)
+        reply = ask(client, calls.MACHINE_LIST, request)
+        names = service_names(client)
+    document = {"address": reply.machines[0].address, "partial": reply.partial}
+    show_instances(document, reply.instances, INSTANCE_FIELDS, names)
+    if reply.partial and not options().printer.as_json:
+        print_error(PARTIAL)
+
+
+@machine.command()
+@click.argument("name", type=arguments.text, metavar="MACHINE")
+@click.option("--note", default="", type=arguments.text, help="Reason, shown to others.")
+@click.option("--off", is_flag=True, help="Undrain: return the instances that this has drained.")
+@click.option(
+    "--visible-only",
+    is_flag=True,
+    help="Succeed although MACHINE may run services that you may not see.",
+)
+@shared_options
+def drain(name: str, note: str, off: bool, visible_only: bool) -> None:
+    """Sets all instances on MACHINE, an address or a name, to draining. It is safe to repeat.
+
+    Instances that are draining or in maintenance already stay so, also after --off. Exits with 1 if an instance could
+    not be changed, or you may not see all services; with 3 if no instance runs there.
+    """
+    request = registry_pb2.DrainMachineRequest(
+        machine=name, reason=note, off=off, visible_only=visible_only
+    )
+    with options().connect() as client:
+        reply = ask(client, calls.DRAIN_MACHINE, request, safe=False)
+        names = service_names(client)
+    fields: tuple[str, ...] = (*INSTANCE_FIELDS, "outcome", "error")
+    as_json = options().printer.as_json
+    if not as_json and not any(each.error for each in reply.instances):
+        fields = fields[:-1]
+    show_instances({"address": reply.address, "error": reply.error}, reply.instances, fields, names)
+    if reply.error:
+        print_error(reply.error)
+        click.get_current_context().exit(EXIT_FAILED)
+
+
+def show_instances(
+    document: dict[str, Any],
+    instances: Sequence[registry_pb2.MachineInstance],
+    fields: tuple[str, ...],
+    names: ServiceNames,
+) -> None:
+    """Prints instances as a table, or as a part of a JSON document. The first of the fields is the service."""
+    rows = [[getattr(each, name) for name in fields] for each in instances]
+    printer = options().printer
+    if printer.as_json:
+        printer.json(
+            document | {"instances": [dict(zip(fields, row, strict=True)) for row in rows]}
+        )
+    else:
+        printer.table(fields, ((names[service], *rest) for service, *rest in rows))

@@ -1,0 +1,380 @@
+"""Options that all commands share, and how errors are printed and mapped to exit codes."""
+
+from __future__ import annotations
+
+import logging
+import re
+import sys
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, TypeVar
+from urllib.parse import unquote
+
+import click
+
+from coordctl import arguments
+from coordctl.endpoints import compare_endpoints
+from coordctl.output import Printer
+from coordctl.passwords import read_password
+from coordinator_client import Client, Tls, connect, errors
+from coordinator_client._model.calls import parse_endpoints
+from coordinator_client._transport.credentials import PASSWORD_VARIABLE, USER_VARIABLE, has_password
+from coordinator_common.contexts import (
+    CONTEXT_VARIABLE,
+    ENDPOINTS_DEFAULT,
+    ENDPOINTS_VARIABLE,
+    ContextFile,
+    chosen_context,
+    tls_of,
+)
+from coordinator_common.printing import visible
+from coordinator_common.schemes import without_schemes
+from coordinator_common.standard_streams import drop_output
+from coordinator_common.tls import NOT_CONNECTED, VARIABLES
+
+TIMEOUT_S_DEFAULT = 5.0
+
+COMPARE_S, COMPARE_READING_S = 1.0, 0.25
+"""How long an endpoint that does not answer delays a command, and one in READING."""
+READING = (
+    *("get", "ls", "list", "show", "status", "history", "watch", "subscribe"),
+    *("services", "subscribers", "channels", "members", "top", "du", "audit"),
+)
+"""The commands, also in groups, that go on if the endpoints belong to different clusters."""
+SURVEYING = ("status", "doctor")
+"""Those that compare the endpoints themselves."""
+
+LOCAL_HELP = "Read what the node has, without asking the others; may be stale."
+
+EXIT_FAILED = 1
+EXIT_USAGE = 2
+EXIT_NOT_FOUND = 3
+EXIT_UNAVAILABLE = 4
+EXIT_OUTCOME_UNKNOWN = 5
+EXIT_INTERRUPTED = 130
+
+EXIT_CODES: tuple[tuple[type[errors.CoordinatorError], int], ...] = (
+    (errors.InvalidArgument, EXIT_USAGE),
+    (errors.NotFound, EXIT_NOT_FOUND),
+    (errors.Unavailable, EXIT_UNAVAILABLE),
+    (errors.DeadlineExceeded, EXIT_UNAVAILABLE),
+    (errors.OutcomeUnknown, EXIT_OUTCOME_UNKNOWN),
+)
+
+# Parts of messages from the server, the client library and gRPC that name options differently, or in other units.
+TTL_LIMITS = re.compile(r"\bttl_ms\b.*must be from (\d+) to (\d+)$")
+GRACE_LIMITS = "must be from 0 to ttl_ms"
+NOT_SECONDS = re.compile(r"^(ttl|disconnect_grace|drain|timeout)(?:_s)?(?= is .*, not .* seconds$)")
+OPTION_NAMES = {
+    "ttl": "--ttl",
+    "disconnect_grace": "--grace",
+    "drain": "--drain",
+    "timeout": "--timeout",
+}
+TLS_NAMES = re.compile(r"\b(ca_file|cert_file|key_file|server_name)\b")
+TIMED_OUT = ("Deadline Exceeded", "DEADLINE_EXCEEDED")
+
+
+TLS_OPTIONS = {
+    "ca_file": (
+        "--cacert",
+        "Use TLS, and trust nodes whose certificates were signed by these authorities (PEM).",
+    ),
+    "cert_file": ("--cert", "Client certificate, for nodes that require one (PEM)."),
+    "key_file": ("--key", "Private key of the client certificate (PEM)."),
+    "server_name": (
+        "--server-name",
+        "Name in the nodes' certificates, if it is not the host in --endpoints.",
+    ),
+}
+"""The option for each field of `Tls`, and its help text."""
+
+CommandT = TypeVar("CommandT", bound=Callable[..., Any])
+
+
+def exit_code(error: errors.CoordinatorError) -> int:
+    """Returns the exit code for an error."""
+    return next((code for kind, code in EXIT_CODES if isinstance(error, kind)), EXIT_FAILED)
+
+
+def print_error(message: str) -> None:
+    """Prints an error message to standard error."""
+    click.echo(f"coordctl: {visible(message)}", err=True)
+
+
+class StandardError(logging.Handler):
+    """Prints log records in the format of `coordctl`'s own errors."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        print_error(name_address(record.getMessage()))
+
+
+def name_address(message: str) -> str:
+    """Replaces gRPC's long message about a failed connection by one with the address and the reason."""
+
+    def shorten(found: re.Match[str]) -> str:
+        reason = found["why"].removeprefix("Failed to connect to remote host: ")
+        return f"can't connect to {unquote(found['address'])}: {reason}"
+
+    return NOT_CONNECTED.sub(shorten, message)
+
+
+def error_message(error: errors.CoordinatorError, waited_for: str) -> str:
+    """Returns the message of an error, with the command line's names of options. `waited_for`: the nodes called."""
+    message = str(error)
+    if found := TTL_LIMITS.search(message):
+        least, most = (int(limit) / 1000 for limit in found.groups())
+        return f"--ttl must be from {least:.10g} to {most:.10g} seconds"
+    if GRACE_LIMITS in message:
+        return "--grace must be from 0 to --ttl seconds"
+    message = NOT_SECONDS.sub(lambda found: OPTION_NAMES[found[1]], message)
+    message = message.replace("in_parts=True deletes", "--in-parts deletes")
+    message = TLS_NAMES.sub(lambda found: TLS_OPTIONS[found[0]][0], message)
+    for phrase in TIMED_OUT:
+        message = message.replace(
+            phrase, f"no answer from {waited_for} within {options().timeout_s:g} s"
+        )
+    return name_address(message)
+
+
+@dataclass
+class Options:
+    """The shared options of one call of `coordctl`."""
+
+    endpoints: str
+    output: str = "table"
+    timeout_s: float = TIMEOUT_S_DEFAULT
+    ca_file: str | None = None
+    cert_file: str | None = None
+    key_file: str | None = None
+    server_name: str | None = None
+    user: str | None = None
+    """NAME or NAME:PASSWORD."""
+
+    def __post_init__(self) -> None:
+        self.endpoints, self._needs_tls = without_schemes(self.endpoints)
+
+    @property
+    def credentials(self) -> tuple[str | None, str | None]:
+        """The user and the password in --user; None if they are not there."""
+        name, colon, password = (self.user or "").partition(":")
+        return name or None, password if colon else None
+
+    @property
+    def tls(self) -> Tls | None:
+        """The TLS settings from options, environment and `https://`; None for connections without TLS."""
+        return tls_of(vars(self)) or (Tls() if self._needs_tls else None)
+
+    def connect(
+        self, user: str | None = None, password: str | None = None, *, may_ask: bool = True
+    ) -> Client:
+        """Returns a client that tries the endpoints in their order; `user`: another one than in the options.
+
+        `may_ask`: for a missing password, on a terminal.
+        It does not number writes: that takes a session, which costs too much for the single write of a command.
+        """
+        endpoints = parse_endpoints(self.endpoints)
+        if user is None:
+            user, password = self.credentials
+        # Standard input that is no terminal may be meant for the command.
+        asks = may_ask and password is None and sys.stdin is not None and sys.stdin.isatty()
+        if user and asks and not has_password(endpoints, user):
+            password = read_password(None, f"Password of {user}")
+        client = connect(
+            endpoints,
+            timeout_s=self.timeout_s,
+            shuffle=False,
+            numbered_writes=False,
+            tls=self.tls,
+            user=user,
+            password=password,
+        )
+        try:
+            _check_one_cluster(client, self.timeout_s)
+        except BaseException:
+            client.close()
+            raise
+        return client
+
+    @property
+    def printer(self) -> Printer:
+        return Printer(as_json=self.output == "json")
+
+
+def _check_one_cluster(client: Client, timeout_s: float) -> None:
+    """Refuses endpoints of different clusters before anything is sent. Commands that only read get a warning."""
+    client._connection.cluster.compared = True
+    context = click.get_current_context(silent=True)
+    name = context.command.name if context else ""
+    if name in SURVEYING and context and context.parent is context.find_root():
+        return
+    reads = name in READING
+    wait_s = min(COMPARE_READING_S if reads else COMPARE_S, timeout_s)
+    if mixed := compare_endpoints(client, wait_s):
+        if not reads:
+            raise errors.ClusterMismatch(f"{mixed}; name only those of one, with --endpoints")
+        warn(mixed)
+
+
+def given_options() -> dict[str, Any]:
+    """Returns the shared options on the command line, by their names in `Options`, and `context`."""
+    given: dict[str, Any] = click.get_current_context().meta.setdefault(__name__, {})
+    return given
+
+
+def connection_words() -> list[str]:
+    """Returns the options on the command line by which another command reaches the same cluster, without a password."""
+    given = given_options() | (
+        {"user": options().credentials[0]} if "user" in given_options() else {}
+    )
+    flags = {name: f"--{name}" for name in ("context", "endpoints", "user")}
+    flags |= {name: option for name, (option, _) in TLS_OPTIONS.items()}
+    return [word for name in flags if given.get(name) for word in (flags[name], given[name])]
+
+
+def printer() -> Printer:
+    """Returns the printer for commands that need no cluster, and so no valid context."""
+    return Printer(as_json=given_options().get("output") == "json")
+
+
+def options() -> Options:
+    """Returns the options of the current call: from the command line, then the context, then the environment."""
+    root = click.get_current_context().find_root()
+    if not isinstance(root.obj, Options):
+        given = dict(given_options())
+        stored = chosen_context(given.pop("context", ""), has_endpoints="endpoints" in given)
+        root.obj = Options(**{**stored, **given})
+    return root.obj
+
+
+def complete_context(context: click.Context, parameter: click.Parameter, typed: str) -> list[str]:
+    """Returns the names of the contexts that begin with what was typed, for shell completion."""
+    try:
+        return sorted(name for name in ContextFile().contexts if name.startswith(typed))
+    except (errors.CoordinatorError, OSError):
+        return []
+
+
+def _remember(context: click.Context, parameter: click.Parameter, value: Any) -> None:
+    if value is not None and parameter.name is not None:
+        given_options()[parameter.name] = value
+        context.find_root().obj = None
+
+
+def shared_options(command: CommandT) -> CommandT:
+    """Adds the options that `coordctl` accepts before and after the name of a command."""
+    for decorate in (
+        *(
+            click.option(
+                option,
+                name,
+                metavar="NAME" if name == "server_name" else "FILE",
+                expose_value=False,
+                callback=_remember,
+                help=f"{meaning}  [default: ${VARIABLES[name]}]",
+            )
+            # The help lists the option of the last decorator first.
+            for name, (option, meaning) in reversed(TLS_OPTIONS.items())
+        ),
+        click.option(
+            "--user",
+            type=arguments.text,
+            metavar="NAME[:PASSWORD]",
+            expose_value=False,
+            callback=_remember,
+            help="User of the cluster. Without a password, it is read from the terminal; other users of this machine "
+            f"can see one on the command line.  [default: ${USER_VARIABLE} and ${PASSWORD_VARIABLE}, or that of "
+            "`coordctl login`]",
+        ),
+        click.option(
+            "--timeout",
+            "timeout_s",
+            type=click.FloatRange(min=0, min_open=True),
+            metavar="SECONDS",
+            expose_value=False,
+            callback=_remember,
+            help=f"Seconds that a call may take.  [default: {TIMEOUT_S_DEFAULT:g}]",
+        ),
+        click.option(
+            "-o",
+            "--output",
+            type=click.Choice(["table", "json"], case_sensitive=False),
+            expose_value=False,
+            callback=_remember,
+            help="Output for people, or JSON for programs.  [default: table]",
+        ),
+        click.option(
+            "--endpoints",
+            type=arguments.text,
+            metavar="HOST:PORT,…",
+            expose_value=False,
+            callback=_remember,
+            help="Nodes to connect to, tried in this order. With https:// before one, all use TLS.  "
+            f"[default: those of the context, ${ENDPOINTS_VARIABLE}, or {ENDPOINTS_DEFAULT}]",
+        ),
+        click.option(
+            "--context",
+            type=arguments.text,
+            metavar="NAME|DIR/",
+            shell_complete=complete_context,
+            expose_value=False,
+            callback=_remember,
+            help="Endpoints, certificates and user from `coordctl context`, or from the administrator's folder of "
+            f"`coordinator init`.  [default: ${CONTEXT_VARIABLE}, or without other endpoints the current context]",
+        ),
+    ):
+        command = decorate(command)
+    return command
+
+
+def prefer_own(command: click.Command) -> None:
+    """Removes the shared options that a command defines itself. They can still be given before its name."""
+    own = {name for each in command.params if each.callback is not _remember for name in each.opts}
+    command.params = [
+        each
+        for each in command.params
+        if each.callback is not _remember or own.isdisjoint(each.opts)
+    ]
+
+
+class ErrorExits(click.Group):
+    """A group of commands that prints errors as one line and exits with the matching code."""
+
+    def main(self, *arguments: Any, **options: Any) -> Any:
+        try:
+            return super().main(*arguments, **options)
+        except OSError as error:
+            # For example, standard output goes to a full disk. This covers the output of --help, too.
+            drop_output()
+            place = f" {error.filename}" if error.filename else ""
+            print_error(f"can't {'use' if place else 'print the result'}{place}: {error.strerror}")
+            sys.exit(EXIT_FAILED)
+
+    def invoke(self, context: click.Context) -> Any:
+        try:
+            return super().invoke(context)
+        except errors.CoordinatorError as error:
+            # There are no options if the error is about the context.
+            known = context.obj if isinstance(context.obj, Options) else None
+            print_error(str(error) if known is None else error_message(error, known.endpoints))
+            context.exit(exit_code(error))
+        except click.NoSuchOption as error:
+            command = error.ctx.command_path if error.ctx else "coordctl"
+            if error.option_name.startswith("--") and not command.endswith(" put"):
+                # Probably a mistyped option rather than a key.
+                raise
+            raise click.UsageError(
+                f"{error.format_message()} Put -- before arguments that begin with a dash, as in: "
+                f"{command} -- … {error.option_name}",
+                error.ctx,
+            ) from error
+        except BrokenPipeError:
+            # The reader of the pipe, such as head, has stopped reading.
+            drop_output()
+        except KeyboardInterrupt:
+            context.exit(EXIT_INTERRUPTED)
+
+
+def warn(message: str) -> None:
+    """Prints a warning to standard error."""
+    print_error(f"warning: {message}")

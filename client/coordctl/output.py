@@ -1,0 +1,400 @@
+"""Formats results as tables and as JSON."""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import sys
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import datetime
+from functools import cached_property
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+from rich.cells import cell_len
+
+from coordinator_client import (
+    Change,
+    DeleteResult,
+    Event,
+    EventBatch,
+    Instance,
+    KeyValue,
+    KeyVersion,
+    PutResult,
+    RangeResult,
+    TxnResult,
+)
+from coordinator_client._services.instances import join_ports
+from coordinator_common.printing import json_line, spell_key, visible
+from coordinator_common.sizes import size_text
+
+if TYPE_CHECKING:
+    from rich.console import Console
+
+    from coordinator_client import Alarm, Member, MemberStatus, SessionRecord
+
+TABLE_PART_ROWS = 1000
+"""Rows that are formatted together. Columns are as wide as needed so far, so later rows may be wider."""
+CELL_LENGTH_MAX = 200
+"""Tables show this many characters of a value."""
+PADDED_WIDTH_MAX = 48
+"""A cell that is wider than this shifts only its own row, and does not widen the column."""
+GAP = "  "
+Json = dict[str, Any]
+
+_ESCAPE_BEGUN = re.compile(r"\\(x[0-9a-f]?|u[0-9a-f]{0,3}|U[0-9a-f]{0,7})?$")
+
+
+class Printer:
+    """Prints to standard output; with `as_json`, one JSON document per line."""
+
+    def __init__(self, as_json: bool) -> None:
+        self.as_json = as_json
+        self._terminal = sys.stdout.isatty()
+
+    @cached_property
+    def _console(self) -> Console:
+        from rich.console import Console  # takes longer than most commands
+
+        return Console(highlight=False)
+
+    def json(self, document: Mapping[str, Any]) -> None:
+        print(self._encode(document), flush=True)
+
+    def json_list(
+        self, name: str, items: Iterable[Json], rest: Callable[[], Mapping[str, Any]]
+    ) -> None:
+        """Prints a document whose first field is a list, item by item; `rest` then returns the other fields."""
+        opening = f"{{{json.dumps(name)}: ["
+        before = opening
+        for item in items:
+            sys.stdout.write(before + self._encode(item))
+            before = ", "
+        ending = f"], {self._encode(rest())[1:]}\n"
+        sys.stdout.write(ending if before != opening else opening + ending)
+        sys.stdout.flush()
+
+    def _encode(self, document: Mapping[str, Any]) -> str:
+        ascii_only = (sys.stdout.encoding or "").lower() not in ("utf-8", "utf8")
+        return json_line(document, ascii_only=ascii_only)
+
+    def line(self, text: str, style: str = "") -> None:
+        """Prints and flushes one line; line breaks in the text are escaped."""
+        text = visible(text)
+        if style and self._terminal:
+            from rich.text import Text
+
+            self._console.print(Text(text, style=style), soft_wrap=True)
+            sys.stdout.flush()
+        else:
+            print(text, flush=True)
+
+    def result(self, document: Mapping[str, Any], text: str) -> None:
+        """Prints what a command did: the document with `as_json`, else the text as one line."""
+        if self.as_json:
+            self.json(document)
+        else:
+            self.line(text)
+
+    def table(self, columns: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
+        """Prints a header and one line per row. Prints the first rows of a long table before it reads the others."""
+        remaining = iter(rows)
+        header = [column.upper() for column in columns]
+        widths = [cell_len(title) for title in header]
+        header_printed = False
+        while True:
+            shown = [
+                ["" if cell is None else visible(str(cell)) for cell in row]
+                for row in islice(remaining, TABLE_PART_ROWS)
+            ]
+            for row in shown:
+                for i, cell in enumerate(row):
+                    if widths[i] < (width := cell_len(cell)) <= PADDED_WIDTH_MAX:
+                        widths[i] = width
+            if not header_printed:
+                self.line(_padded(header, widths), style="bold")
+                header_printed = True
+            for row in shown:
+                print(_padded(row, widths))
+            sys.stdout.flush()
+            if len(shown) < TABLE_PART_ROWS:
+                return
+
+    def raw(self, value: bytes, newline: bool) -> None:
+        """Writes the bytes of a value unchanged."""
+        sys.stdout.flush()
+        sys.stdout.buffer.write(value + (b"\n" if newline else b""))
+        sys.stdout.buffer.flush()
+
+
+def _padded(cells: Sequence[str], widths: Sequence[int]) -> str:
+    pads = (" " * (width - cell_len(cell)) for cell, width in zip(cells, widths, strict=False))
+    return GAP.join(map("".join, zip(cells, pads, strict=True))).rstrip()
+
+
+def text(value: bytes) -> str:
+    """Returns bytes as text on one line, with escapes for everything that is not printable."""
+    return visible(value.decode(errors="backslashreplace"))
+
+
+def key(name: bytes) -> str:
+    """Returns a key, or a part of one, in the spelling that a shell and `coordctl` accept as an argument."""
+    return spell_key(name)
+
+
+def name_json(name: bytes) -> str:
+    """Returns a part of a key for JSON: as text if it is UTF-8, otherwise in the spelling of `key`."""
+    try:
+        plain = name.decode()
+    except UnicodeDecodeError:
+        return spell_key(name)
+    return spell_key(name) if "$'" in plain else plain
+
+
+def cell(value: bytes) -> str:
+    """Returns a value for a table: like `text`, but a long value is cut, and its size is added."""
+    # A character takes at most four bytes.
+    shown = text(value[: CELL_LENGTH_MAX * 4 + 4])
+    if len(shown) <= CELL_LENGTH_MAX:
+        return shown
+    return f"{_ESCAPE_BEGUN.sub('', shown[:CELL_LENGTH_MAX])}… ({size_text(len(value))})"
+
+
+def field(name: str, value: bytes) -> Json:
+    """Returns a JSON field: text under `name` if the bytes are UTF-8, otherwise base64 under `<name>_base64`."""
+    try:
+        return {name: value.decode()}
+    except UnicodeDecodeError:
+        return {f"{name}_base64": base64.b64encode(value).decode()}
+
+
+def kv_json(kv: KeyValue, keys_only: bool = False) -> Json:
+    return {
+        **field("key", kv.key),
+        **({} if keys_only else field("value", kv.value)),
+        "create_revision": kv.create_revision,
+        "mod_revision": kv.mod_revision,
+        "version": kv.version,
+        "session": identifier(kv.session),
+    }
+
+
+def identifier(number: int) -> str | None:
+    """Returns an id for JSON: a string, because many parsers round large numbers, or None for 0."""
+    return str(number) if number else None
+
+
+def optional_kv_json(kv: KeyValue | None) -> Json | None:
+    return None if kv is None else kv_json(kv)
+
+
+def put_json(result: PutResult) -> Json:
+    return {
+        **field("key", result.key),
+        "revision": result.revision,
+        "prev": optional_kv_json(result.prev),
+    }
+
+
+def delete_json(result: DeleteResult) -> Json:
+    return {
+        "deleted": result.deleted,
+        "revision": result.revision,
+        "prevs": [kv_json(kv) for kv in result.prevs],
+    }
+
+
+def range_json(result: RangeResult, keys_only: bool = False) -> Json:
+    return {
+        "kvs": [kv_json(kv, keys_only) for kv in result.kvs],
+        "count": result.count,
+        "more": result.more,
+        "revision": result.revision,
+    }
+
+
+def txn_json(result: TxnResult) -> Json:
+    return {
+        "succeeded": result.succeeded,
+        "revision": result.revision,
+        "responses": [response_json(response) for response in result.responses],
+    }
+
+
+def response_json(
+    response: KeyValue | RangeResult | PutResult | DeleteResult | TxnResult | None,
+) -> Json:
+    match response:
+        case PutResult():
+            return {"put": put_json(response)}
+        case DeleteResult():
+            return {"delete": delete_json(response)}
+        case RangeResult():
+            return {"range": range_json(response)}
+        case TxnResult():
+            return {"txn": txn_json(response)}
+    return {"get": optional_kv_json(response)}
+
+
+def event_json(event: Event) -> Json:
+    if event.is_put:
+        return {
+            "type": "put",
+            **kv_json(event.kv),
+            "prev": optional_kv_json(event.prev),
+            **origin_json(event),
+        }
+    return {
+        "type": "delete",
+        **field("key", event.key),
+        "mod_revision": event.kv.mod_revision,
+        "cause": event.cause.value,
+        "prev": optional_kv_json(event.prev),
+        **origin_json(event),
+    }
+
+
+def origin_json(change: Event | KeyVersion) -> Json:
+    """Returns who made a change, and when; None for what is not known."""
+    return {"author": change.author or None, "time": time(change.time) or None}
+
+
+def time(moment: datetime | None) -> str:
+    """Returns a time in UTC, such as 2026-01-31T12:00:00.000Z; empty if it is not known."""
+    if moment is None:
+        return ""
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def version_json(version: KeyVersion) -> Json:
+    kv = version.kv
+    return {
+        "type": "delete" if version.deleted else "put",
+        "revision": kv.mod_revision,
+        **(
+            {"cause": version.cause.value}
+            if version.deleted
+            else {
+                **field("value", kv.value),
+                "version": kv.version,
+                "session": identifier(kv.session),
+            }
+        ),
+        **origin_json(version),
+    }
+
+
+def batch_json(batch: EventBatch) -> Json:
+    if batch.snapshot:
+        return {"revision": batch.revision, "snapshot": [kv_json(kv) for kv in batch.kvs]}
+    return {"revision": batch.revision, "events": [event_json(event) for event in batch.events]}
+
+
+def session_json(session: SessionRecord) -> Json:
+    return {
+        "id": identifier(session.id),
+        "ttl_s": session.ttl_s,
+        "disconnect_grace_s": session.disconnect_grace_s,
+        "metadata": dict(session.metadata),
+        "key_count": session.key_count,
+        "open_revision": session.open_revision,
+    }
+
+
+def instance_json(instance: Instance) -> Json:
+    return {
+        "service": instance.service,
+        "id": instance.id,
+        "address": instance.address,
+        "port": instance.port,
+        "metadata": dict(instance.metadata),
+        "ports": join_ports(instance.ports, instance.protocols),
+        "tags": list(instance.tags),
+        "weight": instance.weight,
+        "zone": instance.zone,
+        "version": instance.version,
+        "state": {
+            "status": instance.state.status,
+            "note": instance.state.note,
+            "guarded": instance.state.guarded,
+        },
+        "checks": {
+            name: {"status": check.status, "note": check.note}
+            for name, check in sorted(instance.checks.items())
+        },
+        "create_revision": instance.create_revision,
+        "mod_revision": instance.mod_revision,
+        "session": identifier(instance.session),
+        **({"proxy": True} if instance.proxy else {}),
+    }
+
+
+def change_json(change: Change) -> Json:
+    return {
+        "type": change.type.value,
+        "revision": change.revision,
+        "cause": change.cause.value,
+        "instance": instance_json(change.instance),
+    }
+
+
+def member_json(member: Member) -> Json:
+    return {
+        "id": identifier(member.id),
+        "name": member.name,
+        "peer_address": member.peer_address,
+        "client_address": member.client_address,
+        "leader": member.leader,
+        "connected": member.connected,
+        "voter": member.voter,
+        "lag": member.lag,
+    }
+
+
+STATUS_FIELDS = (
+    "name",
+    "version",
+    "role",
+    "leader_name",
+    "term",
+    "commit_index",
+    "applied_index",
+    "revision",
+    "compacted_revision",
+    "snapshot_index",
+    "journal_size_bytes",
+    "snapshot_size_bytes",
+    "key_count",
+    "session_count",
+    "watch_count",
+    "uptime_s",
+    "state_size_bytes",
+    "history_size_bytes",
+    "state_size_bytes_max",
+    "disk_free_bytes",
+    "format",
+    "format_max",
+    "format_held",
+)
+
+
+def alarm_json(alarm: Alarm) -> Json:
+    member = identifier(alarm.member_id) if alarm.member_id else None
+    return {"kind": alarm.kind, "member_id": member, "message": alarm.message}
+
+
+def status_json(status: MemberStatus) -> Json:
+    return {
+        "endpoint": status.endpoint,
+        "cluster_id": identifier(status.cluster_id),
+        "member_id": identifier(status.member_id),
+        **{name: getattr(status, name) for name in STATUS_FIELDS},
+        "certificate_expiry": time(status.certificate_expiry) or None,
+        "backup_time": time(status.backup_time) or None,
+        "staleness_s": status.staleness_s,
+        "trouble": status.trouble or None,
+        "alarms": [alarm_json(alarm) for alarm in status.alarms],
+        **({"digest": status.digest} if status.digest else {}),
+    }

@@ -1,0 +1,226 @@
+"""Permissions as operators write them, and as the key ranges that the cluster knows.
+
+`coordctl role get` prints permissions as the arguments of `coordctl role grant`, so that they can be passed on.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+import click
+
+from coordctl import arguments, output
+from coordctl.survey import examine
+from coordinator_client import Access, Client, Permission, errors
+from coordinator_common import held_purposes, purposes
+from coordinator_common.prefixes import prefix_end
+from coordinator_common.purposes import LAYOUT, PURPOSES, Keys, Layout, Purpose
+
+CommandT = TypeVar("CommandT", bound=Callable[..., Any])
+Span = tuple[bytes, bytes]
+"""The keys of a permission. A role has at most one for each."""
+
+
+def layout_of(client: Client) -> Layout:
+    """Returns where the cluster keeps znodes and Consul's keys; members of 0.2.0 don't say that."""
+    try:
+        reports = [each.vitals.settings for each in examine(client).members if each.vitals]
+    except errors.RequestRefused:  # 0.1.0 does not know the method
+        reports = []
+    return {name: each[name] for each in reports for name in LAYOUT if name in each}
+
+
+def needed_for(purpose: Purpose, name: str = "", layout: Layout = LAYOUT) -> list[Permission]:
+    """Returns the permissions of a purpose. Raises InvalidArgument."""
+    return _permissions(purpose.grants(name, layout))
+
+
+def _permissions(parts: held_purposes.Held) -> list[Permission]:
+    return [
+        Permission(Access(access), keys.key, prefix_end(keys.key) if keys.prefix else b"")
+        for keys, access in parts.items()
+    ]
+
+
+def _held(permissions: Iterable[Permission]) -> dict[Keys, str]:
+    """Returns those permissions that may be parts of purposes."""
+    return {
+        Keys(each.key, bool(each.range_end)): each.access.value
+        for each in permissions
+        if each.prefix or not each.range_end
+    }
+
+
+def span_of(permission: Permission) -> Span:
+    """Returns the keys of a permission."""
+    return permission.key, permission.range_end
+
+
+def _with_access_of(held: Mapping[Span, Permission], permission: Permission) -> Permission:
+    """Returns a permission that also allows what the one that it would replace does."""
+    other = held.get(span_of(permission), permission)
+    access = Access(purposes.both(other.access.value, permission.access.value))
+    return Permission(access, permission.key, permission.range_end)
+
+
+def spell_plain(permissions: Iterable[Permission]) -> list[str]:
+    """Returns the arguments of `role grant` for permissions, without looking for purposes."""
+    return [f"{each.access.value} {_keys(each)}" for each in permissions]
+
+
+def spell(
+    permissions: Iterable[Permission],
+    layout: Layout = LAYOUT,
+    names: Mapping[str, str] | None = None,
+) -> Iterator[str]:
+    """Yields the arguments of `role grant` for permissions, those that belong together as one.
+
+    `names`: those to show for the portable names of services.
+    """
+    places = {each: place for place, each in enumerate(dict.fromkeys(permissions))}
+    lines, left = [], set(places)
+    for purpose, name, parts in filter(None, held_purposes.recognise(_held(places), layout)):
+        whole = _permissions(parts)
+        if names and purpose.metavar == "SERVICE":
+            name = names.get(name, name)
+        value = f" {_quoted(name.encode(errors='surrogateescape'))}" if purpose.metavar else ""
+        first = min(places[part] for part in whole if part in places)
+        lines.append((first, f"--{purpose.option}{value}"))
+        left.difference_update(whole)
+    lines += [(places[each], f"{each.access.value} {_keys(each)}") for each in left]
+    return (line for _, line in sorted(lines))
+
+
+def _keys(permission: Permission) -> str:
+    start = _quoted(permission.key)
+    if not permission.range_end:
+        return start
+    return (
+        f"{start} --prefix"
+        if permission.prefix
+        else f"{start} --range-end {_quoted(permission.range_end)}"
+    )
+
+
+def _quoted(key: bytes) -> str:
+    spelled = output.key(key)
+    return spelled if spelled.startswith("$'") else shlex.quote(spelled)
+
+
+def permission_json(permission: Permission) -> output.Json:
+    """Returns a permission for JSON."""
+    end = {} if permission.prefix else output.field("range_end", permission.range_end)
+    return {
+        "access": permission.access.value,
+        **output.field("key", permission.key),
+        "prefix": permission.prefix,
+        **(end if permission.range_end else {}),
+    }
+
+
+# --- options --------------------------------------------------------------------------------------
+
+
+def keys_options(command: CommandT) -> CommandT:
+    """Adds the options that name keys, which `chosen` reads."""
+    for purpose in reversed(PURPOSES):
+        kind = arguments.key if purpose is purposes.CONFIG else arguments.text
+        named: dict[str, Any] = {"type": kind, "multiple": True, "metavar": purpose.metavar}
+        given = named if purpose.metavar else {"is_flag": True}
+        command = click.option(f"--{purpose.option}", help=purpose.help, **given)(command)
+    for decorate in (
+        click.option(
+            "--range-end", type=arguments.key, metavar="KEY",
+            help="All keys from KEY to before this one.",
+        ),
+        click.option("--prefix", is_flag=True, help="All keys that start with KEY."),
+    ):  # fmt: skip
+        command = decorate(command)
+    return command
+
+
+@dataclass(frozen=True)
+class Chosen:
+    """The permissions that a command line names."""
+
+    plain: list[Permission]
+    named: list[tuple[Purpose, str]]
+
+    def layout(self, client: Client) -> Layout:
+        """Asks the cluster for its layout, if that matters."""
+        patterns = "".join(part.pattern for purpose, _ in self.named for part in purpose.parts)
+        return layout_of(client) if any(name in patterns for name in LAYOUT) else LAYOUT
+
+    def permissions(self, layout: Layout) -> list[Permission]:
+        """Returns all of them."""
+        found: dict[Span, Permission] = {}
+        named = (each for purpose, name in self.named for each in needed_for(purpose, name, layout))
+        for each in (*named, *self.plain):
+            found[span_of(each)] = _with_access_of(found, each)
+        return list(found.values())
+
+    def to_grant(self, held: Iterable[Permission], layout: Layout) -> list[Permission]:
+        """Returns what to grant to a role. Only a permission that is spelled out may take access away."""
+        before = {span_of(each): each for each in held}
+        wanted = self.permissions(layout)
+        parts = {span_of(each) for each in Chosen([], self.named).permissions(layout)}
+        granted = (
+            _with_access_of(before, each) if span_of(each) in parts else each for each in wanted
+        )
+        # Writing a permission again could undo what somebody else has just granted.
+        return [each for each in granted if each != before.get(span_of(each))]
+
+    def to_revoke(self, held: Iterable[Permission], layout: Layout) -> list[Permission]:
+        """Returns what to take from a role: not what it lacks, and no shared part that it needs for something else."""
+        before = {span_of(each): each for each in held}
+        named, parts = Chosen([], self.named).permissions(layout), _held(before.values())
+        shared = {
+            keys for purpose, _ in self.named for keys in held_purposes.shared_keys(purpose, layout)
+        }
+        taken = set(held_purposes.revocable(parts, _held(named), shared, layout))
+        found = [each for each in named if _held([each]).keys() <= taken] + self.plain
+        return list({span_of(each): each for each in found if span_of(each) in before}.values())
+
+
+def beyond(held: Iterable[Permission], named: Iterable[Permission]) -> list[Permission]:
+    """Returns the access that a role has to the keys of some permissions, and that these lack."""
+    before = {span_of(each): each.access.value for each in held}
+    return [
+        Permission(Access(lost), *span_of(each))
+        for each in named
+        if (
+            lost := held_purposes.taken_away(
+                before.get(span_of(each), each.access.value), each.access.value
+            )
+        )
+    ]
+
+
+def chosen(
+    access: str | None, key: bytes | None, prefix: bool, range_end: bytes | None, **given: Any
+) -> Chosen:
+    """Returns what arguments and options name; raises UsageError if that is nothing, and InvalidArgument."""
+    if access is not None and key is None:
+        raise click.UsageError("KEY is missing")
+    plain, named = [], []
+    for purpose in PURPOSES:
+        values = given[purpose.option.replace("-", "_")]
+        for value in values if purpose.metavar else [""] * values:
+            name = value if isinstance(value, str) else value.decode(errors="surrogateescape")
+            purpose.in_keys(name)
+            named.append((purpose, name))
+    if key is not None and access is not None:
+        if prefix and range_end is not None:
+            raise click.UsageError("give either --prefix or --range-end, not both")
+        if not key and not prefix and range_end is None:
+            raise click.UsageError("KEY is empty; for all keys, add --prefix")
+        end = prefix_end(key) if prefix else range_end or b""
+        plain.append(Permission(Access(access), key, end))
+    elif prefix or range_end is not None:
+        raise click.UsageError("--prefix and --range-end need a KEY")
+    if not plain and not named:
+        raise click.UsageError("name the keys: as arguments, or with an option such as --app")
+    return Chosen(plain, named)

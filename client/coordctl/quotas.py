@@ -1,0 +1,227 @@
+"""Commands on quotas, and `top`, which shows who uses what."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+import time
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator
+from typing import Any, TypeVar
+
+import click
+
+from coordctl import arguments, output
+from coordctl.options import error_message, options, print_error, shared_options
+from coordinator_client import Client, Quota, Usage, errors
+from coordinator_common.sizes import size_text
+
+NONE = "none"
+_UNITS = {
+    "": 1,
+    "KiB": 1 << 10,
+    "MiB": 1 << 20,
+    "GiB": 1 << 30,
+    "kB": 10**3,
+    "MB": 10**6,
+    "GB": 10**9,
+}
+_FACTORS = {unit.lower(): factor for unit, factor in _UNITS.items()}
+
+OF_THE_CLUSTER = ("keys", "space_bytes", "sessions")
+OF_EACH_MEMBER = ("watches", "subscriptions", "streams", "connections")
+COLUMNS = {name.removesuffix("_bytes"): name for name in (*OF_THE_CLUSTER, *OF_EACH_MEMBER)}
+COLUMNS["writes"] = "writes_per_s"
+RATE_PERIOD_S = 1.0
+
+CommandT = TypeVar("CommandT", bound=Callable[..., None])
+
+
+def count(value: str) -> int | str:
+    """Returns a limit, or NONE."""
+    return NONE if value == NONE else arguments.number(value)
+
+
+def size(value: str) -> int | str:
+    """Returns a limit in bytes, which may have a unit, or NONE."""
+    if value == NONE:
+        return NONE
+    found = re.fullmatch(r"([0-9]{1,19}) ?([a-z]*)", value.lower())
+    if found is None or found[2] not in _FACTORS:
+        units = ", ".join(filter(None, _UNITS))
+        raise click.BadParameter(f"{value!r} is not a whole number of bytes, or of {units}")
+    return arguments.number(int(found[1]) * _FACTORS[found[2]])
+
+
+def named(command: CommandT) -> CommandT:
+    """Adds the arguments that name a quota."""
+    command = click.argument("name", type=arguments.key)(command)
+    return click.argument("kind", type=click.Choice(("prefix", "user")))(command)
+
+
+def owner_of(kind: str, name: bytes) -> tuple[bytes, str]:
+    """Returns the prefix and the user of a quota, one of them empty."""
+    if kind == "prefix":
+        return name, ""
+    return b"", arguments.text(name.decode(errors="surrogateescape"))
+
+
+@click.group(short_help="Limits what a prefix or a user may use.")
+def quota() -> None:
+    """Limits the keys below a prefix, and the sessions, watches and writes of a user."""
+
+
+@quota.command("set")
+@named
+@click.option("--keys", type=count, metavar="N", help="Of a prefix: the number of keys.")
+@click.option(
+    "--size",
+    "size_bytes",
+    type=size,
+    metavar="BYTES",
+    help="Of a prefix: the size of keys and values, such as 50MiB.",
+)
+@click.option("--sessions", type=count, metavar="N", help="Of a user: open sessions.")
+@click.option("--watches", type=count, metavar="N", help="Of a user: watches on each node.")
+@click.option(
+    "--writes-per-s",
+    type=count,
+    metavar="N",
+    help="Of a user: writes per second through each node.",
+)
+@shared_options
+def set_quota(kind: str, name: bytes, **given: int | str | None) -> None:
+    """Sets limits of a prefix or a user. Its other limits stay; the value `none` removes one."""
+    prefix, user = owner_of(kind, name)
+    changes = {resource: limit for resource, limit in given.items() if limit is not None}
+    if not changes:
+        raise click.UsageError("give at least one limit, such as --keys or --sessions")
+    with options().connect() as client:
+        before = (
+            each.limits for each in client.quotas() if (each.prefix, each.user) == (prefix, user)
+        )
+        merged = {**next(before, {}), **changes}
+        limits: dict[str, Any] = {
+            resource: limit for resource, limit in merged.items() if limit != NONE
+        }
+        if limits:
+            client.set_quota(prefix=prefix, user=user, **limits)
+        else:
+            client.delete_quota(prefix=prefix, user=user)
+        show([each for each in client.quotas() if (each.prefix, each.user) == (prefix, user)])
+
+
+@quota.command("delete")
+@named
+@shared_options
+def delete_quota(kind: str, name: bytes) -> None:
+    """Deletes the quota of a prefix or a user. Exits with 3 if there is none."""
+    prefix, user = owner_of(kind, name)
+    with options().connect() as client:
+        client.delete_quota(prefix=prefix, user=user)
+    options().printer.result(
+        output.field(kind, name), f"deleted the quota of the {kind} {output.key(name)}"
+    )
+
+
+@quota.command("list", short_help="Lists the quotas and their use.")
+@shared_options
+def list_quotas() -> None:
+    """Lists the quotas and their use; without the role root, your own and those of prefixes that you may read."""
+    with options().connect() as client:
+        show(list(client.quotas()))
+
+
+def show(found: list[Quota]) -> None:
+    """Prints quotas, with a row for each limit."""
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"quotas": list(map(quota_json, found))})
+    else:
+        rows = (row for each in found for row in quota_rows(each))
+        printer.table(("kind", "name", "resource", "used", "limit"), rows)
+
+
+def quota_json(found: Quota) -> dict[str, Any]:
+    owner = output.field("prefix", found.prefix) if found.prefix else {"user": found.user}
+    return {**owner, "limits": dict(found.limits), "used": dict(found.used)}
+
+
+def quota_rows(found: Quota) -> Iterator[tuple[object, ...]]:
+    owner = ("prefix", output.key(found.prefix)) if found.prefix else ("user", found.user)
+    for resource, limit in found.limits.items():
+        yield *owner, resource, cell(resource, found.used.get(resource)), cell(resource, limit)
+
+
+def cell(resource: str, amount: int | None) -> int | str | None:
+    """Returns an amount of a resource for a table."""
+    return size_text(amount) if amount is not None and resource.endswith("_bytes") else amount
+
+
+@click.command(short_help="Shows how much each user uses.")
+@click.option(
+    "--sort",
+    type=click.Choice(tuple(COLUMNS)),
+    default="space",
+    show_default=True,
+    help="The column to sort by.",
+)
+@click.option(
+    "--limit",
+    type=arguments.number,
+    default=20,
+    show_default=True,
+    help="How many users to show; 0: all.",
+)
+@shared_options
+def top(sort: str, limit: int) -> None:
+    """Shows who uses what, on all nodes together; without the role root, only you. Counts writes for a second."""
+    with options().connect() as client:
+        client.usage()  # Fails with the reason if no node serves this user.
+        before = ask(client, addresses(client))
+        time.sleep(RATE_PERIOD_S)
+        after = ask(client, list(before))
+    totals: defaultdict[str, Counter[str]] = defaultdict(Counter)
+    for address, (now_s, users) in after.items():
+        then_s, earlier = before[address]
+        writes = {each.user: each.writes for each in earlier}
+        for each in users:
+            total, figures = totals[each.user], dataclasses.asdict(each)
+            for name in OF_THE_CLUSTER:
+                total[name] = max(total[name], figures[name])
+            total.update({name: figures[name] for name in OF_EACH_MEMBER})
+            written = max(each.writes - writes.get(each.user, 0), 0)
+            total["writes_per_s"] += round(written / (now_s - then_s))
+    ranked = sorted(totals, key=lambda user: (-totals[user][COLUMNS[sort]], user))[: limit or None]
+    shown = [(user, {name: totals[user][name] for name in COLUMNS.values()}) for user in ranked]
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"users": [{"user": user, **figures} for user, figures in shown]})
+    else:
+        rows = (
+            (user or "(no log-in)", *map(cell, figures, figures.values()))
+            for user, figures in shown
+        )
+        printer.table(("user", *list(COLUMNS)[:-1], "writes/s"), rows)
+
+
+def ask(client: Client, members: list[str]) -> dict[str, tuple[float, tuple[Usage, ...]]]:
+    """Returns when each member replied, and its usage. Warns of those that don't reply."""
+    found = {}
+    for address in members:
+        try:
+            users = client.usage(address)
+        except errors.CoordinatorError as error:
+            print_error(f"{address} is left out: {error_message(error, address)}")
+        else:
+            found[address] = time.monotonic(), users
+    return found
+
+
+def addresses(client: Client) -> list[str]:
+    """Returns the client addresses of all members, or the endpoints if no address is known."""
+    try:
+        known = [member.client_address for member in client.members()]
+    except errors.CoordinatorError:
+        known = []
+    return [address for address in known if address] or list(client.endpoints)

@@ -1,0 +1,41 @@
+"""The names of services for people. Keys and fields for programs have the portable ones, which may be a hash."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+
+from coordctl.calls import ask
+from coordinator_client import Client, errors
+from coordinator_client._model import calls
+from coordinator_client.pb import registry_pb2
+
+
+class ServiceNames(dict[str, str]):
+    """The names with which services were registered, by their portable names. Any other name stands for itself."""
+
+    def __missing__(self, name: str) -> str:
+        return name
+
+    def note(self, portable: str, name: str) -> None:
+        """Keeps a name, if standard output can encode it: no command would accept its escapes."""
+        with contextlib.suppress(UnicodeEncodeError):
+            name.encode(sys.stdout.encoding or "ascii")
+            self[portable] = name
+
+
+def service_names(client: Client, *, local: bool = False) -> ServiceNames:
+    """Returns the names that the node knows.
+
+    It raises no CoordinatorError, as the portable names still tell the result of a command.
+    """
+    found, request = ServiceNames(), registry_pb2.RegistryListRequest(local=local)
+    with contextlib.suppress(errors.CoordinatorError):
+        while True:
+            reply = ask(client, calls.REGISTRY_LIST, request)
+            for portable, name in reply.display_names.items():
+                found.note(portable, name)
+            if not reply.next_page_token:
+                break
+            request.page_token = reply.next_page_token
+    return found

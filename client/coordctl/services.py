@@ -1,0 +1,549 @@
+"""Commands on services: register, services, drain, maintenance, deregister, dismiss, proxies."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Iterator, Mapping
+from functools import partial
+from typing import Any
+
+import click
+
+from coordctl import arguments, completion, output
+from coordctl.calls import ask
+from coordctl.child import Child, require_unix
+from coordctl.keys import fail_not_found
+from coordctl.options import (
+    StandardError,
+    options,
+    print_error,
+    shared_options,
+)
+from coordctl.service_names import ServiceNames, service_names
+from coordctl.signals import closing_on_interrupt, dying_of_signal, wait_for_signal
+from coordinator_client import (
+    Change,
+    ChangeType,
+    Check,
+    Client,
+    EventBatch,
+    GrpcCheck,
+    HttpCheck,
+    Instance,
+    TcpCheck,
+    errors,
+)
+from coordinator_client._model.calls import method_of, time_of
+from coordinator_client._services.instances import ROOT, service_prefix, unlisted_because
+from coordinator_client._services.service_table import ServiceTable
+from coordinator_client.pb import dead_services_pb2 as pb
+from coordinator_common import validation
+from coordinator_common.service_reader import parse_object
+from coordinator_common.service_rules import (
+    DEFINITIONS,
+    SERVICE_PATTERN,
+    WEIGHT_DEFAULT,
+    WEIGHT_MAX,
+    portable_id,
+    portable_service,
+    registered_name,
+    split_key,
+)
+
+LIST_DEAD = method_of(pb.ListDeadServicesRequest, pb.ListDeadServicesResponse)
+DISMISS = method_of(pb.DismissServiceRequest, pb.DismissServiceResponse)
+INSTANCE_COLUMNS = ("id", "endpoint", "state", "zone", "version", "metadata")
+START_WAIT_S = 1.0
+"""How long `register` waits for the cluster before it starts COMMAND anyway."""
+STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.REMOVED: "red"}
+
+
+@click.command()
+@click.argument("name", type=arguments.text, shell_complete=completion.services)
+@click.option(
+    "--address", required=True, type=arguments.text, help="IP address or host name of the instance."
+)
+@click.option("--port", required=True, type=click.IntRange(1, 65535), help="Port of the instance.")
+@click.option("--id", type=arguments.text, help="Id of the instance.  [default: random]")
+@click.option(
+    "--ttl",
+    type=float,
+    default=10.0,
+    show_default=True,
+    help="Seconds until the instance is removed if coordctl is not heard from.",
+)
+@click.option(
+    "--grace",
+    type=float,
+    default=1.0,
+    show_default=True,
+    help="Seconds until the instance is removed after its connection is lost.",
+)
+@click.option("--no-grace", is_flag=True, help="After a lost connection, wait for --ttl instead.")
+@click.option(
+    "--drain",
+    type=float,
+    default=0.0,
+    help="Seconds to list the instance as draining before it is deregistered.",
+)
+@click.option(
+    "--metadata",
+    type=arguments.text,
+    multiple=True,
+    callback=arguments.pairs,
+    metavar="NAME=VALUE",
+    help="Metadata for callers. May be given several times.",
+)
+@click.option(
+    "--tag",
+    type=arguments.text,
+    multiple=True,
+    help="A tag that callers can filter by. May be given several times.",
+)
+@click.option(
+    "--weight",
+    type=click.IntRange(0, WEIGHT_MAX),
+    help=f"The instance's relative share of the load.  [default: {WEIGHT_DEFAULT}]",
+)
+@click.option("--zone", type=arguments.text, help="Where the instance runs.")
+@click.option(
+    "--version", "instance_version", type=arguments.text, help="Version of the instance's software."
+)
+@click.option(
+    "--check-http",
+    type=arguments.text,
+    metavar="URL",
+    help="Health check by HTTP: a URL, or a path on the instance.",
+)
+@click.option("--check-tcp", is_flag=True, help="Health check by opening a TCP connection.")
+@click.option(
+    "--check-grpc",
+    type=arguments.text,
+    metavar="SERVICE",
+    help="Health check by gRPC; '' checks the server as a whole.",
+)
+@click.option(
+    "--check-interval", type=float, default=10.0, show_default=True, help="Seconds between checks."
+)
+@click.option(
+    "--check-timeout", type=float, default=2.0, show_default=True, help="Seconds a check may take."
+)
+@click.option(
+    "--deregister-after",
+    type=float,
+    help="Remove the instance after a check has been critical for so many seconds.",
+)
+@click.option(
+    "--register-first",
+    is_flag=True,
+    help="If the instance can't be registered now, fail instead of starting COMMAND.",
+)
+@click.argument("command", nargs=-1, metavar="[-- COMMAND…]")
+@shared_options
+def register(
+    name: str,
+    address: str,
+    port: int,
+    id: str | None,
+    ttl: float,
+    grace: float,
+    no_grace: bool,
+    drain: float,
+    metadata: dict[str, str],
+    tag: tuple[str, ...],
+    weight: int | None,
+    zone: str | None,
+    instance_version: str | None,
+    check_http: str | None,
+    check_tcp: bool,
+    check_grpc: str | None,
+    check_interval: float,
+    check_timeout: float,
+    deregister_after: float | None,
+    register_first: bool,
+    command: tuple[str, ...],
+) -> None:
+    """Registers an instance of service NAME while COMMAND runs. Exits with the exit code of COMMAND.
+
+    If the cluster can't be reached, or lacks space or quota, COMMAND starts anyway, and the instance is registered as
+    soon as possible.
+
+    SIGTERM, SIGINT and SIGQUIT are passed on to COMMAND and its children, and coordctl waits for all its
+    descendants; with --drain, SIGTERM is passed on after draining. SIGHUP, SIGUSR1 and SIGUSR2 only go to COMMAND.
+    Children that COMMAND leaves behind get SIGTERM, and SIGKILL 5 s later. If coordctl is killed, all are killed.
+
+    Without COMMAND, the instance stays registered until coordctl is interrupted.
+    """
+    pace = {
+        "interval": check_interval,
+        "timeout": check_timeout,
+        "deregister_critical_after": deregister_after,
+    }
+    checks = checks_of(check_http, check_tcp, check_grpc, pace)
+    if deregister_after is not None and not checks:
+        raise click.UsageError("--deregister-after needs a check")
+    if register_first and not command:
+        raise click.UsageError("--register-first needs a COMMAND")
+    if command:
+        require_unix()
+    validation.wait(drain, "drain")
+    with dying_of_signal(), printing_client_logs(), options().connect() as client:
+        registration = client.register(
+            name,
+            address,
+            port,
+            id=id,
+            ttl=ttl,
+            disconnect_grace=None if no_grace else grace,
+            metadata=metadata,
+            tags=tag,
+            weight=weight,
+            zone=zone,
+            version=instance_version,
+            checks=checks,
+            # If COMMAND ends by itself, there is nothing left to drain.
+            drain=0.0 if command else drain,
+            wait_s=START_WAIT_S if command and not register_first else None,
+        )
+        with registration:
+            if command:
+                end = partial(registration.close, drain_s=drain) if drain else None
+                child = Child(command, before_end=end)
+                code = child.run()
+                if child.has_failed(code) and registration.registered:
+                    # So that the cluster does not take this for an orderly stop.
+                    with contextlib.suppress(errors.CoordinatorError):
+                        registration.set_state("critical", f"its command exited with {code}")
+            else:
+                wait_for_signal(ready=partial(show_registered, registration.instance))
+                code = 0
+        if command:
+            child.raise_if_signalled()
+    click.get_current_context().exit(code)
+
+
+@contextlib.contextmanager
+def printing_client_logs() -> Iterator[None]:
+    """Prints the client library's log to standard error: it reports when an instance is registered or lost."""
+    log, handler = logging.getLogger("coordinator_client"), StandardError()
+    before = log.level, log.propagate
+    log.addHandler(handler)
+    log.setLevel(logging.INFO)
+    log.propagate = False
+    try:
+        yield
+    finally:
+        log.removeHandler(handler)
+        log.setLevel(before[0])
+        log.propagate = before[1]
+
+
+def checks_of(
+    http: str | None, tcp: bool, grpc: str | None, pace: dict[str, Any]
+) -> dict[str, Check]:
+    """Returns the requested health checks, each under the name of its kind."""
+    checks: dict[str, Check] = {}
+    if http is not None:
+        checks["http"] = HttpCheck(http, **pace)
+    if tcp:
+        checks["tcp"] = TcpCheck(**pace)
+    if grpc is not None:
+        checks["grpc"] = GrpcCheck(service=grpc, **pace)
+    return checks
+
+
+def show_registered(instance: Instance) -> None:
+    options().printer.result(
+        output.instance_json(instance),
+        f"registered {instance.service}  {instance.id}  {instance.endpoint}",
+    )
+
+
+@click.command()
+@click.argument("name", required=False, type=arguments.text, shell_complete=completion.services)
+@click.option("--watch", is_flag=True, help="Print the instances, then changes as they happen.")
+@click.option(
+    "--count", type=click.IntRange(min=1), help="With --watch: exit after this many changes."
+)
+@shared_options
+def services(name: str | None, watch: bool, count: int | None) -> None:
+    """Lists all services, or the instances of service NAME. Exits with 3 if NAME has no instances.
+
+    Dead services come first: those that lost all their instances through failures. Those that are down follow.
+    """
+    if count is not None and not watch:
+        raise click.UsageError("--count needs --watch")
+    with options().connect() as client:
+        if watch:
+            with closing_on_interrupt(client.close):
+                names = ServiceNames()
+                for number, change in enumerate(follow(client, name, names), 1):
+                    show_change(change, names)
+                    if number == count:
+                        return
+        elif name is None:
+            list_services(client)
+        else:
+            list_instances(client, name)
+
+
+def failed_services(client: Client) -> pb.ListDeadServicesResponse:
+    """Returns the services that are dead or down; none if the node is of a release that can't tell."""
+    try:
+        return ask(client, LIST_DEAD, pb.ListDeadServicesRequest())
+    except errors.RequestRefused as error:
+        if error.reason != "OLD_VERSION":
+            raise
+        return pb.ListDeadServicesResponse()
+
+
+def death_json(dead: pb.DeadService) -> dict[str, Any]:
+    time, cause = output.time(time_of(dead.time_ms)), dead.cause.replace("_", "-")
+    return {"name": dead.name, "time": time, "cause": cause, "failed": dead.failed}
+
+
+def death_text(dead: pb.DeadService) -> str:
+    return "dead since {time}: {failed} failed, {cause}".format_map(death_json(dead))
+
+
+def list_services(client: Client) -> None:
+    failed = failed_services(client)
+    found = {name: client.instances(name, proxies=False) for name in client.services()}
+    counted = [
+        (name, len(instances), sum(instance.passing for instance in instances))
+        for name, instances in found.items()
+    ]
+    printer = options().printer
+    if printer.as_json:
+        columns = ("name", "instances", "passing")
+        shown = [dict(zip(columns, row, strict=True)) for row in counted]
+        dead = list(map(death_json, failed.dead))
+        printer.json({"services": shown, "dead": dead, "down": list(failed.down)})
+        return
+    names = service_names(client)
+    problems = {each.name: death_text(each) for each in failed.dead}
+    problems |= dict.fromkeys(failed.down, "down")
+    counted.sort(key=lambda row: names[row[0]].lower())
+    rows = dict.fromkeys(problems, (0, 0)) | {row[0]: row[1:] for row in counted}
+    titles = ("service", "instances", "passing", "problem")[: 4 if problems else 3]
+    printer.table(
+        titles,
+        ((names[name], *row, problems.get(name))[: len(titles)] for name, row in rows.items()),
+    )
+
+
+def list_instances(client: Client, name: str) -> None:
+    instances = client.instances(name, proxies=False)
+    definitions = list(client.range_all(f"{service_prefix(name)}{DEFINITIONS}/", prefix=True))
+    printer = options().printer
+    if printer.as_json:
+        shown = [output.instance_json(instance) for instance in instances]
+        printer.json({"service": name, "instances": shown})
+    elif instances:
+        checked = any(instance.checks for instance in instances)
+        columns = (*INSTANCE_COLUMNS, "checks") if checked else INSTANCE_COLUMNS
+        names = dict(pair for kv in definitions if checked for pair in check_names(kv.value))
+        printer.table(columns, (instance_row(i, names)[: len(columns)] for i in instances))
+    for kv in definitions:
+        # `register` rejects invalid definitions, but they can also be written as plain keys.
+        if (reason := unlisted_because(name, kv)) is not None:
+            print_error(f"{kv.name} is not listed: {reason}")
+    if not instances:
+        dead = (
+            each for each in failed_services(client).dead if each.name == portable_service(name)
+        )
+        why = "".join(f"; it is {death_text(each)}" for each in dead)
+        fail_not_found(f"service {name} has no instances{why}")
+
+
+def check_names(definition: bytes) -> Iterator[tuple[str, str]]:
+    """Yields the portable name and the id of each check that a client of Consul has registered."""
+    match parse_object(definition):
+        case {"interface": "consul", "own": {"checks": dict(checks)}}:
+            for name, check in checks.items():
+                match check:
+                    # Whoever may write the definition may have written anything.
+                    case {"id": str(id)} if portable_id(id) == name:
+                        yield name, id
+
+
+def instance_row(instance: Instance, names: Mapping[str, str]) -> tuple[object, ...]:
+    """`names`: those to show for the portable names of checks."""
+    checks = sorted(
+        (names.get(name, name), check.status) for name, check in instance.checks.items()
+    )
+    metadata = " ".join(f"{name}={value}" for name, value in sorted(instance.metadata.items()))
+    return (
+        instance.id,
+        instance.endpoint,
+        state_word(instance),
+        instance.zone,
+        instance.version,
+        metadata,
+        " ".join(f"{name}={status}" for name, status in checks),
+    )
+
+
+def state_word(instance: Instance) -> str:
+    """Returns the state of an instance, marked if its session expired and the cluster keeps it listed."""
+    return instance.state.status + (",guarded" if instance.state.guarded else "")
+
+
+def follow(client: Client, name: str | None, names: ServiceNames) -> Iterator[Change]:
+    """Yields an `added` for each existing instance, then the changes, of one service or of all. Fills `names`."""
+    prefix = ROOT if name is None else service_prefix(name)
+    tables: dict[str, ServiceTable] = {}
+    with client.watch(prefix, prefix=True, snapshot=True) as batches:
+        for batch in batches:
+            for kv in (*batch.kvs, *(event.kv for event in batch.events if event.is_put)):
+                match split_key(kv.key), parse_object(kv.value):
+                    case (str(service), kind, _), {"full": {"service": claimed}} if (
+                        kind == DEFINITIONS
+                    ):
+                        names.note(service, registered_name(service, claimed))
+            for service in services_in(batch) | (tables.keys() if batch.snapshot else set()):
+                if service not in tables:
+                    if not SERVICE_PATTERN.fullmatch(service):
+                        # The key is not a registration.
+                        continue
+                    tables[service] = ServiceTable(service, proxies=False)
+                yield from tables[service].apply(batch)
+
+
+def services_in(batch: EventBatch) -> set[str]:
+    """Returns the names of the services that have keys in a batch."""
+    keys = [kv.key for kv in batch.kvs] + [event.key for event in batch.events]
+    return {
+        key.decode(errors="replace").removeprefix(ROOT).partition("/")[0]
+        for key in keys
+        if key.startswith(ROOT.encode())
+    }
+
+
+def show_change(change: Change, names: ServiceNames) -> None:
+    printer = options().printer
+    if printer.as_json:
+        printer.json(output.change_json(change))
+        return
+    instance = change.instance
+    why = change.cause.value if change.type is ChangeType.REMOVED else state_word(instance)
+    printer.line(
+        f"{change.type.value:<8} {names[instance.service]}  {instance.id}  {instance.endpoint}  {why}",
+        style=STYLES[change.type],
+    )
+
+
+@click.command()
+@click.argument("service", type=arguments.text, shell_complete=completion.services)
+@click.argument("instance", type=arguments.text, shell_complete=completion.instances)
+@click.option("--note", default="", type=arguments.text, help="Reason, shown to others.")
+@click.option("--off", is_flag=True, help="Set the state back to passing.")
+@shared_options
+def drain(service: str, instance: str, note: str, off: bool) -> None:
+    """Sets INSTANCE of SERVICE to draining. It gets no new work and finishes its current work.
+
+    Exits with 3 if there is no such instance.
+    """
+    set_state(service, instance, "passing" if off else "draining", note)
+
+
+@click.command()
+@click.argument("service", type=arguments.text, shell_complete=completion.services)
+@click.argument("instance", type=arguments.text, shell_complete=completion.instances)
+@click.option("--note", default="", type=arguments.text, help="Reason, shown to others.")
+@click.option("--off", is_flag=True, help="Set the state back to passing.")
+@shared_options
+def maintenance(service: str, instance: str, note: str, off: bool) -> None:
+    """Sets INSTANCE of SERVICE to maintenance. Clients don't use it until its state changes.
+
+    Exits with 3 if there is no such instance.
+    """
+    set_state(service, instance, "passing" if off else "maintenance", note)
+
+
+@click.command()
+@click.argument("service", type=arguments.text, shell_complete=completion.services)
+@click.argument("instance", type=arguments.text, shell_complete=completion.instances)
+@shared_options
+def deregister(service: str, instance: str) -> None:
+    """Removes INSTANCE of SERVICE from the list.
+
+    Its program is not notified, and the instance returns when the program registers again. Exits with 3 if there is no
+    such instance.
+    """
+    with options().connect() as client:
+        client.deregister(service, instance)
+    options().printer.result(
+        {"service": service, "id": instance, "deregistered": True},
+        f"{service}  {instance}  deregistered",
+    )
+
+
+@click.command()
+@click.argument("service", type=arguments.text)
+@shared_options
+def dismiss(service: str) -> None:
+    """Stops reporting SERVICE as dead, which also ends its alert. Exits with 3 if it is not dead.
+
+    Needs the rights to discover and to register the service.
+    """
+    with options().connect() as client:
+        reply = ask(client, DISMISS, pb.DismissServiceRequest(service=service), safe=False)
+    if not reply.dismissed:
+        fail_not_found(f"service {service} is not dead")
+    options().printer.result({"service": service, "dismissed": True}, f"{service}  dismissed")
+
+
+def set_state(service: str, instance: str, status: str, note: str) -> None:
+    with options().connect() as client:
+        client.set_instance_state(service, instance, status, note)
+    printer = options().printer
+    if printer.as_json:
+        state = {"status": status, "note": note}
+        printer.json({"service": service, "id": instance, "state": state})
+    else:
+        printer.line(f"{service}  {instance}  {status}")
+
+
+@click.command()
+@click.argument("service", type=arguments.text, shell_complete=completion.services)
+@click.argument("addresses", nargs=-1, type=arguments.text, metavar="[ADDRESS:PORT…]")
+@click.option("--off", is_flag=True, help="Remove all proxies; callers find the instances again.")
+@shared_options
+def proxies(service: str, addresses: tuple[str, ...], off: bool) -> None:
+    """Publishes proxies of a service. Callers find them in place of the instances of SERVICE.
+
+    The given addresses replace all earlier ones. Without an address, prints the published proxies.
+    """
+    if off and addresses:
+        raise click.UsageError("--off takes no ADDRESS:PORT")
+    with options().connect() as client:
+        if off or addresses:
+            client.set_service_proxies(service, addresses)
+        found = client.service_proxies(service)
+    show_proxies(service, found)
+    if addresses and not options().printer.as_json:
+        click.echo(_BALANCER_HINT.format(name=portable_service(service)), err=True)
+
+
+_BALANCER_HINT = """\
+A load balancer must ask for the instances, or it may get itself as a backend:
+  DNS                 _{name}._tcp.instances.coordinator or {name}.instances.coordinator
+  Consul              the tag no-proxies; in consul-template, service "no-proxies.{name}"
+  Traefik             exposedByDefault=false, and the tag traefik.enable=true on the instances
+  Eureka              the URL /eureka/no-proxies/
+  xDS                 xds:///{name}/no-proxies
+  HTTP, gRPC, Python  proxies=false"""
+
+
+def show_proxies(service: str, found: tuple[Instance, ...]) -> None:
+    printer = options().printer
+    if printer.as_json:
+        shown = [output.instance_json(proxy) for proxy in found]
+        printer.json({"service": service, "proxies": shown})
+        return
+    for proxy in found:
+        printer.line(f"{service}  {proxy.id}  {proxy.endpoint}")
+    if not found:
+        printer.line(f"{service} has no proxies")

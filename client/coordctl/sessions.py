@@ -1,0 +1,100 @@
+"""Commands on sessions: open, list, close."""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+
+import click
+
+from coordctl import arguments, output
+from coordctl.options import (
+    EXIT_FAILED,
+    LOCAL_HELP,
+    options,
+    print_error,
+    shared_options,
+)
+from coordctl.service_names import ServiceNames, service_names
+from coordctl.signals import wait_for_signal
+from coordinator_client import Session, SessionRecord
+
+WITHOUT_TTL_S = 100 * 365 * 86_400
+"""The TTL of a session that Consul's clients opened without one."""
+
+
+@click.group()
+def session() -> None:
+    """Opens, lists and closes sessions."""
+
+
+@session.command("open")
+@click.option("--ttl", type=float, default=60.0, show_default=True, help="TTL in seconds.")
+@click.option("--grace", type=float, help="Seconds it lives after its connection is lost.")
+@click.option(
+    "--metadata",
+    type=arguments.text,
+    multiple=True,
+    callback=arguments.pairs,
+    metavar="NAME=VALUE",
+    help="Description, shown by `session list`.",
+)
+@click.option("--keep", is_flag=True, help="Keep it alive until interrupted, then close it.")
+@shared_options
+def open_session(ttl: float, grace: float | None, metadata: dict[str, str], keep: bool) -> None:
+    """Opens a session and prints its id. Without --keep, the session lives for its TTL."""
+    with options().connect() as client:
+        opened = client.session(ttl, disconnect_grace=grace, metadata=metadata).open()
+        show = partial(show_opened, opened)
+        if not keep:
+            show()
+            return
+        wait_for_signal(opened.lost.wait, ready=show)
+        if opened.lost.is_set():
+            print_error(str(opened.lost_reason))
+            sys.exit(EXIT_FAILED)
+        opened.close()
+
+
+def show_opened(opened: Session) -> None:
+    """Prints the id of a session."""
+    options().printer.result(
+        {"id": output.identifier(opened.id), "ttl_s": opened.ttl_s}, str(opened.id)
+    )
+
+
+@session.command("list")
+@click.option("--local", is_flag=True, help=LOCAL_HELP)
+@shared_options
+def list_sessions(local: bool) -> None:
+    """Lists all open sessions."""
+    with options().connect() as client:
+        found = client.sessions(local=local)
+        named = any("service" in record.metadata for record in found)
+        names = service_names(client, local=local) if named else ServiceNames()
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"sessions": [output.session_json(record) for record in found]})
+    else:
+        rows = (session_row(record, names) for record in found)
+        printer.table(("id", "ttl", "grace", "keys", "metadata"), rows)
+
+
+def session_row(record: SessionRecord, names: ServiceNames) -> tuple[object, ...]:
+    grace = None if record.disconnect_grace_s is None else f"{record.disconnect_grace_s:g} s"
+    shown = {k: names[value] if k == "service" else value for k, value in record.metadata.items()}
+    metadata = " ".join(f"{name}={value}" for name, value in sorted(shown.items()))
+    ttl = "none" if record.ttl_s == WITHOUT_TTL_S else f"{record.ttl_s:g} s"
+    return record.id, ttl, grace, record.key_count, metadata
+
+
+@session.command("close")
+@click.argument("id", type=arguments.session_id)
+@shared_options
+def close_session(id: int) -> None:
+    """Ends a session and deletes its keys. Exits with 3 if there is no such session."""
+    with options().connect() as client:
+        deleted = client.close_session(id)
+    options().printer.result(
+        {"id": output.identifier(id), "deleted": deleted}, f"closed {id}  deleted {deleted}"
+    )

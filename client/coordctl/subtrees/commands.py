@@ -1,0 +1,447 @@
+"""The commands `export`, `import`, `cp`, `mv` and `diff`."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import BinaryIO
+
+import click
+
+from coordctl import arguments, completion
+from coordctl.options import (
+    EXIT_FAILED,
+    CommandT,
+    Options,
+    connection_words,
+    given_options,
+    options,
+    shared_options,
+)
+from coordctl.subtrees.comparison import differences, paired
+from coordctl.subtrees.report import Report
+from coordctl.subtrees.sources import (
+    Cluster,
+    ClusterKeys,
+    FileKeys,
+    Selection,
+    Source,
+)
+from coordctl.subtrees.transfers import Transfer, lasting, require_keys
+from coordinator_common.contexts import chosen_context
+from coordinator_common.files import private
+from coordinator_common.standard_streams import drop_output
+from coordinator_common.subtrees.formats import ExportWriter
+from coordinator_common.subtrees.items import Item
+
+_dry_run = click.option(
+    "--dry-run", is_flag=True, help="Change nothing, and print what would change."
+)
+_revision = click.option(
+    "--revision", type=arguments.number, default=0, help="Read the keys at this revision."
+)
+_from_file = click.option(
+    "--from-file",
+    type=click.Path(readable=False),
+    metavar="FILE",
+    help="Read the keys from an export or a backup.",
+)
+_overwrite = click.option("--overwrite", is_flag=True, help="Replace keys that exist and differ.")
+_skip_existing = click.option(
+    "--skip-existing", is_flag=True, help="Leave keys that exist as they are."
+)
+_delete = click.option(
+    "--delete",
+    is_flag=True,
+    help="Also delete the keys at the destination that the source lacks, and name them.",
+)
+_whole_prefix = click.option(
+    "--whole-prefix",
+    is_flag=True,
+    help="Let --delete reach all of the destination, also beyond what the source covers.",
+)
+_to = click.option(
+    "--to",
+    type=arguments.key,
+    shell_complete=completion.keys,
+    metavar="PREFIX",
+    help="Replace the prefix of the keys by this one.",
+)
+
+
+def _other_cluster(command: CommandT) -> CommandT:
+    decorators: tuple[Callable[[CommandT], CommandT], ...] = (
+        click.option(
+            "--to-endpoints",
+            type=arguments.text,
+            metavar="HOST:PORT,…",
+            help="Nodes of the cluster that has TO.",
+        ),
+        click.option(
+            "--to-context",
+            type=arguments.text,
+            metavar="NAME|DIR/",
+            help="Context of the cluster that has TO.",
+        ),
+    )
+    for decorate in decorators:
+        command = decorate(command)
+    return command
+
+
+class _Places(ExitStack):
+    """Opens the clusters and files of one command."""
+
+    _own: Cluster | None = None
+
+    def cluster(self, context: str | None = None, endpoints: str | None = None) -> Cluster:
+        """Returns the cluster of the shared options, or another one, which gets nothing of their context."""
+        if context is None and endpoints is None:
+            self._own = self._own or Cluster(self.enter_context(options().connect()))
+            return self._own
+        if not context and not endpoints:
+            raise click.UsageError("--to-context and --to-endpoints must not be empty")
+        given = {name: value for name, value in given_options().items() if name != "context"}
+        if context:
+            given = {
+                name: given[name] for name in ("timeout_s",) if name in given
+            } | chosen_context(context)
+        chosen = Options(**given | ({"endpoints": endpoints} if endpoints else {}))
+        return Cluster(self.enter_context(chosen.connect()))
+
+    def source(
+        self,
+        selection: Selection,
+        revision: int = 0,
+        file: str | None = None,
+        cluster: Cluster | None = None,
+    ) -> Source:
+        if file is None:
+            return ClusterKeys(cluster or self.cluster(), selection, revision)
+        if revision or cluster:
+            raise click.UsageError("a file excludes a revision and a cluster on the same side")
+        return self.enter_context(FileKeys(file, selection, lambda: self.cluster().consul_prefix()))
+
+
+def _words_for(context: str | None, endpoints: str | None) -> list[str]:
+    """Returns the options by which another command reaches the cluster of --to-context and --to-endpoints."""
+    own = connection_words() if endpoints and not context else []
+    given = dict(zip(own[::2], own[1::2], strict=True)) | {
+        "--context": context,
+        "--endpoints": endpoints,
+    }
+    return [word for flag, value in given.items() if value for word in (flag, value)]
+
+
+def _selections(old: bytes, new: bytes) -> tuple[Selection, Selection]:
+    below = old[-1:] in b"/"
+    if below != (new[-1:] in b"/"):
+        raise click.UsageError(
+            "end both with a slash for all keys below them, or neither for one key"
+        )
+    return Selection(old, below), Selection(new, below)
+
+
+def _renamed(prefix: bytes, to: bytes | None) -> bytes:
+    if to is not None and (prefix[-1:] in b"/") != (to[-1:] in b"/"):
+        raise click.UsageError("--to must end with a slash if the prefix does, and only then")
+    return prefix if to is None else to
+
+
+def _where(revision: int, file: str | None) -> str:
+    return f" in {file}" if file else f" at revision {revision}" if revision else ""
+
+
+def _check_delete(source: Source, delete: bool, whole_prefix: bool) -> None:
+    if whole_prefix and not delete:
+        raise click.UsageError("--whole-prefix needs --delete")
+    if delete and isinstance(source, FileKeys) and not source.complete:
+        raise click.UsageError(
+            "--delete needs JSON lines or a backup: CSV does not show that it is complete"
+        )
+
+
+@click.command(short_help="Writes all keys with a prefix to a file.")
+@click.argument("prefix", type=arguments.key, shell_complete=completion.keys)
+@click.argument("file", type=click.Path(readable=False), default="-")
+@_revision
+@_from_file
+@_to
+@click.option(
+    "--csv", "as_csv", is_flag=True, help="Write a table for spreadsheets instead of JSON lines."
+)
+@shared_options
+def export(
+    prefix: bytes, file: str, revision: int, from_file: str | None, to: bytes | None, as_csv: bool
+) -> None:
+    """Writes all keys with a prefix to FILE or standard output, as they are at one revision.
+
+    They keep their ACLs, flags and sequence counters. Keys of sessions are left out. FILE appears only when it is
+    complete. Exits with 3 if there are no such keys.
+    """
+    report, writer = Report(), ExportWriter(as_csv=as_csv)
+    if from_file and file != "-" and os.path.realpath(file) == os.path.realpath(from_file):
+        raise click.UsageError("FILE would replace the file that is read")
+    with _Places() as places:
+        source = places.source(Selection(prefix), revision, from_file)
+        require_keys(source, _where(revision, from_file))
+        target = source.placed(Selection(_renamed(prefix, to))).key
+        with _written(file) as stream:
+            stream.write(writer.begin())
+            for item in lasting(source, target, report):
+                if item.details.znode is not None and item.details.znode.hidden:
+                    report.fail(
+                        item.key,
+                        "only root can export its whole ACL, so this copy can't be imported",
+                    )
+                stream.write(writer.add([item]))
+            stream.write(writer.end(target + _stated_part(source)))
+    report.clear()
+    left_out = report.summary()
+    text = f"{writer.keys} exported" + (f", {left_out}" if left_out else "")
+    if file != "-":
+        report.result({"exported": writer.keys, "of_sessions_left_out": 0, **report.counts}, text)
+    elif left_out:
+        report.tell(text)
+    report.exit_if_failed()
+
+
+def _stated_part(source: Source) -> bytes:
+    """Returns what a file's own prefix adds to the selected one. A copy of an export covers no more than that did."""
+    if not isinstance(source, FileKeys) or not source.coverage.stated:
+        return b""
+    return source.reach(renamed=False)[len(source.selection.key) :]
+
+
+@contextmanager
+def _written(name: str) -> Iterator[BinaryIO]:
+    if name == "-":
+        try:
+            yield sys.stdout.buffer
+            sys.stdout.buffer.flush()
+        except BrokenPipeError:
+            drop_output()
+            click.get_current_context().exit(EXIT_FAILED)
+        return
+    path = Path(name)
+    private.check_target(path)
+    with private.replacing(path) as stream:
+        yield stream
+
+
+@click.command("import", short_help="Writes the keys of an export or a backup.")
+@click.argument("file", type=click.Path(readable=False))
+@click.option(
+    "--prefix",
+    type=arguments.key,
+    shell_complete=completion.keys,
+    help="Import only the keys that start with this.",
+)
+@_to
+@_skip_existing
+@_delete
+@_whole_prefix
+@_dry_run
+@shared_options
+def import_keys(
+    file: str,
+    prefix: bytes | None,
+    to: bytes | None,
+    skip_existing: bool,
+    delete: bool,
+    whole_prefix: bool,
+    dry_run: bool,
+) -> None:
+    """Writes the keys of an export or a backup, over those of the same names. FILE - is standard input.
+
+    It also reads the output of `consul kv export` and `etcdctl get -w json`.
+
+    Nothing is written unless the whole file can be read. Keys that can't be written with all that belongs to them are
+    named, and the exit code is 1. If it is interrupted, run it again.
+    """
+    if prefix is None and (to is not None or delete):
+        raise click.UsageError("--to and --delete need --prefix; '' stands for all keys")
+    selection = Selection(prefix or b"")
+    target = Selection(_renamed(selection.key, to))
+    with _Places() as places:
+        source = places.source(selection, file=file)
+        target = source.placed(target)
+        if prefix is None and isinstance(source, FileKeys) and source.is_backup:
+            raise click.UsageError(
+                "a backup needs --prefix; `coordinator restore` restores a whole cluster"
+            )
+        _check_delete(source, delete, whole_prefix)
+        if prefix is not None:
+            require_keys(source, f" in {file}")
+        report = Report(dry_run=dry_run)
+        Transfer(source, places.cluster(), target, report, not skip_existing, skip_existing).copy(
+            delete=delete, whole_prefix=whole_prefix
+        )
+
+
+def _refuse_overlap(source: Source, cluster: Cluster, target: Selection) -> None:
+    if not isinstance(source, ClusterKeys) or not source.selection.overlaps(target):
+        return
+    if source.cluster.head(source.selection)[0] == cluster.head(target)[0]:
+        raise click.UsageError("FROM and TO overlap, and are in the same cluster")
+
+
+@click.command(short_help="Copies a key, or all keys below a prefix.")
+@click.argument("old", metavar="FROM", type=arguments.key, shell_complete=completion.keys)
+@click.argument("new", metavar="TO", type=arguments.key, shell_complete=completion.keys)
+@_revision
+@_from_file
+@_other_cluster
+@_overwrite
+@_skip_existing
+@_delete
+@_whole_prefix
+@_dry_run
+@shared_options
+def cp(
+    old: bytes,
+    new: bytes,
+    revision: int,
+    from_file: str | None,
+    to_context: str | None,
+    to_endpoints: str | None,
+    overwrite: bool,
+    skip_existing: bool,
+    delete: bool,
+    whole_prefix: bool,
+    dry_run: bool,
+) -> None:
+    """Copies a key, or all keys below FROM if both end with a slash, as they are at one revision.
+
+    They keep their ACLs, flags and sequence counters. Keys of sessions are left out. With --revision, TO may be FROM,
+    to bring back what was there. If it is interrupted, run it again.
+    """
+    if overwrite and skip_existing:
+        raise click.UsageError("--overwrite and --skip-existing exclude each other")
+    selection, target = _selections(old, new)
+    with _Places() as places:
+        source, cluster = (
+            places.source(selection, revision, from_file),
+            places.cluster(to_context, to_endpoints),
+        )
+        target = source.placed(target)
+        _check_delete(source, delete, whole_prefix)
+        if not revision:
+            _refuse_overlap(source, cluster, target)
+        require_keys(source, _where(revision, from_file))
+        report = Report(dry_run=dry_run, elsewhere=_words_for(to_context, to_endpoints))
+        Transfer(source, cluster, target, report, overwrite, skip_existing).copy(
+            delete=delete, whole_prefix=whole_prefix
+        )
+
+
+@click.command(short_help="Moves a key, or all keys below a prefix.")
+@click.argument("old", metavar="FROM", type=arguments.key, shell_complete=completion.keys)
+@click.argument("new", metavar="TO", type=arguments.key, shell_complete=completion.keys)
+@_other_cluster
+@_overwrite
+@_dry_run
+@shared_options
+def mv(
+    old: bytes,
+    new: bytes,
+    to_context: str | None,
+    to_endpoints: str | None,
+    overwrite: bool,
+    dry_run: bool,
+) -> None:
+    """Moves a key, or all keys below FROM if both end with a slash, with their ACLs, flags and sequence counters.
+
+    It changes nothing if a key can't be moved. It moves some hundred keys at a time, and deletes none before its copy
+    is written. Keys that others write meanwhile stay and are named, and the exit code is 1. Then, or if it is
+    interrupted, run it again.
+    """
+    selection, target = _selections(old, new)
+    with _Places() as places:
+        source, cluster = (
+            ClusterKeys(places.cluster(), selection, moving=True),
+            places.cluster(to_context, to_endpoints),
+        )
+        _refuse_overlap(source, cluster, target)
+        require_keys(source)
+        report = Report(dry_run=dry_run, elsewhere=_words_for(to_context, to_endpoints))
+        Transfer(source, cluster, target, report, overwrite).move()
+
+
+@click.command(short_help="Names the keys that differ between two sets of keys.")
+@click.argument("old", metavar="FROM", type=arguments.key, shell_complete=completion.keys)
+@click.argument(
+    "new", metavar="[TO]", type=arguments.key, shell_complete=completion.keys, required=False
+)
+@click.option("--revision", type=arguments.number, default=0, help="Read FROM at this revision.")
+@click.option(
+    "--from-file",
+    type=click.Path(readable=False),
+    metavar="FILE",
+    help="Read FROM from an export or a backup.",
+)
+@click.option("--to-revision", type=arguments.number, default=0, help="Read TO at this revision.")
+@click.option(
+    "--to-file",
+    type=click.Path(readable=False),
+    metavar="FILE",
+    help="Read TO from an export or a backup.",
+)
+@_other_cluster
+@shared_options
+def diff(
+    old: bytes,
+    new: bytes | None,
+    revision: int,
+    from_file: str | None,
+    to_revision: int,
+    to_file: str | None,
+    to_context: str | None,
+    to_endpoints: str | None,
+) -> None:
+    """Names the keys that differ: - only in FROM, + only in TO, ~ changed.
+
+    TO is FROM by default. With a slash at the end, they stand for all keys below them. Keys of sessions are ignored.
+    Exits with 1 if there are differences, and with 3 if neither side has keys.
+    """
+    selection, target = _selections(old, old if new is None else new)
+    elsewhere = to_context is not None or to_endpoints is not None
+    if (selection, revision, from_file) == (target, to_revision, to_file) and not elsewhere:
+        raise click.UsageError(
+            "both sides are the same: name another prefix, a revision, a file or a cluster"
+        )
+    report, seen, differs = Report(), False, False
+    with _Places() as places:
+        other = places.cluster(to_context, to_endpoints) if elsewhere else None
+        if from_file is None:
+            right = places.source(target, to_revision, to_file, other)
+            left = places.source(right.placed(selection), revision)
+        else:
+            left = places.source(selection, revision, from_file)
+            right = places.source(left.placed(target), to_revision, to_file, other)
+        old, target = left.selection.key, right.selection
+        if other is not None and selection == target and revision == to_revision:
+            _refuse_overlap(left, other, target)
+        for a, b in paired(lasting(left, target.key, report), lasting(right, target.key)):
+            seen = True
+            if (found := _difference(a, b)) is not None:
+                sign, item, what = found
+                differs = True
+                report.name(sign, item.renamed(target.key, old) if sign == "-" else item, what)
+        report.clear()
+        if not seen and next(left.items(), None) is None:
+            require_keys(right, " on either side")
+    if differs:
+        click.get_current_context().exit(EXIT_FAILED)
+
+
+def _difference(old: Item | None, new: Item | None) -> tuple[str, Item, list[str]] | None:
+    item = new or old
+    assert item is not None
+    if (old is None or new is None) and not item.is_folder:
+        return "+" if old is None else "-", item, []
+    what = differences(old or Item(item.key, None), new or Item(item.key, None))
+    return ("~", item, what) if what else None

@@ -1,0 +1,269 @@
+"""Writes items to a cluster, in pages of one revision each.
+
+Every page is safe to repeat, and items that are there already are not written again. So whatever stops a run, the next
+one goes on where it ended.
+"""
+
+from __future__ import annotations
+
+from bisect import insort
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import NamedTuple
+
+from coordctl.subtrees.sources import LIST_CHANGES, WRITE, Cluster
+from coordinator_client import errors
+from coordinator_client.pb import subtree_pb2 as pb
+from coordinator_common.configuration.rollouts import NEXT
+from coordinator_common.subtrees.items import Item, encode_details
+from coordinator_common.subtrees.kinds import SCHEMAS
+from coordinator_common.subtrees.messages import message_of
+
+PAGE_ITEMS = 500
+PAGE_SIZE_BYTES = 512 * 1024
+ATTEMPTS_MAX = 3
+"""How often a page is sent if its replies are lost."""
+VERSIONS_SEARCHED = 20
+"""How many changes of a key are searched for the write whose reply was lost."""
+REVERSAL_PAGES = 3
+"""To take back one page of a move takes a page of writes, one of deletes, and the folders above them."""
+
+Outcome = pb.WriteSubtreeResponse.Outcome
+SAME, CREATED, CHANGED, DELETED = Outcome.SAME, Outcome.CREATED, Outcome.CHANGED, Outcome.DELETED
+EXISTS, STALE, REFUSED = Outcome.EXISTS, Outcome.STALE, Outcome.REFUSED
+DONE = (SAME, CREATED, CHANGED, DELETED)
+HELD_BACK = "it stays, as other keys can't be written"
+
+_OF_ONE_ITEM = ("LIMIT_EXCEEDED", "SCHEMA_VIOLATION", "INVALID_ARGUMENT")
+"""The reasons for which a page may be refused because of its size, or of one item."""
+
+
+class Change(NamedTuple):
+    """See `coordinator.v1.SubtreeChange`."""
+
+    item: Item
+    delete: bool = False
+    expected: int | None = None
+    origin: bytes | None = None
+
+
+class Result(NamedTuple):
+    """What became of a change."""
+
+    change: Change
+    outcome: Outcome
+    note: str = ""
+
+
+@dataclass
+class Mover:
+    """See `coordinator.v1.WriteSubtreeRequest` for the options."""
+
+    cluster: Cluster
+    overwrite: bool = False
+    move: bool = False
+    origin_revision: int = 0
+    dry_run: bool = False
+    revisions: list[int] = field(default_factory=list)
+    """Gets the revisions in which keys were changed."""
+    planned: Callable[[bytes], Change | None] = lambda key: None
+    """For a dry run: returns the change of a key, which an earlier page would have made."""
+    scale: int = 1
+    """How many times larger than usual a page may be."""
+
+    def run(self, changes: Iterable[Change]) -> Iterator[list[Result]]:
+        """Makes changes, which are in the order of their items, and yields the results of each page.
+
+        A change that is refused does not stop the others. Raises CoordinatorError.
+        """
+        for above, page in _pages(changes, scale=self.scale):
+            since = self.cluster.revision
+            try:
+                results = self._write(above, page)
+            except errors.OutcomeUnknown:
+                results = self._repeat(above, page, since)
+            yield results
+
+    def _repeat(self, above: Sequence[Change], page: Sequence[Change], since: int) -> list[Result]:
+        """Completes a page whose reply was lost, and returns what all attempts have done after the revision `since`."""
+        try:
+            for _ in range(ATTEMPTS_MAX - 2):
+                with suppress(errors.OutcomeUnknown):
+                    return self._write_rest(above, page, since)
+            return self._write_rest(above, page, since)
+        except errors.CoordinatorError as error:
+            raise errors.OutcomeUnknown(
+                f"more keys may have been written after revision {since} than are counted, and no printed `undo` "
+                f"includes them: see `coordctl history` ({error})"
+            ) from error
+
+    def _write_rest(
+        self, above: Sequence[Change], page: Sequence[Change], since: int
+    ) -> list[Result]:
+        # A key that was written, and has been changed by others since, is not written a second time.
+        _, changed_again = self._written(page, since)
+        rest = [each for each in page if each.item.is_folder or each.item.key not in changed_again]
+        results = {each.change.item.place: each for each in self._write(above, rest)}
+        # An earlier attempt may have arrived only now.
+        outcomes, _ = self._written(page, since)
+        found = (results.get(each.item.place) or Result(each, SAME) for each in page)
+        return [
+            each._replace(outcome=outcomes.get(each.change.item.key, SAME))
+            if each.outcome == SAME and not each.change.item.is_folder
+            else each
+            for each in found
+        ]
+
+    def _written(
+        self, page: Sequence[Change], since: int
+    ) -> tuple[dict[bytes, Outcome], set[bytes]]:
+        """Notes the later revisions that have made changes of a page, and no others.
+
+        Returns what they did to each key, and those of these keys that were changed again.
+        """
+        keys = [each for each in page if not each.item.is_folder]
+        wanted = {each.item.key: None if each.delete else each.item.value for each in keys}
+        wanted |= {each.origin: None for each in keys if self.move and each.origin}
+        outcomes, changed_again, seen = dict[bytes, Outcome](), set[bytes](), set[int]()
+        for key in wanted:
+            for revision in () if key in outcomes else self.cluster.history(key, VERSIONS_SEARCHED):
+                if revision <= since or revision in seen:
+                    continue
+                seen.add(revision)
+                for each in self._changes_if_all_wanted(revision, wanted):
+                    did = DELETED if each.deleted else CREATED if each.created else CHANGED
+                    outcomes.setdefault(each.key, did)
+                    if each.last_revision > revision:
+                        changed_again.add(each.key)
+                    if revision not in self.revisions:
+                        insort(self.revisions, revision)
+        return outcomes, changed_again
+
+    def _changes_if_all_wanted(
+        self, revision: int, wanted: dict[bytes, bytes | None]
+    ) -> list[pb.ChangedKey]:
+        found = list[pb.ChangedKey]()
+        for page in self.cluster.changes(revision):
+            if page.partial or any(each.key not in wanted for each in page.keys):
+                return []
+            found += page.keys
+        items = self.cluster.read(sorted({each.key for each in found}), revision)
+        values = {each.key: each.value for each in items if not each.is_folder}
+        return found if all(values.get(each.key) == wanted[each.key] for each in found) else []
+
+    def _write(self, above: Sequence[Change], page: Sequence[Change]) -> list[Result]:
+        """`above`: the folders of earlier pages in which this one begins."""
+        # Whether a folder is protected well enough depends on the ACL that its znode is to get.
+        folders = (each.item for each in (*above, *page) if each.item.is_folder)
+        parents = (
+            self.planned(each.key[:-1])
+            for each in folders
+            if each.details.znode and each.details.znode.acl
+        )
+        # A schema must fit its document as an earlier page will have left it.
+        documents = (
+            self.planned(each.item.key.removeprefix(SCHEMAS) + end)
+            for each in page
+            if each.item.key.startswith(SCHEMAS + b"/") and not each.delete
+            for end in (b"", NEXT.encode())
+        )
+        sent = {each.item.place: each for each in (*parents, *documents, *above, *page) if each}
+        numbers = {place: number for number, place in enumerate(sorted(sent))}
+        request = pb.WriteSubtreeRequest(
+            changes=(_message(sent[place]) for place in numbers),
+            overwrite=self.overwrite,
+            move=self.move,
+            origin_revision=self.origin_revision,
+            dry_run=self.dry_run,
+        )
+        try:
+            reply = self.cluster.ask(WRITE, request)
+        except errors.RequestRefused as error:
+            if error.reason not in _OF_ONE_ITEM and (
+                error.reason or not isinstance(error, errors.LimitExceeded)
+            ):
+                raise
+            deletes = [each for each in page if each.delete]
+            if 0 < len(deletes) < len(page):
+                results = self._write(above, [each for each in page if not each.delete])
+                if all(each.outcome in DONE for each in results):
+                    return results + self._write((), deletes)
+                return results + [Result(each, REFUSED, HELD_BACK) for each in deletes]
+            halves = list(_pages((*above, *page), (len(page) + 1) // 2, skip=len(above)))
+            if len(halves) == 1:
+                return [Result(change, REFUSED, str(error)) for change in page]
+            return [result for half in halves for result in self._write(*half)]
+        results = [
+            Result(change, reply.outcomes[number], reply.notes.get(number, ""))
+            for change in page
+            for number in [numbers[change.item.place]]
+        ]
+        if not self.dry_run:
+            self.revisions += reply.revisions or self._inferred(reply.header.revision, results)
+        return results
+
+    def _inferred(self, revision: int, results: list[Result]) -> list[int]:
+        """Returns the revisions of a page for nodes of earlier releases, which don't list them."""
+        keys = [each for each in results if each.outcome in DONE and not each.change.item.is_folder]
+        if any(each.outcome != SAME for each in keys):
+            return [revision]
+        if keys and self.move:
+            # The outcome does not show whether the origin of an equal key was deleted.
+            request = pb.ListChangesRequest(revision=revision, prefix=keys[0].change.origin)
+            with suppress(errors.Compacted):
+                found = self.cluster.ask(LIST_CHANGES, request).keys
+                return [revision for each in found if each.deleted and each.key == request.prefix]
+        return []
+
+
+def is_one_page(changes: Iterable[Change], scale: int) -> bool:
+    """Returns whether changes are sent in one request."""
+    return next(islice(_pages(changes, scale=scale), 1, None), None) is None
+
+
+def _message(change: Change) -> pb.SubtreeChange:
+    return pb.SubtreeChange(
+        item=message_of(change.item),
+        delete=change.delete,
+        expected_revision=change.expected,
+        origin=change.origin,
+    )
+
+
+def _pages(
+    changes: Iterable[Change], items_max: int = 0, skip: int = 0, scale: int = 1
+) -> Iterator[tuple[list[Change], list[Change]]]:
+    """Yields pages, each with the folders in which it begins. The first `skip` changes are only such folders.
+
+    No page ends between a folder and its first item: the znode of a folder exists only with a child, and must have its
+    ACL from the start.
+    """
+    folders: list[Change] = []
+    above: list[Change] = []
+    page: list[Change] = []
+    size, items_max = 0, items_max or scale * PAGE_ITEMS
+    for count, change in enumerate(changes):
+        item = change.item
+        while folders and not item.key.startswith(folders[-1].item.key):
+            folders.pop()
+        more = (
+            len(item.key)
+            + len(item.value or b"")
+            + len(encode_details(item.details))
+            + len(change.origin or b"")
+        )
+        if page and (len(page) >= items_max or size + more > scale * PAGE_SIZE_BYTES):
+            kept = 0
+            while kept < min(len(page), len(folders)) and page[-1 - kept] is folders[-1 - kept]:
+                kept += 1
+            if kept < len(page):
+                yield above, page[: len(page) - kept]
+                above, page, size = folders[: len(folders) - kept], page[len(page) - kept :], 0
+        (above if count < skip else page).append(change)
+        size += more
+        if item.is_folder:
+            folders.append(change)
+    if page:
+        yield above, page

@@ -1,0 +1,315 @@
+"""Where items come from: a cluster at a revision, an export, or a backup."""
+
+from __future__ import annotations
+
+import io
+import sqlite3
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+from typing import BinaryIO, Protocol, Self
+
+from coordctl import output
+from coordctl.calls import ask
+from coordctl.options import warn
+from coordctl.permissions import layout_of
+from coordctl.subtrees import backups
+from coordinator_client import Client, errors
+from coordinator_client._model.calls import Method, Reply, Request, method_of
+from coordinator_client.pb import kv_pb2
+from coordinator_client.pb import subtree_pb2 as pb
+from coordinator_common.configuration.text import InvalidDocument, encoding_of
+from coordinator_common.purposes import LAYOUT
+from coordinator_common.subtrees.formats import CELL_LENGTH_MAX, ExportReader
+from coordinator_common.subtrees.items import Item, decode_details, encode_details
+from coordinator_common.subtrees.messages import item_of
+from coordinator_common.subtrees.reach import Coverage, common_start, in_consul
+
+READ = method_of(pb.ReadSubtreeRequest, pb.ReadSubtreeResponse)
+WRITE = method_of(pb.WriteSubtreeRequest, pb.WriteSubtreeResponse)
+LIST_CHANGES = method_of(pb.ListChangesRequest, pb.ListChangesResponse)
+HISTORY = method_of(kv_pb2.HistoryRequest, kv_pb2.HistoryResponse)
+KEYS_AT_ONCE = 100
+
+
+@dataclass(frozen=True)
+class Selection:
+    """All keys with a prefix, or one key."""
+
+    key: bytes
+    prefix: bool = True
+
+    def includes(self, item: Item) -> bool:
+        return item.key.startswith(self.key) if self.prefix else item.place == (self.key, False)
+
+    def overlaps(self, other: Selection) -> bool:
+        return any(
+            b.key.startswith(a.key) if a.prefix else a.key == b.key
+            for a, b in ((self, other), (other, self))
+        )
+
+    def missing(self, where: str = "") -> errors.NotFound:
+        """Returns the error for a selection without keys."""
+        which = (
+            f"no key {'starts with ' if self.prefix else ''}{output.key(self.key) or chr(39) * 2}"
+        )
+        hint = "" if self.prefix else ": end it with a slash for the keys below it"
+        return errors.NotFound(which + where + hint, "KEY_NOT_FOUND")
+
+
+class Source(Protocol):
+    """Keys and folders, which can be read several times."""
+
+    selection: Selection
+    count: int
+    """About how many keys it has, once reading has begun."""
+
+    def items(self) -> Iterator[Item]:
+        """Yields the items in their order. Raises CoordinatorError."""
+        ...
+
+    def placed(self, selection: Selection) -> Selection:
+        """Returns the keys that a user means by a name beside this source."""
+        ...
+
+
+class Cluster:
+    """A client that stays with one cluster. Methods raise CoordinatorError."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._id = 0
+        self.revision = 0
+        """The newest one that a reply has shown."""
+
+    def ask(self, method: Method[Request, Reply], request: Request) -> Reply:
+        writes = isinstance(request, pb.WriteSubtreeRequest) and not request.dry_run
+        reply = ask(self._client, method, request, safe=not writes)
+        header = reply.header  # type: ignore[attr-defined]  # every reply has a header
+        found = header.cluster_id
+        if found != (self._id or found):
+            raise errors.CoordinatorError(
+                "the endpoints now serve another cluster: check them, and run this again"
+            )
+        self._id, self.revision = found, max(self.revision, header.revision)
+        return reply
+
+    def consul_prefix(self) -> bytes:
+        """Returns the prefix of the keys that Consul's clients see."""
+        return {**LAYOUT, **layout_of(self._client)}["consul_prefix"].encode()
+
+    def head(self, selection: Selection) -> tuple[int, int, int]:
+        """Returns the id of the cluster, its revision, and the number of keys in a selection."""
+        page = self.ask(READ, _request(selection))
+        return self._id, page.header.revision, page.count
+
+    def read(self, keys: Sequence[bytes], revision: int) -> Iterator[Item]:
+        """Yields those of some ascending keys that existed at a revision, and the folders that they need to return."""
+        last = b"", False
+        for first in range(0, len(keys), KEYS_AT_ONCE):
+            request = pb.ReadSubtreeRequest(
+                keys=keys[first : first + KEYS_AT_ONCE], revision=revision
+            )
+            for page in self.pages(request):
+                for item in _items_of(page):
+                    if item.place > last:  # Each page has all folders of its keys.
+                        last = item.place
+                        yield item
+
+    def history(self, key: bytes, limit: int, before: int = 0) -> list[int]:
+        """Returns the revisions of the last changes of a key, in ascending order."""
+        request = kv_pb2.HistoryRequest(key=key, before_revision=before, limit=limit)
+        return sorted(each.kv.mod_revision for each in self.ask(HISTORY, request).versions)
+
+    def changes(self, revision: int, prefix: bytes = b"") -> Iterator[pb.ListChangesResponse]:
+        """Yields the pages of the keys with a prefix that a revision has changed."""
+        request = pb.ListChangesRequest(revision=revision, prefix=prefix)
+        while True:
+            yield (page := self.ask(LIST_CHANGES, request))
+            if not page.next:
+                return
+            request.start = page.next
+
+    def pages(self, request: pb.ReadSubtreeRequest) -> Iterator[pb.ReadSubtreeResponse]:
+        """Yields the pages for a request, which may be changed between them."""
+        while True:
+            page = self.ask(READ, request)
+            yield page
+            if not page.next:
+                return
+            request.start = page.next
+
+
+def _request(selection: Selection, revision: int = 0) -> pb.ReadSubtreeRequest:
+    selector = {"key": selection.key, "prefix": selection.prefix}
+    return pb.ReadSubtreeRequest(selector=selector, revision=revision)
+
+
+def _items_of(page: pb.ReadSubtreeResponse) -> list[Item]:
+    try:
+        return list(map(item_of, page.items))
+    except ValueError as error:
+        raise errors.CoordinatorError(
+            f"the keys have details that need a newer coordctl: {error}"
+        ) from None
+
+
+class ClusterKeys:
+    """Keys of a cluster, all at one revision."""
+
+    def __init__(
+        self, cluster: Cluster, selection: Selection, revision: int = 0, *, moving: bool = False
+    ) -> None:
+        """`revision` 0: that of the first page. `moving`: read each page as it is then, which needs no history."""
+        self.cluster = cluster
+        self.selection = selection
+        self.revision = revision
+        self.count = 0
+        self._moving = moving
+
+    def items(self) -> Iterator[Item]:
+        request = _request(self.selection, 0 if self._moving else self.revision)
+        for page in self.cluster.pages(request):
+            self.count = self.count or page.count
+            self.revision = self.revision or page.header.revision
+            request.revision = 0 if self._moving else self.revision
+            yield from _items_of(page)
+
+    def placed(self, selection: Selection) -> Selection:
+        return selection
+
+
+class FileKeys:
+    """Keys of an export or a backup. It is checked to its end, and sorted in a temporary file, before any is used."""
+
+    def __init__(self, name: str, selection: Selection, consul_prefix: Callable[[], bytes]) -> None:
+        """`name`: - for standard input. `consul_prefix`: as for ExportReader. Raises CoordinatorError."""
+        self.selection = selection
+        self._ask_consul_prefix = consul_prefix
+        self._consul_prefix = b""
+        self.coverage = Coverage(stated=b"")
+        self.is_backup = False
+        self.complete = True
+        """Whether the file shows that nothing is missing, which CSV does not."""
+        # Without a name, the database is a file that only this user can read, and that no crash leaves behind.
+        self._spool = sqlite3.connect("")
+        try:
+            self._spool.execute(
+                "CREATE TABLE items (key BLOB, folder INT, value BLOB, details BLOB, session INT, "
+                "PRIMARY KEY (key, folder))"
+            )
+            with ExitStack() as stack:
+                file = sys.stdin.buffer if name == "-" else stack.enter_context(open(name, "rb"))
+                self._load(file)
+            (self.count,) = self._spool.execute(
+                "SELECT count(*) FROM items WHERE NOT folder"
+            ).fetchone()
+        except (InvalidDocument, OSError, sqlite3.Error) as error:
+            self._spool.close()
+            if isinstance(error, sqlite3.Error):
+                raise errors.CoordinatorError(
+                    f"can't sort {name} in a temporary file: {error}"
+                ) from None
+            why = error.strerror if isinstance(error, OSError) else error
+            raise errors.InvalidArgument(
+                f"{'standard input' if name == '-' else name}: {why}"
+            ) from None
+        except BaseException:
+            self._spool.close()
+            raise
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._spool.close()
+
+    def items(self) -> Iterator[Item]:
+        rows = self._spool.execute(
+            "SELECT key, value, details, session FROM items ORDER BY key, folder"
+        )
+        for key, value, details, session in rows:
+            yield Item(key, value, decode_details(details), session)
+
+    def get(self, key: bytes) -> Item | None:
+        found = "SELECT value, details, session FROM items WHERE key = ? AND NOT folder"
+        row = self._spool.execute(found, (key,)).fetchone()
+        return row and Item(key, row[0], decode_details(row[1]), row[2])
+
+    def put(self, item: Item, verb: str = "REPLACE") -> None:
+        details = encode_details(item.details)
+        if self.is_backup:
+            decode_details(details)  # Checks the bounds of its numbers, before any key is used.
+        row = item.key, item.is_folder, item.value, details, item.session
+        self._spool.execute(f"{verb} INTO items VALUES (?, ?, ?, ?, ?)", row)
+
+    def remove(self, key: bytes) -> None:
+        self._spool.execute("DELETE FROM items WHERE key = ? AND NOT folder", (key,))
+
+    def placed(self, selection: Selection) -> Selection:
+        """Returns what a user means: beside a file of Consul, a name without a leading slash is one of Consul's."""
+        return Selection(in_consul(selection.key, self._consul_prefix), selection.prefix)
+
+    def reach(self, *, renamed: bool) -> bytes:
+        """Returns the part of the selection for which the file shows which keys belong there."""
+        bounds = self._spool.execute("SELECT min(key), max(key) FROM items").fetchone()
+        prefix, selected = self.selection.key, common_start(*bounds)
+        return self.coverage.reach(prefix, selected, renamed=renamed) or prefix
+
+    def _begin_consul(self) -> bytes:
+        self._consul_prefix = self._ask_consul_prefix()
+        self.selection = self.placed(self.selection)
+        return self._consul_prefix
+
+    def _load(self, file: BinaryIO) -> None:
+        start = file.read(len(backups.MAGIC))
+        if start == backups.MAGIC:
+            self.is_backup = True
+            backups.load(file, self.selection.key, self.selection.includes, self)
+            return
+        reader = ExportReader(_lines(start, file), self._begin_consul)
+        for item in reader.items():
+            if item is not None and self.selection.includes(item):
+                try:
+                    self.put(item, "INSERT")
+                except sqlite3.IntegrityError:
+                    raise InvalidDocument(
+                        f"{output.key(item.key)} is there twice", reader.number
+                    ) from None
+        self.complete, self.coverage = not reader.is_csv, reader.coverage
+        reader.check_total(required=self.complete)
+        if reader.ends_in_row:
+            warn("the last row has no line break: if the file was cut, so is its last cell")
+
+
+class _Rejoined(io.RawIOBase):
+    """A file, of which the first bytes were read already."""
+
+    def __init__(self, start: bytes, rest: BinaryIO) -> None:
+        self._start = start
+        self._rest = rest
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: memoryview) -> int:  # type: ignore[override]  # the only kind that it gets
+        piece = self._start[: len(buffer)] or self._rest.read(len(buffer))
+        buffer[: len(piece)], self._start = piece, self._start[len(piece) :]
+        return len(piece)
+
+
+def _lines(start: bytes, rest: BinaryIO) -> Iterable[str]:
+    mark, encoding = encoding_of(start)
+    text = io.TextIOWrapper(io.BufferedReader(_Rejoined(start[len(mark) :], rest)), encoding)
+    try:
+        while line := text.readline(CELL_LENGTH_MAX):
+            if len(line) == CELL_LENGTH_MAX:
+                raise InvalidDocument("a line is too long: export fewer keys at a time")
+            if "\0" in line:
+                raise InvalidDocument("it is neither an export nor a backup")
+            yield line
+    except UnicodeDecodeError:
+        raise InvalidDocument(
+            f"it is neither an export in {encoding.upper()} nor a backup"
+        ) from None

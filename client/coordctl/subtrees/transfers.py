@@ -1,0 +1,254 @@
+"""Copies and moves a source to its destination."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, replace
+
+import click
+
+from coordctl import output
+from coordctl.subtrees import mover
+from coordctl.subtrees.comparison import paired
+from coordctl.subtrees.mover import Change, Mover, Result
+from coordctl.subtrees.plan import Plan, spooling
+from coordctl.subtrees.report import Report
+from coordctl.subtrees.sources import (
+    Cluster,
+    ClusterKeys,
+    FileKeys,
+    Selection,
+    Source,
+)
+from coordinator_client import errors
+from coordinator_common.purposes import READ, READ_WRITE, WRITE, Keys, grant_for
+from coordinator_common.subtrees.items import Item
+from coordinator_common.subtrees.kinds import Kind, copy_of, kind_of, row_of
+from coordinator_common.subtrees.reach import EVERYTHING
+
+_NEW = "it was written meanwhile, and is not deleted"
+_WRITES, _DELETES = range(2)
+"""The stages of a plan."""
+
+
+def lasting(source: Source, target: bytes, report: Report | None = None) -> Iterator[Item]:
+    """Yields the items of a source under another prefix, and counts those of kinds that are not copied."""
+    done = 0
+    for item in source.items():
+        done += not item.is_folder
+        if report is not None:
+            report.advance(done, source.count, "read ")
+        if (kept := copy_of(item)) is not None:
+            yield (
+                kept
+                if target == source.selection.key
+                else kept.renamed(source.selection.key, target)
+            )
+        elif report is not None:
+            record = kind_of(item) is Kind.RECORD
+            report.counts["records_left_out" if record else "of_sessions_left_out"] += 1
+
+
+def require_keys(source: Source, where: str = "") -> None:
+    """Raises NotFound for an empty source, which is probably mistyped."""
+    if next(source.items(), None) is None:
+        raise source.selection.missing(where)
+
+
+@dataclass
+class Transfer:
+    """One run of `import`, `cp` or `mv`. Methods raise CoordinatorError."""
+
+    source: Source
+    cluster: Cluster
+    target: Selection
+    report: Report
+    overwrite: bool = False
+    skip_existing: bool = False
+
+    def copy(self, *, delete: bool = False, whole_prefix: bool = False) -> None:
+        """`delete`: also delete the keys that the source lacks; with `whole_prefix`, beyond what it covers."""
+        source, report = self.source, self.report
+        scope = self._covered() if delete and not whole_prefix else self.target
+        present = ClusterKeys(self.cluster, scope, moving=True)
+        with spooling() as spool:
+            plan = Plan(spool, self._writer(), report, self._judged)
+            for item in self._extras(present) if delete else ():
+                if not whole_prefix:
+                    self._refuse_deleting_everything(item)
+                plan.add(Change(Item(item.key, b""), True, item.revision), _DELETES)
+            has_keys = False
+            for item in lasting(source, self.target.key, report):
+                has_keys |= not item.is_folder
+                revision = source.revision if isinstance(source, ClusterKeys) else 0
+                if self._is_held(item):
+                    report.counts["of_sessions_left_out"] += 1
+                    report.tell(f"{output.key(item.key)} is left out: it is a lock that is held")
+                else:
+                    plan.add(self._change(item), _WRITES, revision)
+            if report.counts.total() and not has_keys:
+                plan.incomplete = True
+                report.fail(b"the source", "all of its keys are left out, so none is copied")
+            if mover.EXISTS in self._check(plan):
+                report.tell("nothing was changed, as these keys exist and differ")
+            else:
+                plan.write()
+            if delete and not report.failed and not report.dry_run:
+                for item in filter(_is_pruned, present.items()):
+                    if item.revision > present.revision and not plan.get(_WRITES, item.key):
+                        report.fail(item.key, _NEW)
+        report.finish()
+
+    def move(self) -> None:
+        """Moves the keys that are unchanged since it began, and names the others; or none, if one can't be moved."""
+        source, report = self.source, self.report
+        assert isinstance(source, ClusterKeys)
+        remover, refused = Mover(source.cluster, revisions=report.revisions), set[mover.Outcome]()
+
+        def refuse(key: bytes, why: str) -> None:
+            refused.add(mover.REFUSED)
+            report.fail(key, why)
+
+        def planned() -> Iterator[Item]:
+            for item in self._movable(source, refuse):
+                plan.add(self._change(item), _WRITES)
+                yield item
+
+        def remove_originals(page: list[Result]) -> None:
+            self._remove(remover, (each.change.item for each in page if each.outcome in mover.DONE))
+
+        with spooling() as spool:
+            # Within a cluster, a page is written and deleted in one revision.
+            plan = Plan(spool, replace(self._writer(), move=self._is_local), report, self._judged)
+            refusals = self._remove(replace(remover, dry_run=True), planned()) | self._check(plan)
+            if (refusals | refused) - {mover.STALE}:
+                report.tell("nothing was changed, as these keys can't be moved")
+            else:
+                plan.write(remove_originals)
+        if not report.failed and not report.dry_run:
+            for item in source.items():
+                if not item.is_folder:
+                    report.fail(item.key, "it was written meanwhile")
+        report.finish()
+
+    def _check(self, plan: Plan) -> set[mover.Outcome]:
+        """Checks a plan. If the cluster advises the right to its first key, the error names the folder of all."""
+        try:
+            return plan.check()
+        except errors.PermissionDenied as error:
+            first, last = plan.bounds()
+            folder = first[: first.rfind(b"/") + 1]
+            # A file may have unrelated folders, whose parent would be too wide.
+            while isinstance(self.source, ClusterKeys) and not last.startswith(folder):
+                folder = folder[: folder.rfind(b"/", 0, -1) + 1]
+            if first != last and last.startswith(folder):
+                _advise_folder(error, first, folder)
+                if self._is_local:
+                    _advise_folder(error, self._origin_of(first), self._origin_of(folder))
+            raise
+
+    @property
+    def _is_local(self) -> bool:
+        return isinstance(self.source, ClusterKeys) and self.source.cluster is self.cluster
+
+    def _writer(self) -> Mover:
+        return Mover(self.cluster, self.overwrite, revisions=self.report.revisions_of_target)
+
+    def _change(self, item: Item) -> Change:
+        return Change(item, origin=self._origin_of(item.key) if self._is_local else None)
+
+    def _origin_of(self, key: bytes) -> bytes:
+        return self.source.selection.key + key[len(self.target.key) :]
+
+    def _judged(self, result: Result) -> Result | None:
+        return None if self.skip_existing and result.outcome == mover.EXISTS else result
+
+    def _is_held(self, item: Item) -> bool:
+        """Returns whether an item is an earlier state of one of Consul's locks, which now has its holder's value."""
+        if not (
+            item.details.lock_index and self.overwrite and self.target == self.source.selection
+        ):
+            return False
+        present = self.cluster.read([item.key], 0)
+        return any(not row_of(each).replaced and each.value != item.value for each in present)
+
+    def _covered(self) -> Selection:
+        """Returns the part of the target for which the source shows which keys belong there."""
+        source, target, prefix = self.source, self.target, self.source.selection.key
+        if not isinstance(source, FileKeys) or not target.prefix:
+            return target
+        covered = source.reach(renamed=target.key != prefix)
+        scope = Selection(target.key + covered[len(prefix) :])
+        if scope != target:
+            self.report.tell(
+                f"warning: the file covers only {output.key(scope.key)}, so no other keys are deleted; "
+                "--whole-prefix deletes those, too"
+            )
+        return scope
+
+    def _refuse_deleting_everything(self, extra: Item) -> None:
+        """An unset variable of the shell makes '' or / of a destination, which then is placed like any other."""
+        source, target = self.source, self.target
+        roots = [source.placed(Selection(each)).key for each in EVERYTHING]
+        if target.key in (*roots, *EVERYTHING) and target.key != source.selection.key:
+            whole = "the whole store" if target.key in EVERYTHING else "all of Consul's keys"
+            raise click.UsageError(
+                f"the destination is {whole}, so --delete would delete keys such as {output.key(extra.key)}; "
+                "add --whole-prefix if you mean that"
+            )
+
+    def _extras(self, present: ClusterKeys) -> Iterator[Item]:
+        names = (
+            item.renamed(self.source.selection.key, self.target.key) for item in self.source.items()
+        )
+        for wanted, item in paired(names, present.items()):
+            if wanted is None and item is not None and _is_pruned(item):
+                if item.revision > present.revision:
+                    self.report.fail(item.key, _NEW)
+                else:
+                    yield item
+
+    def _movable(self, source: ClusterKeys, refuse: Callable[[bytes, str], None]) -> Iterator[Item]:
+        """Yields items under their new names, and names those that stay."""
+        done = 0
+        for item in source.items():
+            done += not item.is_folder
+            self.report.advance(done, source.count, "read ")
+            if item.revision > source.revision:
+                self.report.fail(item.key, "it was changed meanwhile")
+            elif not row_of(item).removed:
+                refuse(item.key, f"it is {kind_of(item).value}, which stays where it is")
+            elif item.session and not self._is_local:
+                refuse(item.key, "it belongs to a session, which the other cluster does not have")
+            else:
+                yield item.renamed(source.selection.key, self.target.key)
+
+    def _remove(self, remover: Mover, copies: Iterable[Item]) -> set[mover.Outcome]:
+        """Deletes the originals of copies in another cluster. Names those that stay, and returns their outcomes."""
+        deletes = (
+            Change(Item(self._origin_of(item.key), b""), delete=True, expected=item.revision)
+            for item in copies
+            if not item.is_folder and not self._is_local
+        )
+        refusals = set[mover.Outcome]()
+        for page in remover.run(deletes):
+            # The cluster answers with SAME and a note if it keeps the znode of a lock.
+            refused = [
+                each._replace(outcome=mover.REFUSED) if each.outcome == mover.SAME else each
+                for each in page
+                if each.outcome not in mover.DONE or (each.outcome == mover.SAME and each.note)
+            ]
+            self.report.add(refused)
+            refusals |= {each.outcome for each in refused}
+        return refusals
+
+
+def _advise_folder(error: errors.PermissionDenied, key: bytes, folder: bytes) -> None:
+    for access in () if folder in EVERYTHING else (READ, WRITE, READ_WRITE):
+        old, new = grant_for(access, Keys(key, False)), grant_for(access, Keys(folder, True))
+        error.message = error.message.replace(f"ROLE {old}`", f"ROLE {new}`")
+    error.args = error.message, *error.args[1:]
+
+
+def _is_pruned(item: Item) -> bool:
+    return not item.is_folder and row_of(item).pruned

@@ -1,0 +1,287 @@
+"""The command `coordctl undo`."""
+
+from __future__ import annotations
+
+import sqlite3
+from hashlib import sha256
+from itertools import chain, islice
+
+import click
+import msgspec
+
+from coordctl import arguments, completion, output
+from coordctl.options import options, shared_options
+from coordctl.subtrees import mover
+from coordctl.subtrees.mover import Change, Mover, Result
+from coordctl.subtrees.plan import Plan, spooling
+from coordctl.subtrees.report import Report
+from coordctl.subtrees.sources import Cluster
+from coordinator_client import errors
+from coordinator_client.pb import subtree_pb2 as pb
+from coordinator_common.subtrees.items import Item
+from coordinator_common.subtrees.kinds import TABLE, Kind, kind_of, row_of
+
+CHANGED_AGAIN = "it was changed again since"
+HINTED_KEYS_MAX = 5
+HINTED_REVISIONS_MAX = 20
+
+
+@click.command(short_help="Reverts the changes of a revision.")
+@click.argument("revisions", metavar="REVISION…", type=arguments.number, nargs=-1, required=True)
+@click.option(
+    "--prefix",
+    type=arguments.key,
+    default=b"",
+    shell_complete=completion.keys,
+    help="Undo only the changes of keys that start with this.",
+)
+@click.option("--dry-run", is_flag=True, help="Change nothing, and print what would change.")
+@shared_options
+def undo(revisions: tuple[int, ...], prefix: bytes, dry_run: bool) -> None:
+    """Puts back the keys that a revision has changed or deleted, and deletes those that it has created.
+
+    They get their ACLs, flags and sessions back; locks, and keys of sessions that have ended, don't return. Keys that
+    were changed again since stay as they are and are named, and the exit code is 1. Nothing is deleted if a key can't
+    be put back. If it is interrupted, run it again.
+    """
+    if 0 in revisions:
+        raise click.UsageError("there is no revision 0")
+    report = Report(dry_run=dry_run)
+    with options().connect() as client, spooling() as spool:
+        cluster = Cluster(client)
+        plan = Plan(spool, Mover(cluster, revisions=report.revisions), report, _judged)
+        # All is read before the first write, as writes can make the cluster compact its history.
+        reversal = _Reversal(cluster, prefix, report, spool, plan)
+        ascending = sorted(set(revisions))
+        empty = [revision for revision in ascending if not reversal.read(revision)]
+        if empty == ascending or (empty and not prefix):
+            which = f" that starts with {output.key(prefix)}" if prefix else ""
+            raise errors.NotFound(f"revision {empty[0]} has changed no key{which}")
+        reversal.fill_plan()
+        plan.check()
+        reversal.name_later_revisions(revisions)
+        plan.write()
+    report.finish()
+
+
+def _judged(result: Result) -> Result:
+    """Returns a result as a refusal unless the key is exactly as it was."""
+    if result.outcome == mover.STALE:
+        return Result(result.change, mover.REFUSED, CHANGED_AGAIN)
+    return Result(result.change, mover.REFUSED, result.note) if result.note else result
+
+
+class _Key(msgspec.Struct):
+    """What the undone revisions, from `first` to `last`, have done to a key."""
+
+    key: bytes
+    first: int
+    created: bool
+    session_ended: bool
+    writable: bool
+    last: int = 0
+    deleted: bool = False
+    exists: bool = False
+    newest: int = 0
+    """The revision of its last change by anybody."""
+    changed_by_others: bool = False
+    kind: Kind = Kind.DATA
+    """As `last` has left it; so is `session`."""
+    session: int = 0
+
+
+_decode_key = msgspec.msgpack.Decoder(_Key).decode
+_decode_item = msgspec.msgpack.Decoder(Item).decode
+
+
+class _Reversal:
+    """Finds the state of each key before the first of several revisions. Methods raise CoordinatorError.
+
+    History does not record moves. So if one key was deleted with a value, and another one got it, the first returns
+    before the other loses the value. That decides only the order of the writes.
+    """
+
+    def __init__(
+        self, cluster: Cluster, prefix: bytes, report: Report, spool: sqlite3.Connection, plan: Plan
+    ) -> None:
+        self._cluster = cluster
+        self._prefix = prefix
+        self._report = report
+        self._sql = spool.execute
+        self._plan = plan
+        self._last = self._keys_read = 0
+        self._skipped = 0  # The newest revision before `_last` that is not undone.
+        self._partial = self._has_znodes = False
+        self._conflicts: list[bytes] = []
+        spool.executescript(
+            """
+            CREATE TABLE keys (key BLOB PRIMARY KEY, state BLOB);
+            CREATE TABLE earlier (revision INT, key BLOB, folder INT, item BLOB, PRIMARY KEY (revision, key, folder));
+            CREATE TABLE written (key BLOB, digest BLOB, PRIMARY KEY (key, digest));
+            CREATE TABLE deleted (key BLOB, digest BLOB, revision INT, PRIMARY KEY (key, revision));
+            CREATE INDEX digests ON deleted (digest, revision);
+            """
+        )
+
+    def read(self, revision: int) -> bool:
+        """Reads a revision, which is newer than those read before. Returns whether it concerns the prefix."""
+        if revision > self._last + 1:
+            self._skipped = revision - 1
+        self._last, found, partial, writes = revision, False, False, False
+        try:
+            for page in self._cluster.changes(revision, self._prefix):
+                found, partial = found or bool(page.keys), partial or page.partial
+                writes = writes or any(not each.deleted for each in page.keys)
+                self._read_page(page, revision)
+            if self._prefix and writes and not partial:
+                self._warn_of_deletes_outside(revision)
+        except errors.Compacted as error:
+            raise errors.CoordinatorError(
+                f"history begins after revision {error.compacted_revision}, so revision {revision} can't be undone, "
+                "and nothing was changed; `coordctl import` takes keys from a backup"
+            ) from None
+        except errors.FutureRevision:
+            raise errors.NotFound(f"there is no revision {revision} yet") from None
+        if partial:
+            self._partial = True
+            risk = ", from which values may have been moved" if writes else ""
+            self._refuse(
+                b"revision %d" % revision, f"it has changed keys that you may not read{risk}"
+            )
+        return found or partial
+
+    def _warn_of_deletes_outside(self, revision: int) -> None:
+        for page in self._cluster.changes(revision):
+            gone = (each.key for each in page.keys if each.deleted and not each.exists)
+            key = next((key for key in gone if not key.startswith(self._prefix)), None)
+            if key or page.partial:
+                what = f"deleted {output.key(key)}" if key else "changed keys that you may not read"
+                self._report.tell(
+                    f"warning: outside of the prefix, revision {revision} has also {what}; "
+                    "if it was a move, only an undo without --prefix brings the old keys back"
+                )
+                return
+
+    def _read_page(self, page: pb.ListChangesResponse, revision: int) -> None:
+        keys: dict[bytes, _Key] = {}
+        for each in page.keys:
+            new = _Key(each.key, revision, each.created, each.session_ended, each.writable)
+            key = keys[each.key] = keys.get(each.key) or self._get(each.key) or new
+            if 0 < key.last < self._skipped and each.created:
+                key.changed_by_others |= self._cluster.history(key.key, 1, revision) != [key.last]
+            key.deleted, key.exists, key.newest = each.deleted, each.exists, each.last_revision
+        existed = sorted({each.key for each in page.keys if not each.created})
+        for item in self._cluster.read(existed, revision - 1):
+            self._has_znodes |= item.details.znode is not None
+            if not item.is_folder:
+                key = keys[item.key]
+                key.changed_by_others |= key.last not in (0, item.revision, revision)
+                if key.deleted and row_of(item).returns and not key.session_ended:
+                    digest = sha256(item.value or b"").digest()
+                    self._sql("REPLACE INTO deleted VALUES (?, ?, ?)", (item.key, digest, revision))
+            if item.is_folder or key.first == revision:
+                row = revision, *item.place, msgspec.msgpack.encode(item)
+                self._sql("REPLACE INTO earlier VALUES (?, ?, ?, ?)", row)
+        written = sorted(name for name, key in keys.items() if not key.deleted)
+        for item in self._cluster.read(written, revision):
+            if item.value is not None:
+                keys[item.key].kind, keys[item.key].session = kind_of(item), item.session
+                self._sql(
+                    "REPLACE INTO written VALUES (?, ?)", (item.key, sha256(item.value).digest())
+                )
+        self._keys_read += len(keys)
+        self._report.advance(self._keys_read, 0, "read ")
+        for key in keys.values():
+            key.last = revision
+            self._sql("REPLACE INTO keys VALUES (?, ?)", (key.key, msgspec.msgpack.encode(key)))
+
+    def name_later_revisions(self, undone: tuple[int, ...]) -> None:
+        """Says for the first keys that were changed again which revisions did that."""
+        names = [*islice(chain(self._conflicts, self._plan.stale_keys()), HINTED_KEYS_MAX)]
+        for key in filter(None, map(self._get, names)):
+            changes = self._cluster.history(key.key, HINTED_REVISIONS_MAX)
+            if later := [str(each) for each in changes if each > key.first and each not in undone]:
+                self._report.tell(
+                    f"to undo also the later revisions that changed {output.key(key.key)}, "
+                    f"add them to the command: {' '.join(later)}"
+                )
+
+    def _get(self, key: bytes) -> _Key | None:
+        row = self._sql("SELECT state FROM keys WHERE key = ?", (key,)).fetchone()
+        return _decode_key(row[0]) if row else None
+
+    def _may_be_moved(self, key: _Key, revision: int = 0) -> bool:
+        """Returns whether a key got a value with which another one was deleted, in a revision or in any."""
+        row = self._sql(
+            "SELECT 1 FROM written CROSS JOIN deleted USING (digest) "
+            "WHERE written.key = ? AND deleted.key != written.key AND revision BETWEEN ? AND ? LIMIT 1",
+            (key.key, revision, revision or self._last),
+        ).fetchone()
+        return row is not None
+
+    def fill_plan(self) -> None:
+        """Plans one change for each key, and reports the keys that are left out."""
+        (count,) = self._sql("SELECT count(*) FROM keys").fetchone()
+        # The cluster reads the hashes in ACLs at one revision for each page.
+        at_once = count < mover.PAGE_ITEMS and not self._has_znodes
+        plan, folders, done = self._plan, list[tuple[int, Item]](), 0
+        for revision, encoded in self._sql(
+            "SELECT revision, item FROM earlier ORDER BY revision, key, folder"
+        ):
+            item, stage = _decode_item(encoded), 0 if at_once else revision
+            self._report.advance(done := done + (not item.is_folder), count, "planned ")
+            folders = [
+                (at, each)
+                for at, each in folders
+                if at == revision and item.key.startswith(each.key)
+            ]
+            if item.is_folder:
+                folders.append((revision, item))
+            elif (key := self._get(item.key)) and self._returns(key, item) and self._can_undo(key):
+                while folders:
+                    _, folder = folders.pop()
+                    plan.add(Change(folder, origin=folder.key), stage, revision - 1)
+                if item.details.outlives_session and (key.deleted or key.session != item.session):
+                    item = item.without_session() or item
+                removes = not key.deleted and (self._partial or self._may_be_moved(key))
+                change = Change(item, expected=0 if key.deleted else key.last, origin=item.key)
+                plan.add(change, stage + removes * (self._last + 1), revision - 1, removes=removes)
+        last_stage = max(plan.stages, default=0)
+        for (encoded,) in self._sql("SELECT state FROM keys ORDER BY key"):
+            key = _decode_key(encoded)
+            self._report.advance(done := done + key.created, count, "planned ")
+            if key.created and self._can_undo(key):
+                # Each page of a move is taken back in one revision, so the store needs no room for it.
+                early = last_stage <= self._last and self._may_be_moved(key, key.last)
+                stage = min(key.last, last_stage) if early else last_stage
+                plan.add(Change(Item(key.key, b""), True, key.last), stage)
+
+    def _returns(self, key: _Key, item: Item) -> bool:
+        """Returns whether the kind of a key lets it come back. Otherwise, names it."""
+        if not key.deleted or (row_of(item).returns and not key.session_ended):
+            return True
+        why = "its session has ended" if key.session_ended else f"it is {kind_of(item).value}"
+        self._report.counts["of_sessions_left_out"] += 1
+        self._report.tell(f"{output.key(key.key)} does not return: {why}")
+        return False
+
+    def _can_undo(self, key: _Key) -> bool:
+        """Returns whether a key is to be written or deleted. Otherwise, reports it."""
+        untouched = key.newest <= key.last
+        fail = self._report.fail if key.created else self._refuse
+        if key.changed_by_others or not (untouched or key.exists or key.created):
+            self._refuse(key.key, CHANGED_AGAIN)
+            self._conflicts = [*self._conflicts, key.key][:HINTED_KEYS_MAX]
+        elif key.created and not key.exists:
+            self._report.counts["unchanged"] += 1
+        elif not key.writable:
+            fail(key.key, "you may not write it, or not in its session")
+        elif key.created and not TABLE[key.kind].removed:
+            self._report.fail(key.key, f"it is {key.kind.value}, which stays where it is")
+        else:
+            return True
+        return False
+
+    def _refuse(self, key: bytes, why: str) -> None:
+        self._plan.incomplete = True
+        self._report.fail(key, why)

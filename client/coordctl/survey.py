@@ -1,0 +1,277 @@
+"""Asks all members of a cluster at once, for `coordctl status` and `coordctl doctor`. That needs no leader."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+import msgspec
+
+from coordctl.calls import ask
+from coordctl.endpoints import at_once
+from coordctl.options import error_message
+from coordinator_client import Client, Member, MemberStatus, errors
+from coordinator_client._model import calls
+from coordinator_client.pb import cluster_pb2
+from coordinator_common.diagnosis.facts import (
+    Examination,
+    ExaminedMember,
+    RaisedAlarm,
+    Vitals,
+)
+from coordinator_common.diagnosis.replies import examination_in
+from coordinator_common.diagnosis.rules import Diagnosis, Finding, diagnose, summarize
+
+NO_ANSWER = (errors.Unavailable, errors.DeadlineExceeded)
+ENDPOINTS_CHECK = "endpoints"
+
+
+@dataclass(frozen=True)
+class Answer:
+    """What came from one address."""
+
+    address: str
+    status: MemberStatus | errors.CoordinatorError
+    examination: Examination | None = None
+    name: str = ""
+    """The member that should be there; empty: not known."""
+
+
+@dataclass(frozen=True)
+class Survey:
+    """The result of asking all members."""
+
+    answers: list[Answer]
+    """One for each member; if they are not known, one for each endpoint."""
+    diagnosis: Diagnosis | None
+    """None: no node answered."""
+    examination: Examination | None = None
+
+
+def survey(client: Client, *, digest: bool = False) -> Survey:
+    """Asks each member at its advertised address, and the endpoint in use, which may be a load balancer.
+
+    The other endpoints are only asked who they are.
+    """
+    asker = _Asker(client, digest)
+    members = asker.members()
+    advertised = [each.client_address for each in members]
+    endpoints = [asker.endpoint] if members and all(advertised) else client.endpoints
+    addresses = list(dict.fromkeys(filter(None, (*advertised, *endpoints))))
+    found = at_once(
+        lambda each: asker.ask(each) if each in addresses else asker.identify(each),
+        dict.fromkeys((*addresses, *client.endpoints)),
+    )
+    if not members:
+        return Survey(found, None)
+    answers = {each.address: each for each in found if each.address in addresses}
+    foreign = _foreign_nodes(members, answers.get(asker.endpoint), found, client.endpoints)
+    for address in foreign.keys() & answers.keys():
+        # What it says of itself and of others must not count for the member of its name.
+        answers[address] = Answer(address, errors.Unavailable("it belongs to another cluster"))
+    shown = [_answer_of(each, answers) for each in members]
+    unreachable = {
+        member.name: why
+        for member, answer in zip(members, shown, strict=True)
+        if member.client_address and (why := _failure(member, answer))
+    }
+    examination = _combined(members, list(answers.values()))
+    diagnosis = diagnose(examination, unreachable)
+    if foreign:
+        findings = [_mixed(asker.endpoint, foreign), *diagnosis.findings]
+        diagnosis = summarize(diagnosis.node, [*diagnosis.checks, ENDPOINTS_CHECK], findings)
+    return Survey(shown, diagnosis, examination)
+
+
+def _foreign_nodes(
+    members: Sequence[Member],
+    own: Answer | None,
+    answers: Sequence[Answer],
+    endpoints: Sequence[str],
+) -> dict[str, MemberStatus]:
+    """Returns the nodes of other clusters than that of `own`, by address, if they are endpoints or pass for members."""
+    ids = {each.id for each in members}
+    own_id = own.status.cluster_id if own and isinstance(own.status, MemberStatus) else 0
+    found = {}
+    for each in answers:
+        if isinstance(status := each.status, MemberStatus):
+            listed = status.member_id in ids
+            # A cluster has no id until its first election.
+            same = status.cluster_id == own_id if status.cluster_id and own_id else listed
+            if not same and (listed or each.address in endpoints):
+                found[each.address] = status
+    return found
+
+
+def _mixed(own: str, foreign: dict[str, MemberStatus]) -> Finding:
+    others = ", ".join(f"{status.name} at {address}" for address, status in foreign.items())
+    return Finding(
+        check=ENDPOINTS_CHECK,
+        severity="critical",
+        member="",
+        problem=f"The endpoints belong to different clusters: that of {own} does not include {others}.",
+        advice="Correct `--endpoints`. If these nodes should be one cluster, they were started or restored with "
+        "different settings or backups: restore all from one file with one `--cluster`, or keep one side and add "
+        "the others to it with empty data folders.",
+    )
+
+
+def examined_members(client: Client) -> Sequence[ExaminedMember]:
+    """Returns the members with what they say of themselves. Raises CoordinatorError if none answers."""
+    found = survey(client)
+    if found.examination is None:
+        failures = (each.status for each in found.answers)
+        silent = errors.Unavailable("no node has listed the members in time: try again")
+        raise next((each for each in failures if isinstance(each, errors.CoordinatorError)), silent)
+    return found.examination.members
+
+
+def examine(client: Client) -> Examination:
+    """Returns what the node in use finds out about the members."""
+    return examination_in(ask(client, calls.EXAMINE, cluster_pb2.ExamineRequest()))
+
+
+class _Asker:
+    """Makes the calls. A log-in may need a leader; if it fails for that reason, it goes on without one."""
+
+    def __init__(self, client: Client, digest: bool) -> None:
+        self._client = client
+        self._digest = digest
+        self._anonymous = False
+        self.endpoint = ""
+        """The one that has listed the members."""
+
+    def members(self) -> Sequence[Member]:
+        """Returns the members; none if no endpoint lists them."""
+        client = self._client
+        try:
+            found = client.members(lag=True)
+            self.endpoint = client.endpoint
+            return found
+        except errors.CoordinatorError as error:
+            if not isinstance(error, NO_ANSWER):
+                return ()
+        # The log-in may have taken all the time, or endpoints that hang.
+        self._anonymous = not client._connection.login.ready
+        for endpoint, found in zip(
+            client.endpoints, at_once(self._list, client.endpoints), strict=True
+        ):
+            if found:
+                self.endpoint = endpoint
+                return found
+        return ()
+
+    def _list(self, endpoint: str) -> tuple[Member, ...]:
+        try:
+            reply = self._call(endpoint, calls.MEMBER_LIST, cluster_pb2.MemberListRequest(lag=True))
+        except errors.CoordinatorError:
+            return ()
+        return tuple(map(calls.member, reply.members))
+
+    def identify(self, address: str) -> Answer:
+        """Returns the status of a node that may belong to another cluster, where the user is unknown."""
+        try:
+            reply = self._client._connection.call_endpoint(
+                address, replace(calls.STATUS, anonymous=True), cluster_pb2.StatusRequest()
+            )
+        except errors.CoordinatorError as error:
+            return Answer(address, error)
+        return Answer(address, calls.member_status(reply, address))
+
+    def ask(self, address: str) -> Answer:
+        """Returns the status of the node at an address, and what it finds out about the others."""
+        try:
+            reply = self._call(
+                address, calls.STATUS, cluster_pb2.StatusRequest(digest=self._digest)
+            )
+        except errors.CoordinatorError as error:
+            return Answer(address, error)
+        status = calls.member_status(reply, address)
+        try:
+            examined = self._call(address, calls.EXAMINE, cluster_pb2.ExamineRequest())
+            return Answer(address, status, examination_in(examined))
+        except (errors.CoordinatorError, msgspec.ValidationError):  # 0.1.0 does not know the method
+            return Answer(address, status)
+
+    def _call(
+        self, address: str, method: calls.Method[calls.Request, calls.Reply], request: calls.Request
+    ) -> calls.Reply:
+        method = replace(method, anonymous=self._anonymous)
+        return self._client._connection.call_endpoint(
+            calls.parse_endpoint(address), method, request
+        )
+
+
+def _answer_of(member: Member, answers: dict[str, Answer]) -> Answer:
+    """Returns the answer from a member's address. A node knows only those of members that it was connected to."""
+    found = answers.get(member.client_address)
+    for answer in answers.values():
+        if isinstance(answer.status, MemberStatus) and answer.status.member_id == member.id:
+            found = found or answer
+    unknown = errors.Unavailable(f"the client address of {member.name} is not known")
+    return replace(found or Answer("", unknown), name=member.name)
+
+
+def _failure(member: Member, answer: Answer) -> str:
+    """Returns why clients don't reach a member at its address; empty: they do."""
+    if isinstance(answer.status, MemberStatus):
+        return "" if answer.status.member_id == member.id else f"{answer.status.name} answers there"
+    if isinstance(answer.status, (errors.LoginFailed, errors.PermissionDenied)):
+        return ""
+    return error_message(answer.status, answer.address).removeprefix(
+        f"can't connect to {answer.address}: "
+    )
+
+
+def _combined(members: Sequence[Member], answers: Sequence[Answer]) -> Examination:
+    """Returns the best examination, completed by what members say that its node is cut off from, or that are older."""
+    statuses = [each.status for each in answers if isinstance(each.status, MemberStatus)]
+    examinations = [each.examination for each in answers if each.examination is not None]
+    cluster = max(examinations, key=_completeness, default=None) or _without_examination(members)
+    reports: dict[int, Vitals] = {}
+    for each in (each for examination in examinations for each in examination.members):
+        # A node of an earlier version passes on only the fields that it knows.
+        known = reports.get(each.id, Vitals())
+        if each.vitals and each.vitals.complete and (each.vitals.settings or not known.settings):
+            reports[each.id] = each.vitals
+    for status in statuses:
+        brief = Vitals(version=status.version, disk_free_bytes=status.disk_free_bytes)
+        reports.setdefault(status.member_id, brief)
+    for each in cluster.members:
+        each.vitals = reports.get(each.id, each.vitals)
+    names = {each.id: each.name for each in cluster.members}
+    for status in statuses:
+        cluster.leader = cluster.leader or status.leader_name
+        cluster.alarms += tuple(
+            RaisedAlarm(kind=each.kind, member=names.get(each.member_id, ""), message=each.message)
+            for each in status.alarms
+        )
+        if not cluster.node:
+            cluster.node = status.name
+            cluster.state_size_bytes = status.state_size_bytes
+            cluster.state_size_bytes_max = status.state_size_bytes_max
+    return cluster
+
+
+def _completeness(examination: Examination) -> tuple[int, bool]:
+    answered = sum(each.vitals is not None for each in examination.members)
+    return answered, examination.node == examination.leader
+
+
+def _without_examination(members: Sequence[Member]) -> Examination:
+    """Returns what the list of members shows, for a cluster that runs 0.1.0."""
+    return Examination(
+        leader=next((each.name for each in members if each.leader), ""),
+        members=tuple(
+            ExaminedMember(
+                id=each.id,
+                name=each.name,
+                voter=each.voter,
+                client_address=each.client_address,
+                peer_address=each.peer_address,
+                lag=each.lag or 0,
+                vitals=None if each.lag is None else Vitals(),
+            )
+            for each in members
+        ),
+    )

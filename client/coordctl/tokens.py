@@ -1,0 +1,68 @@
+"""The command `token`."""
+
+from __future__ import annotations
+
+from typing import Any, BinaryIO
+
+import click
+
+from coordctl import arguments, output
+from coordctl.accounts import report
+from coordctl.options import options, shared_options
+from coordctl.passwords import read_password
+from coordinator_client import ApiToken
+
+
+@click.group(short_help="Creates and revokes API tokens.")
+def token() -> None:
+    """Creates and revokes API tokens: long-lived ones, for programs that can't log in, such as Consul's clients."""
+
+
+@token.command("create", short_help="Creates a token that acts as a user, and prints its secret.")
+@click.argument("name", metavar="USER", type=arguments.text)
+@click.option("--description", type=arguments.text, default="", help="What the token is for.")
+@click.option(
+    "--secret-file",
+    type=click.File("rb"),
+    help="Use the secret in this file (-: standard input), which programs have already.",
+)
+@shared_options
+def create_token(name: str, description: str, secret_file: BinaryIO | None) -> None:
+    """Creates a token that acts as a user, and prints its secret, which can't be shown again."""
+    secret = None if secret_file is None else read_password(secret_file, "Secret")
+    with options().connect() as client:
+        created = client.create_api_token(name, description=description, secret=secret)
+    report(created.secret, **_json(created), secret=created.secret)
+
+
+@token.command("list")
+@shared_options
+def list_tokens() -> None:
+    """Lists all tokens, without their secrets."""
+    with options().connect() as client:
+        found = [_json(each) for each in client.api_tokens()]
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"tokens": found})
+    else:
+        printer.table(("id", "user", "created", "description"), ([*t.values()] for t in found))
+
+
+@token.command("revoke")
+@click.argument("id", type=arguments.text)
+@shared_options
+def revoke_token(id: str) -> None:
+    """Revokes a token, whose id `list` shows. Requests that wait with it end."""
+    with options().connect() as client:
+        client.revoke_api_token(id)
+    report(f"revoked token {id}", id=id)
+
+
+def _json(found: ApiToken) -> dict[str, Any]:
+    created = output.time(found.created)
+    return {
+        "id": found.id,
+        "user": found.user,
+        "created": created,
+        "description": found.description,
+    }

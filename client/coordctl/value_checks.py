@@ -1,0 +1,107 @@
+"""Checks an edited value as the command of its feature would. The nodes check schemas, on every write."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from coordctl import output
+from coordinator_client import Client, errors
+from coordinator_common import quota_keys, service_reader
+from coordinator_common import service_rules as rules
+from coordinator_common import webhook_keys as webhooks
+from coordinator_common.check_definitions import parse_check
+from coordinator_common.configuration import review
+from coordinator_common.configuration.keys import place_of
+from coordinator_common.configuration.rollouts import NEXT, read_next
+from coordinator_common.files.json_text import read_json
+from coordinator_common.flags import table
+from coordinator_common.flags.evaluation import new_definition
+from coordinator_common.flags.faults import Fault
+from coordinator_common.subtrees.items import Item
+from coordinator_common.subtrees.kinds import Kind, kind_of
+
+
+def require_editable(client: Client, key: bytes) -> None:
+    """Raises InvalidArgument for a record of the cluster, and for a webhook that would get the caller's rights."""
+    if kind_of(Item(key, b"")) in (Kind.RECORD, Kind.ACL_TEXT):
+        raise errors.InvalidArgument(
+            f"`edit` can't check {output.key(key)}: use the API of its feature"
+        )
+    if key.startswith(webhooks.DEFINITIONS) and (status := client.auth_status()).enabled:
+        own = (each.id for each in client.webhooks() if each.owner == status.user)
+        if key not in map(webhooks.definition_key, own):
+            raise errors.InvalidArgument(
+                f"{output.key(key)} is not among your webhooks, and `edit` would give it your rights"
+            )
+
+
+def check(key: bytes, value: bytes) -> None:
+    """Raises InvalidArgument if the feature to which a key belongs can't use a value."""
+    try:
+        if key.startswith(table.PREFIX):
+            new_definition(table.name_of(key), _object(value))
+        elif (place := place_of(key.removesuffix(NEXT.encode()))) and place.format:
+            if key.endswith(NEXT.encode()):
+                if (version := read_next(value)) is None:
+                    raise ValueError(
+                        "a rollout has a document, a percent from 0 to 100, and labels"
+                    )
+                value = version.document.encode()
+            review.checked(place, value)
+        elif parts := rules.split_key(key):
+            _check_service(parts[1], _object(value))
+        elif rules.split_check_key(key):
+            _check_state(_object(value), rules.RESULTS)
+        elif key.startswith(quota_keys.PREFIXES):
+            _check_quota(value, quota_keys.PrefixQuota)
+        elif key.startswith(quota_keys.USERS):
+            _check_quota(value, quota_keys.UserQuota)
+        elif key.startswith(webhooks.DEFINITIONS):
+            _check_webhook(value)
+    except (ValueError, Fault, msgspec.DecodeError) as error:
+        raise errors.InvalidArgument(f"{output.key(key)} was not written: {error}") from None
+
+
+def _object(value: bytes) -> dict[str, Any]:
+    fields = read_json(value.decode())
+    if not isinstance(fields, dict):
+        raise ValueError("it is not a JSON object")
+    return fields
+
+
+def _check_quota(value: bytes, kind: type[quota_keys.QuotaT]) -> None:
+    names = kind.__struct_fields__
+    if _object(value).keys() - names or quota_keys.read_quota(value, kind) is None:
+        raise ValueError(f"this quota has only whole numbers for {', '.join(names)}")
+
+
+def _check_webhook(value: bytes) -> None:
+    if unknown := _object(value).keys() - webhooks.Definition.__struct_fields__:
+        raise ValueError(f"a webhook has no field {min(unknown)!r}")
+    found = msgspec.json.decode(value, type=webhooks.Definition)
+    if sum(each is not None for each in (found.prefix, found.key, found.service)) > 1:
+        raise ValueError("a webhook has only one of prefix, key and service")
+    if found.key == b"" or (found.service and rules.service_fault(found.service)):
+        raise ValueError("the key or the service is not valid")
+    webhooks.parse_url(found.url)
+    found.signing_key()
+
+
+def _check_state(fields: dict[str, Any], words: tuple[str, ...]) -> None:
+    if fields.get("state") not in words:
+        raise ValueError(f"state is none of {', '.join(words)}")
+
+
+def _check_service(part: str, fields: dict[str, Any]) -> None:
+    if part == rules.STATES:
+        _check_state(fields, rules.STATUSES)
+    elif part == rules.SETTINGS:
+        if list(service_reader.read_proxies(fields).values()) != (fields.get(rules.PROXIES) or []):
+            raise ValueError("proxies: each needs a valid address and port, and an id of its own")
+    elif fault := rules.definition_fault(fields):
+        raise ValueError(": ".join(fault))
+    else:
+        for each in (fields.get("checks") or {}).values():
+            parse_check(each, fields["address"], fields["port"], 1)

@@ -1,0 +1,228 @@
+"""Commands on webhooks."""
+
+from __future__ import annotations
+
+import click
+
+from coordctl import arguments, output
+from coordctl.options import EXIT_FAILED, options, print_error, shared_options
+from coordinator_client import Webhook, WebhookDelivery
+
+with_id = click.argument("id", type=arguments.text)
+with_url = click.argument("url", type=arguments.text)
+
+
+@click.group()
+def webhook() -> None:
+    """Sends changes of keys to URLs. Without the role root, you see and change only your own webhooks."""
+
+
+@webhook.command("add", short_help="Creates a webhook, and prints its id and secret.")
+@with_url
+@click.option(
+    "--prefix",
+    type=arguments.key,
+    metavar="PREFIX",
+    help="Changes of all keys that begin with this.",
+)
+@click.option("--exact", type=arguments.key, metavar="KEY", help="Changes of this key.")
+@click.option("--service", type=arguments.text, metavar="NAME", help="Changes of this service.")
+@click.option(
+    "--from",
+    "start",
+    type=arguments.number,
+    metavar="REVISION",
+    help="The first revision to deliver.  [default: the next one]",
+)
+@shared_options
+def add(
+    url: str, prefix: bytes | None, exact: bytes | None, service: str | None, start: int | None
+) -> None:
+    """Creates a webhook, and prints its id and the secret of its signatures, which is shown only once."""
+    if sum(given is not None for given in (prefix, exact, service)) != 1:
+        raise click.UsageError(
+            "give one of --prefix, --exact and --service; --prefix '' is for all keys"
+        )
+    with options().connect() as client:
+        created = client.create_webhook(
+            url, prefix=prefix, key=exact, service=service, start_revision=start or 0
+        )
+    printer = options().printer
+    if printer.as_json:
+        printer.json({**webhook_json(created), "secret": created.secret})
+    else:
+        printer.line(f"added webhook {created.id}")
+        printer.line(f"secret {created.secret}")
+
+
+@webhook.command("list")
+@shared_options
+def list_webhooks() -> None:
+    """Lists webhooks, each with its state and its last delivery."""
+    with options().connect() as client:
+        found = client.webhooks()
+    printer = options().printer
+    if printer.as_json:
+        printer.json({"webhooks": list(map(webhook_json, found))})
+    else:
+        columns = ("id", "url", "keys", "owner", "state", "behind", "last delivery", "result")
+        printer.table(columns, map(webhook_row, found))
+
+
+@webhook.command("show")
+@with_id
+@shared_options
+def show(id: str) -> None:
+    """Shows a webhook with its last deliveries, newest first."""
+    with options().connect() as client:
+        found = client.webhook(id)
+    printer = options().printer
+    if printer.as_json:
+        printer.json(webhook_json(found))
+        return
+    facts = {
+        "url": found.url,
+        "keys": selection(found),
+        "owner": found.owner,
+        "state": found.state,
+        "delivered": f"up to revision {found.revision}, {found.behind} behind",
+        "error": found.error and f"{found.error}; failing since {output.time(found.failing_since)}",
+        "next": advice(found),
+    }
+    for name, fact in facts.items():
+        if fact:
+            printer.line(f"{name:<11}{fact}")
+    printer.line("")
+    printer.table(
+        ("time", "revision", "attempts", "ms", "result"),
+        (
+            (output.time(one.time), one.revision, one.attempts, duration_ms(one), result(one))
+            for one in found.deliveries
+        ),
+    )
+
+
+@webhook.command("pause")
+@with_id
+@shared_options
+def pause(id: str) -> None:
+    """Stops sending. Changes are kept for as long as history is."""
+    change(id, "paused", paused=True)
+
+
+@webhook.command("resume")
+@with_id
+@shared_options
+def resume(id: str) -> None:
+    """Continues where the webhook was. A failing one tries again at once."""
+    change(id, "resumed", paused=False)
+
+
+@webhook.command("move")
+@with_id
+@with_url
+@shared_options
+def move(id: str, url: str) -> None:
+    """Gives a webhook another URL. It keeps its secret and its progress, and stays paused if it is."""
+    change(id, "moved", url=url)
+
+
+@webhook.command("test")
+@with_id
+@shared_options
+def send_test(id: str) -> None:
+    """Sends one signed request without changes. Exits with 1 unless the target accepts it."""
+    with options().connect() as client:
+        sent = client.test_webhook(id)
+    printer = options().printer
+    if printer.as_json:
+        printer.json(delivery_json(sent))
+    elif sent.error:
+        print_error(f"the target did not accept the request: {sent.error}")
+    else:
+        printer.line(f"accepted with status {sent.status} after {duration_ms(sent)} ms")
+    if sent.error:
+        click.get_current_context().exit(EXIT_FAILED)
+
+
+@webhook.command("remove")
+@with_id
+@shared_options
+def remove(id: str) -> None:
+    """Deletes a webhook. Exits with 3 if there is none."""
+    with options().connect() as client:
+        client.delete_webhook(id)
+    options().printer.result({"id": id}, f"removed webhook {id}")
+
+
+def change(id: str, done: str, *, paused: bool | None = None, url: str | None = None) -> None:
+    with options().connect() as client:
+        changed = client.change_webhook(id, paused=paused, url=url)
+    printer = options().printer
+    if printer.as_json:
+        printer.json(webhook_json(changed))
+    else:
+        still = "; it is still paused" if url and changed.state == "paused" else ""
+        printer.line(f"{done} webhook {id}{still}")
+
+
+def selection(found: Webhook) -> str:
+    if found.service is not None:
+        return f"service {found.service}"
+    if found.key is not None:
+        return f"key {output.key(found.key)}"
+    return f"prefix {output.key(found.prefix)}" if found.prefix else "all"
+
+
+def advice(found: Webhook) -> str:
+    if found.gone:
+        return f"the target is gone; if it is back, run `coordctl webhook resume {found.id}`"
+    return f"waits until {output.time(found.retry)}, as the target asked" if found.retry else ""
+
+
+def duration_ms(sent: WebhookDelivery) -> int:
+    return round(sent.duration_s * 1000)
+
+
+def result(sent: WebhookDelivery) -> str:
+    return sent.error or f"status {sent.status}"
+
+
+def webhook_row(found: Webhook) -> tuple[object, ...]:
+    last = found.deliveries[0] if found.deliveries else None
+    return (
+        *(found.id, found.url, selection(found), found.owner, found.state, found.behind),
+        last and output.time(last.time),
+        found.error or (last and result(last)),
+    )
+
+
+def delivery_json(sent: WebhookDelivery) -> output.Json:
+    return {
+        "time": output.time(sent.time) or None,
+        "revision": sent.revision,
+        "accepted": not sent.error,
+        "attempts": sent.attempts,
+        "duration_ms": duration_ms(sent),
+        "status": sent.status,
+        "error": sent.error or None,
+    }
+
+
+def webhook_json(found: Webhook) -> output.Json:
+    return {
+        "id": found.id,
+        "url": found.url,
+        **({} if found.prefix is None else output.field("prefix", found.prefix)),
+        **({} if found.key is None else output.field("key", found.key)),
+        **({} if found.service is None else {"service": found.service}),
+        "owner": found.owner or None,
+        "state": found.state,
+        "gone": found.gone,
+        "revision": found.revision,
+        "behind": found.behind,
+        "error": found.error or None,
+        "since": output.time(found.failing_since) or None,
+        "retry": output.time(found.retry) or None,
+        "deliveries": list(map(delivery_json, found.deliveries)),
+    }

@@ -1,0 +1,106 @@
+"""The command `coordctl xds bootstrap`, which prints the file that leads gRPC's xDS clients to a cluster."""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+import os
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+from coordctl import arguments
+from coordctl.options import options, shared_options, warn
+from coordinator_client._model.calls import parse_urls
+from coordinator_client.errors import InvalidArgument
+from coordinator_common.service_rules import label_fault
+from coordinator_common.tls import Tls, secured
+from coordinator_common.xds import (
+    ID_WITH_ADDRESS_LIST,
+    ID_WITH_FALLBACK,
+    ID_WITH_ONE_SERVER,
+)
+
+ONE_NAME = "give --server a name with the addresses of all nodes, or that of a load balancer"
+
+
+@click.group(short_help="Lets gRPC programs find and balance services.")
+def xds() -> None:
+    """Lets gRPC programs in any language find and balance services, with targets like xds:///payments."""
+
+
+@xds.command(short_help="Prints the bootstrap file for gRPC programs.")
+@click.option(
+    "--server",
+    type=arguments.text,
+    metavar="HOST:PORT",
+    help="A DNS name with the addresses of all nodes, or a load balancer, so that running programs follow when their "
+    "node dies. With TLS, the nodes' certificates must name it.  [default: the endpoints]",
+)
+@click.option(
+    "--zone", type=arguments.text, help="Where the program runs; it prefers instances there."
+)
+@shared_options
+def bootstrap(server: str | None, zone: str | None) -> None:
+    """Prints the file that gRPC reads from the path in GRPC_XDS_BOOTSTRAP.
+
+    It has the endpoints and the paths of the certificates that this command would use; nothing is sent to the cluster.
+    Only Python, C++ and Go use the certificates. Warns if programs would not follow when their node dies.
+    """
+    given = options()
+    if zone is not None and (fault := label_fault(zone)) is not None:
+        raise InvalidArgument(f"--zone {fault}")
+    endpoints, needs_tls = parse_urls(given.endpoints if server is None else server)
+    if server is not None and len(endpoints) > 1:
+        raise InvalidArgument(f"--server takes one address: {ONE_NAME}")
+    tls = given.tls or (Tls() if needs_tls else None)
+    if tls and tls.server_name and server is None:
+        raise InvalidArgument(
+            "gRPC can't be told another name for the nodes' certificates: "
+            f"give --server a name that is in them, such as {tls.server_name}:{endpoints[0].rpartition(':')[2]}"
+        )
+    credentials = [_credentials(tls)]
+    if given.user and not (tls and tls.cert_file):
+        warn("xDS clients send no password; with authentication, they need --cert and --key")
+    servers = [
+        {"server_uri": uri, "channel_creds": credentials, "server_features": ["xds_v3"]}
+        for uri in (endpoints if server else _uris(endpoints, encrypted=tls is not None))
+    ]
+    if len(servers) == 1:
+        own_id = ID_WITH_ONE_SERVER
+    else:
+        own_id = ID_WITH_ADDRESS_LIST if len(servers) > len(endpoints) else ID_WITH_FALLBACK
+    node: dict[str, Any] = {"id": own_id, "locality": {"zone": zone} if zone else {}}
+    click.echo(json.dumps({"xds_servers": servers, "node": node}, indent=2))
+
+
+def _credentials(tls: Tls | None) -> dict[str, Any]:
+    if tls is None:
+        return {"type": "insecure"}
+    secured(tls)  # gRPC would report a wrong file much less clearly.
+    files = {
+        "ca_certificate_file": tls.ca_file,
+        "certificate_file": tls.cert_file,
+        "private_key_file": tls.key_file,
+    }
+    return {"type": "tls", "config": {name: os.path.abspath(f) for name, f in files.items() if f}}
+
+
+def _uris(endpoints: Sequence[str], *, encrypted: bool) -> Sequence[str]:
+    """Returns the servers. A program only tries the next one when it starts, but follows all addresses of one."""
+    versions = {_ip_version(endpoint) for endpoint in endpoints}
+    if len(endpoints) == 1 and versions == {None}:
+        return endpoints
+    if len(endpoints) > 1 and versions in ({4}, {6}) and not encrypted:
+        warn(f"only Python, C++ and Node follow when their node dies; for Go and Java, {ONE_NAME}")
+        return (f"ipv{versions.pop()}:{','.join(endpoints)}", *endpoints)
+    warn(f"running programs get no changes while their node is down; {ONE_NAME}")
+    return endpoints
+
+
+def _ip_version(endpoint: str) -> int | None:
+    try:
+        return ipaddress.ip_address(endpoint.rpartition(":")[0].strip("[]")).version
+    except ValueError:
+        return None

@@ -1,0 +1,310 @@
+"""Merges the properties of several sources into the document that a type expects, as Spring's binder does."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import Any, TypeAlias
+
+from coordinator_common.configuration.documents import TEXT_FORMATS
+from coordinator_common.configuration.merged import Merged
+from coordinator_common.configuration.names import (
+    Kind,
+    Name,
+    Step,
+    Steps,
+    is_variable,
+    key_of,
+    steps_of,
+)
+from coordinator_common.configuration.placeholders import text_of
+from coordinator_common.configuration.scalars import split_list
+from coordinator_common.configuration.shapes import Fields, Shape
+from coordinator_common.configuration.tree import (
+    Cursor,
+    DottedKeys,
+    Merger,
+    SourceProperty,
+    elements_of,
+    split,
+    values_of,
+    written_length,
+)
+from coordinator_common.configuration.values import DEPTH_MAX, Leaf, is_empty
+
+Path: TypeAlias = tuple[Any, ...]
+"""Field names, keys and positions in the document that was made."""
+
+
+@dataclass(frozen=True)
+class Bound:
+    """A value in the document that was made."""
+
+    value: Any
+    shape: Shape
+    entries: Sequence[SourceProperty]
+    """What it was made of, in the order of precedence."""
+
+
+class Binder:
+    """Makes a document. Whether that is valid, the validator of the type decides."""
+
+    def __init__(self, merged: Merged) -> None:
+        self._merged = merged
+        self.bound: dict[Path, Bound] = {}
+        """Where each value is from."""
+        self.used: list[SourceProperty] = []
+        """The entries whose values the program gets."""
+
+    def document(self, shape: Shape) -> Any:
+        """Returns the document for a shape. Raises InvalidDocument."""
+        cursors = [(self._with_words(entry, shape), 0) for entry in self._merged.entries]
+        # `dict[str, Any]` says no more about a whole document than `dict` does.
+        if shape.fields is not None or (shape.values is not None and not shape.values.anything):
+            value = self._section(cursors, shape, ())
+        else:
+            value = self._merged.settings()
+            self.used += self._merged.winners.values()
+        self.bound[()] = Bound(value, shape, self._merged.entries)
+        return value
+
+    def _with_words(self, entry: SourceProperty, shape: Shape) -> SourceProperty:
+        """Returns a variable of a `.env` file with the steps that its words stand for in this type."""
+        if self._merged.sources[entry.rank].place.format != "env" or not is_variable(entry.name):
+            return entry
+        words = [word for word in entry.name.lower().split("_") if word]
+        steps = _steps_of_words(words, shape) if len(words) <= DEPTH_MAX else None
+        return replace(entry, steps=steps) if steps else entry
+
+    def _bind(
+        self, cursors: Sequence[Cursor], shape: Shape, path: Path, whole: bool = False
+    ) -> Any:
+        """Returns the value of a node. `whole`: it is within a mapping, where keys stay as they are written."""
+        if shape.raw:
+            items = [replace(each, raw=True) for each in shape.items]
+            values = shape.values and replace(shape.values, raw=True)
+            shape = replace(shape, items=items, values=values)
+        own, below = split(cursors)
+        if own is not None and below and not self._hides(own, below[0], shape):
+            own = None
+        if shape.anything:
+            value = self._untyped(cursors, whole)
+        elif own is not None:
+            self.used.append(own)
+            written = own.name.written if isinstance(own.name, Name) else None
+            value = _read(self._merged.value_of(own), written, shape)
+        else:
+            first = below[0][0].steps[below[0][1]]
+            if shape.items and (first.kind is Kind.ITEM or not (shape.section or shape.raw)):
+                value = self._list(below, shape, path, whole)
+            elif shape.section and first.kind is not Kind.ITEM:
+                value = self._section(below, shape, path)
+            elif shape.items and first.kind is Kind.INDEX:
+                value = self._list(below, shape, path, whole)
+            else:
+                value = self._untyped(below, whole)
+        entries = [entry for entry, _ in below] if own is None else [own]
+        self.bound[path] = Bound(value, shape, entries)
+        return value
+
+    def _hides(self, own: SourceProperty, below: Cursor, shape: Shape) -> bool:
+        """Returns whether the value of a node itself wins over the first property below the node."""
+        entry, at = below
+        listed = entry.steps[at].kind is Kind.ITEM or (
+            bool(shape.items) and entry.steps[at].position is not None
+        )
+        if own.value == {}:
+            return False
+        if not (shape.section or listed):
+            return True
+        if is_empty(self._merged.value_of(own)):
+            return listed and own.rank < entry.rank
+        return own.rank < entry.rank or (listed and own.rank == entry.rank)
+
+    def _untyped(self, cursors: Sequence[Cursor], whole: bool, mapping: bool = False) -> Any:
+        merger = Merger(as_written=whole)
+        tree = merger.mapping(cursors, ()) if mapping else merger.value(cursors)
+        if merger.gaps:
+            raise self._merged.gap_at(merger.gaps[0])
+        self.used += (entry for _, entry in merger.winners)
+        return values_of(tree, self._merged.value_of)
+
+    def _list(self, below: list[Cursor], shape: Shape, path: Path, whole: bool) -> Any:
+        """Returns the list of the source with the highest precedence."""
+        cursors = [cursor for cursor in below if cursor[0].rank == below[0][0].rank]
+        if any(entry.steps[at].position is None for entry, at in cursors):
+            return self._untyped(cursors, whole)
+        elements = elements_of(cursors)
+        if elements is None:
+            raise self._merged.gap_at(cursors[-1][0])
+        return [
+            self._bind(each, _item(shape, index), (*path, index), whole)
+            for index, each in enumerate(elements)
+        ]
+
+    def _section(self, cursors: Sequence[Cursor], shape: Shape, path: Path) -> dict[Any, Any]:
+        found: dict[Any, Any] = {}
+        others = list(cursors)
+        if shape.fields is not None:
+            others = self._fields(cursors, shape.fields, path, found)
+        if shape.values is not None and shape.values.anything:
+            for text, value in self._untyped(others, whole=True, mapping=True).items():
+                found[text if shape.keys is None else shape.keys(text, text)] = value
+        elif shape.values is not None:
+            for text, group in self._keys(others, shape.values).items():
+                key = text if shape.keys is None else shape.keys(text, text)
+                found[key] = self._bind(group, shape.values, (*path, key), whole=True)
+        elif others and shape.fields is not None:
+            # The validator may refuse or keep them, but not the directives of Spring.
+            merger = Merger()
+            tree = merger.mapping([each for each in others if not _is_directive(each)], ())
+            for name, each in tree.items():
+                found.setdefault(name, values_of(each, self._merged.value_of))
+            for steps, entry in merger.winners:
+                self.bound.setdefault((*path, steps[0].text), Bound(None, Shape(), [entry]))
+                if shape.fields.keeps_others:
+                    self.used.append(entry)
+        return found
+
+    def _fields(
+        self, cursors: Sequence[Cursor], fields: Fields, path: Path, found: dict[Any, Any]
+    ) -> list[Cursor]:
+        """Adds the values of fields to `found`. Returns what belongs to no field."""
+        others = []
+        groups: dict[str, list[tuple[bool, Cursor]]] = {}
+        for entry, at in cursors:
+            name, length = _field_at(entry.steps, at, fields)
+            if length:
+                respelled = entry.steps[at].text != name
+                groups.setdefault(name, []).append((respelled, (entry, at + length)))
+            else:
+                others.append((entry, at))
+        for name, group in groups.items():
+            # Within one source, the field's own spelling wins.
+            group.sort(key=lambda each: (each[1][0].rank, each[0]))
+            shape, members = fields.shapes[name], [cursor for _, cursor in group]
+            if name in fields.with_default and shape.section and not shape.optional:
+                own, below = split(members)
+                if not below and own is not None and own.value in (None, ""):
+                    continue
+            found[name] = self._bind(members, shape, (*path, name))
+        return others
+
+    def _keys(self, cursors: Sequence[Cursor], values: Shape) -> dict[str, list[Cursor]]:
+        """Returns the keys of a mapping. Where a key ends, its document and the type of the values decide."""
+        written = [(cursor, written_length(cursor)) for cursor in cursors]
+        dotted = DottedKeys(
+            {key_of(each.steps[at : at + length]) for (each, at), length in written}
+        )
+        found: dict[str, list[Cursor]] = {}
+        for (entry, at), length in written:
+            known = max(length, dotted.length((entry, at)))
+            flat = self._merged.sources[entry.rank].place.format in ("", *TEXT_FORMATS)
+            length = _key_length(entry, at, known, values, flat)
+            found.setdefault(key_of(entry.steps[at : at + length]), []).append((entry, at + length))
+        return found
+
+
+def _read(value: Leaf, written: str | None, shape: Shape) -> Any:
+    """Returns what a single value stands for."""
+    text = text_of(value) if written is None else written
+    if isinstance(value, list | dict):
+        return value.copy()
+    if shape.raw:
+        return {} if value is None and shape.section and not shape.optional else value
+    if not text.strip():
+        if shape.optional and (value is None or not shape.may_be_empty):
+            return None
+        if shape.read is None and not shape.anything:
+            return [] if shape.items else {}
+    if shape.read is not None:
+        return shape.read(value, text)
+    if not shape.items:
+        return value
+    if not isinstance(value, str):
+        return [_read(value, written, shape.items[0])]
+    return [_read(each, None, _item(shape, index)) for index, each in enumerate(split_list(value))]
+
+
+def _item(shape: Shape, index: int) -> Shape:
+    return shape.items[min(index, len(shape.items) - 1)]
+
+
+def _is_directive(cursor: Cursor) -> bool:
+    entry, at = cursor
+    words = [step.canonical for step in entry.steps[:2]]
+    return at == 0 and words in (["spring", "config"], ["spring", "profiles"])
+
+
+def _field_at(steps: Steps, at: int, fields: Fields) -> tuple[str, int]:
+    """Returns the field that the next steps name, and their number; 0 if they name none."""
+    for length in range(min(fields.depth, len(steps) - at), 0, -1):
+        named = steps[at : at + length]
+        for name in (text := key_of(named), text.replace("-", "_")):
+            if name in fields.shapes:
+                return name, length
+        if other := fields.by_canonical.get(".".join([step.canonical for step in named])):
+            return other, length
+    return "", 0
+
+
+def _key_length(entry: SourceProperty, at: int, known: int, values: Shape, flat: bool) -> int:
+    """Returns the number of steps in a key.
+
+    `known`: that in a key which some document has there. `flat`: the format of the entry has no nesting.
+    """
+    rest = entry.steps[at + 1 :]
+    longest = next((n for n, step in enumerate(rest, 1) if step.kind is Kind.ITEM), len(rest) + 1)
+    lengths = list(range(1, longest + 1))
+    if values.fields is not None:
+        # A property for which there is no field makes no key of its own, be it nested or empty.
+        most = (
+            longest
+            if flat
+            else next((n for n, step in enumerate(rest, 1) if not step.joined), longest)
+        )
+        if is_empty(entry.value):
+            most = min(most, len(rest))
+        lengths = lengths[: max(known, most)]
+    # `main.size: 1` is the field `size` of `main`, if there is one.
+    for length in lengths if values.fields is not None else [known, *lengths]:
+        if _fits(entry, at + length, values):
+            return length
+    if not (values.section or values.items):
+        return longest
+    return 1 if values.fields is not None and at + known == len(entry.steps) else known
+
+
+def _fits(entry: SourceProperty, at: int, shape: Shape) -> bool:
+    """Returns whether the remaining steps of an entry lead to a value of a shape."""
+    if shape.anything:
+        return True
+    if at == len(entry.steps):
+        return bool(shape.read or shape.items) or is_empty(entry.value)
+    step = entry.steps[at]
+    if shape.items and step.kind is not Kind.WORD and step.position is not None:
+        return _fits(entry, at + 1, _item(shape, step.position))
+    if shape.fields is not None:
+        name, length = _field_at(entry.steps, at, shape.fields)
+        if length:
+            return _fits(entry, at + length, shape.fields.shapes[name])
+    return shape.values is not None and step.kind is not Kind.ITEM
+
+
+def _steps_of_words(words: list[str], shape: Shape) -> Steps | None:
+    """Returns the steps that the words of a variable stand for in a shape; None if they name nothing."""
+    if not words:
+        return ()
+    if shape.fields is not None:
+        for length in range(len(words), 0, -1):
+            if name := shape.fields.by_letters.get("".join(words[:length])):
+                rest = _steps_of_words(words[length:], shape.fields.shapes[name])
+                if rest is not None:
+                    return (*steps_of(name), *rest)
+    if shape.items and (position := Step(words[0]).position) is not None:
+        rest = _steps_of_words(words[1:], _item(shape, position))
+        return None if rest is None else (Step(words[0], Kind.INDEX), *rest)
+    if shape.values is None:
+        return None
+    rest = _steps_of_words(words[1:], shape.values) if len(words) > 1 else None
+    return (Step("_".join(words)),) if rest is None else (Step(words[0]), *rest)

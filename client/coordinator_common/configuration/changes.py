@@ -1,0 +1,80 @@
+"""What differs between two states of the keys of an application."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Iterator, Mapping
+
+from coordinator_common.budget import CHARACTERS_PER_STEP, spend
+from coordinator_common.configuration.documents import read_properties
+from coordinator_common.configuration.names import Name
+from coordinator_common.configuration.text import InvalidDocument, decode
+from coordinator_common.sizes import size_text
+
+
+def differences(
+    before: Mapping[bytes, bytes], after: Mapping[bytes, bytes]
+) -> dict[bytes, tuple[bytes | None, bytes | None]]:
+    """Returns the values before and after of all keys that differ, in ascending order; None: there was no such key."""
+    return {
+        key: (before.get(key), after.get(key))
+        for key in sorted({*before, *after})
+        if before.get(key) != after.get(key)
+    }
+
+
+def show_difference(key: str, before: bytes | None, after: bytes | None) -> Iterator[str]:
+    """Yields the lines of a unified diff of one document."""
+    return difflib.unified_diff(
+        _lines(before), _lines(after), f"a{key}", f"b{key}", lineterm="", n=3
+    )
+
+
+def loses_changes(format: str, began: bytes | None, now: bytes | None, following: bytes) -> bool:
+    """Returns whether the next version of a document lacks a change that was made since its rollout began.
+
+    `began`: the document at that time; None: there was none, or it is no longer known. `now`: None if it is deleted.
+    """
+    if now in (began, following):
+        return False
+    if began is None or now is None:
+        return True
+    # Comparing takes up to the square of the number of lines.
+    spend((len(began) + len(now) + len(following)) ** 2 // CHARACTERS_PER_STEP**2)
+    old = _lines(began)
+    if set(_edits(old, _lines(now))) <= set(_edits(old, _lines(following))):
+        return False
+    # Two changes in one line, or in adjacent ones, are a single edit of the text.
+    try:
+        first, fixed, wanted = (_values(format, each) for each in (began, now, following))
+    except InvalidDocument:
+        return True
+    changed = [name for name in first | fixed if first.get(name) != fixed.get(name)]
+    return not changed or any(wanted.get(name) != fixed.get(name) for name in changed)
+
+
+def _values(format: str, content: bytes) -> dict[tuple[int, str], str]:
+    """Returns the values of a document as they are written, by part and name. Raises InvalidDocument."""
+    return {
+        (number, name): (isinstance(name, Name) and name.written) or repr(value)
+        for number, part in enumerate(read_properties(format, content))
+        for name, value in part.items()
+    }
+
+
+def _edits(old: list[str], new: list[str]) -> Iterator[tuple[int, int, tuple[str, ...]]]:
+    """Yields the ranges of old lines that are changed, each with the lines that replace it."""
+    for kind, start, end, first, last in difflib.SequenceMatcher(None, old, new).get_opcodes():
+        if kind == "replace" and end - start == last - first:
+            yield from ((at, at + 1, (line,)) for at, line in enumerate(new[first:last], start))
+        elif kind != "equal":
+            yield start, end, tuple(new[first:last])
+
+
+def _lines(content: bytes | None) -> list[str]:
+    if content is None:
+        return []
+    try:
+        return decode(content, latin_1=True).splitlines()
+    except InvalidDocument:
+        return [f"{size_text(len(content))} that are no text"]

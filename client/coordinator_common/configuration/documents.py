@@ -1,0 +1,297 @@
+"""Reads documents in all formats, and turns them into flat properties and back.
+
+A property has a name such as `server.hosts[0].port`, as in Spring. An empty list or mapping is a property of its own.
+"""
+
+from __future__ import annotations
+
+import datetime
+import io
+import re
+import tomllib
+from collections.abc import Callable, Iterable, Mapping
+from functools import lru_cache
+from typing import Any
+
+from coordinator_common.budget import CHARACTERS_PER_STEP, spend
+from coordinator_common.configuration.names import (
+    Kind,
+    Step,
+    Steps,
+    join,
+    make_name,
+    steps_of,
+)
+from coordinator_common.configuration.text import InvalidDocument, decode
+from coordinator_common.configuration.tree import (
+    Merger,
+    SourceProperty,
+    entries_of,
+    values_of,
+)
+from coordinator_common.configuration.values import (
+    CHARACTERS_MAX,
+    DEPTH_MAX,
+    STEPS_MAX,
+    VALUES_MAX,
+    Value,
+    Written,
+)
+from coordinator_common.configuration.values import Leaf as Leaf
+from coordinator_common.configuration.values import Properties as Properties
+from coordinator_common.files.json_text import read_json
+
+PARSED_MAX = 64
+"""Parsed documents that are kept: many requests, or many clients of a process, read the same."""
+CONTINUED_MAX = 5000
+"""Lines that continue one line of a `.properties` file. The time of javaproperties grows with their square."""
+BLANKS_MAX = 256
+"""Spaces in a row in a `.env` file. The time that python-dotenv takes grows with the square of their number."""
+
+_TOO_DEEP = f"values nest deeper than {DEPTH_MAX} levels"
+_CONTINUED = re.compile(r"^(?:.*+(?<=\\)\n)++", re.MULTILINE)
+_TOML_TEXTS = re.compile(
+    r"""#.*|"{3}(?:[^"\\]++|\\[\s\S]|"(?!""))*+"{0,5}|"(?:[^"\\\n]++|\\.)*+"?"""
+    r"""|'{3}(?:[^']++|'(?!''))*+'{0,5}|'[^'\n]*+'?"""
+)
+"""Comments and strings, also unclosed ones."""
+_TOML_LONG_KEY = re.compile(rf"(?:\.[ \t]*+[\w-]++[ \t]*+){{{DEPTH_MAX}}}")
+
+
+def _read_yaml(content: bytes, as_written: bool) -> list[Value]:
+    # Not every program that uses the client needs PyYAML, javaproperties and python-dotenv.
+    from coordinator_common.configuration.yaml_text import read_yaml
+
+    return read_yaml(decode(content), as_written=as_written)
+
+
+def _fractions(as_written: bool) -> Callable[[str], Any]:
+    return (lambda text: Written(float(text), text)) if as_written else float
+
+
+def _read_json(content: bytes, as_written: bool) -> list[Value]:
+    text = decode(content)
+    return [read_json(text, _fractions(as_written))] if text.strip() else []
+
+
+def _read_toml(content: bytes, as_written: bool) -> list[Value]:
+    text = decode(content)
+    # The time that tomllib takes grows with the square of the parts of a key.
+    if _TOML_LONG_KEY.search(_TOML_TEXTS.sub("_", text)):
+        raise InvalidDocument(_TOO_DEEP)
+    try:
+        return [_without_dates(tomllib.loads(text, parse_float=_fractions(as_written)))]
+    except tomllib.TOMLDecodeError as error:
+        found = re.fullmatch(r"(.*) \(at line (\d+), (.*)\)", str(error), re.DOTALL)
+        if found is None:
+            raise InvalidDocument(str(error)) from None
+        raise InvalidDocument(f"{found[1]}, at {found[3]}", int(found[2])) from None
+
+
+def _without_dates(value: Any) -> Any:
+    """Returns a value of TOML with dates as text."""
+    if isinstance(value, dict):
+        return {name: _without_dates(each) for name, each in value.items()}
+    if isinstance(value, list):
+        return [_without_dates(each) for each in value]
+    if isinstance(value, datetime.date | datetime.time):
+        return value.isoformat()
+    return value
+
+
+def _read_properties(content: bytes, as_written: bool) -> list[Value]:
+    """Returns the documents of a `.properties` file, which `#---` separates. As in Java, the last value wins."""
+    import javaproperties
+
+    documents: list[dict[str, Value]] = [{}]
+    line = 1
+    budget = _SizeLimit()
+    text = decode(content, latin_1=True)
+    for lines in _CONTINUED.finditer(text):
+        if lines[0].count("\n") > CONTINUED_MAX:
+            line += text.count("\n", 0, lines.start())
+            raise InvalidDocument(f"a line is continued more than {CONTINUED_MAX} times", line)
+    try:
+        for element in javaproperties.parse(text):
+            if isinstance(element, javaproperties.KeyValue):
+                key = element.key
+                if key.endswith("[]"):
+                    items = element.value.split(",")
+                    budget.spend(len(items), 0, len(items) * len(key))
+                    for index, part in enumerate(items):
+                        documents[-1][f"{key[:-2]}[{index}]"] = part.strip()
+                elif key:
+                    documents[-1][key] = element.value
+            elif element.source.strip() in ("#---", "!---"):
+                documents.append({})
+            line += element.source.count("\n")
+    except javaproperties.InvalidUEscapeError as error:
+        raise InvalidDocument(
+            f"{error.escape} is no character: four digits must follow \\u", line
+        ) from None
+    return list(documents)
+
+
+def _read_env(content: bytes, as_written: bool) -> list[Value]:
+    """Returns the variables of a `.env` file."""
+    from dotenv.parser import parse_stream
+
+    text = decode(content)
+    for blanks in re.finditer(r"[^\S\n]{8,}", text):
+        if len(blanks[0]) > BLANKS_MAX:
+            line = text.count("\n", 0, blanks.start()) + 1
+            raise InvalidDocument(f"there are more than {BLANKS_MAX} spaces in a row", line)
+    found: dict[str, Value] = {}
+    for key, value, (source, line), failed in parse_stream(io.StringIO(text)):
+        if failed:
+            line += source[: len(source) - len(source.lstrip())].count("\n")
+            raise InvalidDocument("this is not NAME=VALUE, or a quote is not closed", line)
+        if key is not None:
+            # A shell has `${NAME:-default}` for `${NAME:default}`.
+            found[key] = value and re.sub(r"(\$\{[\w.-]+:)-", r"\1", value)
+    return [found]
+
+
+_READERS: dict[str, Callable[[bytes, bool], list[Value]]] = {
+    # In the order of precedence, if an application has several documents for one profile.
+    "env": _read_env,
+    "properties": _read_properties,
+    "yml": _read_yaml,
+    "yaml": _read_yaml,
+    "json": _read_json,
+    "toml": _read_toml,
+}
+FORMATS = tuple(_READERS)
+TEXT_FORMATS = ("env", "properties")
+"""Those in which names are flat, and all values are text."""
+
+
+def read_document(
+    format: str, content: bytes, *, as_written: bool = False
+) -> list[dict[str, Value]]:
+    """Returns the parts of a document, mostly one. Raises InvalidDocument. `format`: one of FORMATS.
+
+    `as_written`: numbers and booleans come with their text, for `flatten`.
+    """
+    # The readers of these formats are slower.
+    spend(len(content) * (3 if format in TEXT_FORMATS else 1))
+    try:
+        parts = _READERS[format](content, as_written)
+    except ModuleNotFoundError as error:
+        raise InvalidDocument(
+            f"{format} needs the package {error.name}: pip install pyyaml javaproperties python-dotenv"
+        ) from None
+    except RecursionError:
+        raise InvalidDocument(_TOO_DEEP) from None
+    except InvalidDocument:
+        raise
+    except ValueError as error:
+        # Such as a number with thousands of digits.
+        raise InvalidDocument(str(error)) from None
+    found = []
+    for part in parts:
+        if isinstance(part, dict):
+            found.append(part)
+        elif part is not None:
+            raise InvalidDocument("a document must be a mapping: names with values")
+    return found
+
+
+@lru_cache(maxsize=PARSED_MAX)
+def read_properties(format: str, content: bytes) -> tuple[Properties, ...]:
+    """Returns the properties of each part of a document, which must not be changed. Raises InvalidDocument."""
+    budget = _SizeLimit()
+    parts = read_document(format, content, as_written=True)
+    return tuple(_flatten(part, format, budget) for part in parts)
+
+
+class _SizeLimit:
+    """What a document may still grow to. Aliases repeat values, and flat names repeat the keys above them."""
+
+    def __init__(self) -> None:
+        self._values = self._steps = self._characters = 0
+
+    def spend(self, values: int, steps: int, characters: int) -> None:
+        spend(4 * values + steps + characters // CHARACTERS_PER_STEP)
+        self._values += values
+        self._steps += steps
+        self._characters += characters
+        if self._values > VALUES_MAX:
+            raise InvalidDocument(f"there are more than {VALUES_MAX} values")
+        if self._steps > STEPS_MAX:
+            raise InvalidDocument(f"the names of all values have more than {STEPS_MAX} levels")
+        if self._characters > CHARACTERS_MAX:
+            raise InvalidDocument(
+                f"the full names and values of all properties have more than {CHARACTERS_MAX} characters"
+            )
+
+
+def flatten(document: Mapping[str, Value]) -> dict[str, Leaf]:
+    """Returns the properties of a document. Raises InvalidDocument if they are too many, too long or too deep."""
+    return _flatten(document, "yaml", _SizeLimit())
+
+
+def _flatten(document: Mapping[str, Value], format: str, budget: _SizeLimit) -> dict[str, Leaf]:
+    found: dict[str, Leaf] = {}
+
+    def add(name: str, steps: Steps, value: Any) -> None:
+        if len(steps) > DEPTH_MAX:
+            raise InvalidDocument(_TOO_DEEP)
+        spend(2)
+        if value and isinstance(value, dict):
+            budget.spend(0, 0, len(name))
+            for key, each in value.items():
+                text, more = _key(key, format)
+                dot = "." if name and not text.startswith("[") else ""
+                add(f"{name}{dot}{text}", steps + more, each)
+        elif value and isinstance(value, list):
+            budget.spend(0, 0, len(name))
+            for index, each in enumerate(value):
+                add(f"{name}[{index}]", (*steps, Step(str(index), Kind.ITEM)), each)
+        else:
+            value, written = value if isinstance(value, Written) else (value, None)
+            text = value if isinstance(value, str) else written or ""
+            budget.spend(1, len(steps), len(name) + len(text))
+            found.pop(name, None)  # Otherwise the earlier name would stay, with its steps.
+            found[make_name(name, steps, written)] = value
+
+    if document:
+        add("", (), dict(document))
+    else:
+        budget.spend(1, 0, 0)
+    return found
+
+
+def _key(key: str, format: str) -> tuple[str, Steps]:
+    """Returns what a key of a document adds to a flat name, and its steps."""
+    if format == "toml" and re.search(r"[.\[\]]", key) and not re.fullmatch(r"\[.*\]", key):
+        # TOML has split the keys without quotes.
+        return f"[{key}]", (Step(key, Kind.LITERAL),)
+    steps = steps_of(key)
+    if format in TEXT_FORMATS:
+        return key, steps
+    if len(steps) > 1:
+        return key, (steps[0], *(Step(step.text, step.kind, True) for step in steps[1:]))
+    # A number as a key makes no list.
+    return key, (Step(steps[0].text, Kind.LITERAL),) if steps[0].kind is Kind.INDEX else steps
+
+
+def merged_name(path: Steps, entry: SourceProperty) -> str:
+    """Returns the name of an entry in a merged tree, where another source may have spelled its keys."""
+    if [step.text for step in path] == [step.text for step in entry.steps]:
+        return entry.name
+    return make_name(join(path), path)
+
+
+def merge(sources: Iterable[Properties]) -> dict[str, Leaf]:
+    """Returns the winning properties of several sources, of which the first one has the highest precedence."""
+    merger = Merger()
+    merger.document(entries_of(sources))
+    return {merged_name(path, entry): entry.value for path, entry in merger.winners}
+
+
+def nest(properties: Properties) -> dict[str, Any]:
+    """Returns the document that has these properties."""
+    tree = Merger().document(entries_of([properties]))
+    found: dict[str, Any] = values_of(tree, lambda entry: entry.value)
+    return found

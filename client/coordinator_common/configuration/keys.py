@@ -1,0 +1,104 @@
+"""The keys of configuration documents.
+
+    /config/orders/default.yaml           the document of the application orders
+    /config/orders/prod.yaml              what is different with the profile prod
+    /config/orders/prod/server.port       a single value
+    /config/orders/prod@next.yaml         the same as prod.yaml, with the label next
+    /config/orders/default/files/a.conf   a file, for programs that read it as a whole
+    /config/orders/prod.yaml+next         the next version of prod.yaml, see `rollouts.py`
+
+In names, the characters `%`, `/`, `@` and `+` are percent-encoded.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from urllib.parse import unquote
+
+from coordinator_common.configuration.documents import FORMATS
+from coordinator_common.configuration.profiles import DEFAULT_PROFILE as DEFAULT_PROFILE
+
+ROOT = "/config/"
+SHARED = "application"
+"""The application whose documents count for all others, too."""
+DEFAULT_LABEL = "main"
+"""This label, and none, mean the same."""
+FILES = "files/"
+"""Single values whose names begin with this are files, and no properties."""
+
+FAULTS = "/system/config/faults/"
+"""Below it, programs report changes that they can't use: the application, `/` and a name of the program."""
+PROGRAMS = "/system/config/programs/"
+"""Below it, in the same way, they report which version they use."""
+
+_RESERVED = re.compile(r"[%/@+\x00-\x1f\x7f]")
+
+
+@dataclass(frozen=True)
+class Place:
+    """What a key below `ROOT` holds."""
+
+    application: str
+    profile: str = DEFAULT_PROFILE
+    label: str = DEFAULT_LABEL
+    format: str = ""
+    """That of a document; empty: it is a single value."""
+    name: str = ""
+    """The property of a single value."""
+
+    @property
+    def key(self) -> str:
+        """The key."""
+        label = "" if self.label == DEFAULT_LABEL else f"@{_encode(self.label)}"
+        end = f".{self.format}" if self.format else f"/{self.name}"
+        return f"{prefix_of(self.application)}{_encode(self.profile)}{label}{end}"
+
+    @property
+    def title(self) -> str:
+        """The name as Spring expects it: it must contain `-PROFILE` exactly if the profile is not the default one."""
+        profile = "" if self.profile == DEFAULT_PROFILE else f"-{self.profile}"
+        label = "" if self.label == DEFAULT_LABEL else f"{self.label}/"
+        return f"coordinator:{label}{self.application}{profile}{'.' if self.format else ''}{self.format}"
+
+
+def prefix_of(application: str) -> str:
+    """Returns what all keys of an application begin with."""
+    return f"{ROOT}{_encode(application)}/"
+
+
+def faults_of(application: str) -> str:
+    """Returns what the keys of all reports of faults by programs of an application begin with."""
+    return f"{FAULTS}{_encode(application)}/"
+
+
+def programs_of(application: str) -> str:
+    """Returns what the keys begin with in which the programs of an application report their versions."""
+    return f"{PROGRAMS}{_encode(application)}/"
+
+
+def place_of(key: bytes) -> Place | None:
+    """Returns what a key holds; None: no configuration."""
+    try:
+        text = key.decode()
+    except UnicodeDecodeError:
+        return None
+    if not text.startswith(ROOT):
+        return None
+    application, _, rest = text[len(ROOT) :].partition("/")
+    source, slash, name = rest.partition("/")
+    format = ""
+    if not slash:
+        source, _, format = source.rpartition(".")
+        if format not in FORMATS:
+            return None
+    profile, at, label = source.partition("@")
+    if not (application and profile and bool(at) == bool(label) and (format or name)):
+        return None
+    return Place(
+        unquote(application), unquote(profile), unquote(label) or DEFAULT_LABEL, format, name
+    )
+
+
+def _encode(name: str) -> str:
+    return _RESERVED.sub(lambda found: f"%{ord(found[0]):02X}", name)

@@ -1,0 +1,132 @@
+"""The configuration of a program: its sources merged, and placeholders replaced."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import cached_property
+from typing import Any
+
+from coordinator_common.configuration.documents import merged_name
+from coordinator_common.configuration.names import canonical
+from coordinator_common.configuration.placeholders import Resolver
+from coordinator_common.configuration.sources import Source
+from coordinator_common.configuration.text import InvalidDocument
+from coordinator_common.configuration.tree import (
+    Merger,
+    SourceProperty,
+    entries_of,
+    values_of,
+)
+from coordinator_common.configuration.values import Leaf
+
+
+class Merged:
+    """What a program without a type gets, and where each value is from."""
+
+    def __init__(
+        self,
+        sources: Sequence[Source],
+        environment: Mapping[str, str] | None = None,
+        *,
+        resolve: bool = True,
+    ) -> None:
+        """`sources`: as `find_sources` returns them. `environment`: values for placeholders that name no property.
+
+        Without `resolve`, placeholders stay as they are.
+        """
+        self.sources = sources
+        self.entries = entries_of(source.properties for source in sources)
+        """The properties of all sources, in the order of precedence."""
+        self._merger = Merger()
+        self._tree = self._merger.document(self.entries)
+        self.winners = {merged_name(path, entry): entry for path, entry in self._merger.winners}
+        """The entries that no other one hides. Names are spelled as in the source with the lowest precedence."""
+        self._resolve = resolve
+        self._environment = {} if environment is None else environment
+        self._filled: dict[tuple[int, str], tuple[str, list[str]]] = {}
+
+    @cached_property
+    def properties(self) -> dict[str, Leaf]:
+        """All values by their flat names. Raises InvalidDocument."""
+        return {name: self.value_of(entry) for name, entry in self.winners.items()}
+
+    @property
+    def origins(self) -> dict[str, Source]:
+        """The source of each of `properties`."""
+        return {name: self.sources[entry.rank] for name, entry in self.winners.items()}
+
+    def settings(self) -> dict[str, Any]:
+        """Returns all values as one document. Raises InvalidDocument."""
+        if self._merger.gaps:
+            raise self.gap_at(self._merger.gaps[0])
+        found: dict[str, Any] = values_of(self._tree, self.value_of)
+        return found
+
+    def hidden_in(self, source: Source) -> dict[str, Source]:
+        """Returns the properties of one of the sources that others hide, each with the source that wins."""
+        won = set(self.winners.values())
+        # An element of a list is also hidden by what hides the list.
+        below: dict[str, int] = {}
+        for entry in self.winners.values():
+            for name in _with_parents(entry.name):
+                below[name] = min(entry.rank, below.get(name, entry.rank))
+        found = {}
+        for entry in self.entries:
+            if (
+                self.sources[entry.rank] is source
+                and entry not in won
+                and entry.value not in (None, {})
+            ):
+                ranks = (below[name] for name in _with_parents(entry.name) if name in below)
+                if (rank := next(ranks, entry.rank)) < entry.rank:
+                    found[str(entry.name)] = self.sources[rank]
+        return found
+
+    def value_of(self, entry: SourceProperty) -> Leaf:
+        """Returns the value of an entry without placeholders. Raises InvalidDocument."""
+        if not (self._resolve and isinstance(entry.value, str) and "${" in entry.value):
+            return entry.value
+        key = entry.rank, entry.name
+        if key not in self._filled:
+            try:
+                text = self.resolver.fill(entry.value, self._names.get(key, entry.name))
+            except InvalidDocument as error:
+                raise InvalidDocument(f"{self.locate(entry)}: {error}") from None
+            self._filled[key] = text, self.resolver.missing
+        return self._filled[key][0]
+
+    def unresolved_in(self, entry: SourceProperty) -> str:
+        """Returns a sentence about the placeholders that stay in the value of an entry; empty: none do."""
+        self.value_of(entry)
+        _, missing = self._filled.get((entry.rank, entry.name), ("", []))
+        names = ", ".join(each if len(each) < 100 else f"{each[:97]}…}}" for each in missing)
+        return names and f"no property or environment variable has a value for {names}"
+
+    def locate(self, entry: SourceProperty) -> str:
+        """Returns the document and the name of an entry, for a message."""
+        return self.sources[entry.rank].locate(entry.name)
+
+    def gap_at(self, entry: SourceProperty) -> InvalidDocument:
+        """Returns the error for an entry in a list that lacks elements."""
+        return InvalidDocument(
+            f"{self.locate(entry)}: a list is replaced as a whole: give all its elements, from [0] without a gap"
+        )
+
+    @cached_property
+    def resolver(self) -> Resolver:
+        """Replaces placeholders by the values of these properties."""
+        return Resolver(
+            {name: entry.value for name, entry in self.winners.items()},
+            self._environment.get,
+            {entry.name: entry.value for entry in reversed(self.entries)},
+        )
+
+    @cached_property
+    def _names(self) -> dict[tuple[int, str], str]:
+        return {(entry.rank, entry.name): name for name, entry in self.winners.items()}
+
+
+def _with_parents(name: str) -> list[str]:
+    """Returns the canonical name of a property, and those of the lists and mappings that it is in."""
+    words = canonical(name).split(".")
+    return [".".join(words[:end]) for end in range(len(words), 0, -1)]

@@ -1,0 +1,177 @@
+"""Replaces placeholders such as `${server.port}` and `${server.port:8080}` by the values of properties."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable
+from decimal import Decimal
+from functools import cached_property
+
+from coordinator_common.budget import CHARACTERS_PER_STEP, spend
+from coordinator_common.configuration.names import canonical, is_variable
+from coordinator_common.configuration.text import InvalidDocument
+from coordinator_common.configuration.values import Leaf, Properties
+
+LENGTH_MAX = 1024 * 1024
+"""The length of all values after that. A few placeholders could stand for billions of characters."""
+DEPTH_MAX = 20
+MISSING_MAX = 5
+"""Placeholders without a value that are remembered for one text."""
+
+_BRACES = re.compile(r"\$\{|\{|\}")
+
+
+def text_of(value: Leaf) -> str:
+    """Returns a value as text, as Java writes it."""
+    if value is None or value == [] or value == {}:
+        return ""
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    if isinstance(value, float):
+        return _float_text(value)
+    return str(value)
+
+
+def _float_text(value: float) -> str:
+    if not math.isfinite(value):
+        return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
+    exact = Decimal(repr(value))
+    if value == 0 or 1e-3 <= abs(value) < 1e7:
+        text = f"{exact:f}"
+        return text if "." in text else f"{text}.0"
+    _, digits, exponent = exact.normalize().as_tuple()
+    assert isinstance(exponent, int)
+    first, *others = map(str, digits)
+    sign = "-" if value < 0 else ""
+    return f"{sign}{first}.{''.join(others) or '0'}E{len(others) + exponent}"
+
+
+class Resolver:
+    """Replaces placeholders in texts."""
+
+    def __init__(
+        self,
+        properties: Properties,
+        outside: Callable[[str], str | None] = lambda name: None,
+        exact: Properties | None = None,
+    ) -> None:
+        """`outside`: returns the value of a name that is no property. A placeholder without a value stays as it is.
+
+        `exact`: the properties of all sources, as these spell them.
+        """
+        self.missing: list[str] = []
+        """The placeholders that the last `fill` has left as they are."""
+        self._owner = ""
+        self._exact = properties if exact is None else exact
+        self._properties = properties
+        self._outside = outside
+        self._known: dict[tuple[str, bool], tuple[str, list[str]]] = {}
+        self._left = LENGTH_MAX
+
+    def fill(self, text: str, owner: str = "") -> str:
+        """Returns a text without placeholders. `owner`: the property that has it. Raises InvalidDocument."""
+        self.missing, self._owner = [], owner
+        return self._fill(text, ())
+
+    def _fill(self, text: str, names: tuple[str, ...]) -> str:
+        """`names`: those that are being replaced."""
+        if "${" not in text:
+            return text
+        if len(names) > DEPTH_MAX:
+            raise InvalidDocument(f"more than {DEPTH_MAX} placeholders nest: {_chain(names)}")
+        ends = _pairs(text)
+        parts: list[str] = []
+        position = 0
+        for start, end in ends.items():
+            if start < position:
+                continue  # It is inside of the previous one.
+            if start and text[start - 1] == "\\":
+                parts += text[position : start - 1], "${"
+                position = start + 2
+                continue
+            parts += text[position:start], self._value(text[start + 2 : end], names)
+            position = end + 1
+        return "".join((*parts, text[position:]))
+
+    def _value(self, content: str, names: tuple[str, ...]) -> str:
+        """Returns what a placeholder stands for. `content`: what is between its braces."""
+        found = self._find(content, names)
+        spend(8 + len(found) // CHARACTERS_PER_STEP + content.count("."))
+        self._left -= len(found)
+        if self._left < 0:
+            raise InvalidDocument(f"placeholders stand for more than {LENGTH_MAX} characters")
+        return found
+
+    def _find(self, content: str, names: tuple[str, ...]) -> str:
+        name, default = _split(content)
+        name = self._fill(name, (*names, "${…}")).strip()
+        if (found := self._property(name, names)) is not None:
+            return found
+        if default is not None:
+            return self._fill(default, (*names, name))
+        self._miss(["${" + content + "}"])
+        return "${" + content + "}"
+
+    def _miss(self, placeholders: list[str]) -> None:
+        self.missing = list(dict.fromkeys(self.missing + placeholders))[:MISSING_MAX]
+
+    @cached_property
+    def _spellings(self) -> dict[str, str]:
+        return {canonical(name): name for name in reversed(list(self._properties))}
+
+    def _property(self, name: str, names: tuple[str, ...]) -> str | None:
+        # `port: ${PORT}` means a variable, and not itself in another spelling.
+        relaxed = not is_variable(name)
+        if relaxed and name in self._properties:
+            return self._filled(name, self._properties, names)
+        if name not in self._exact and (found := self._outside(name)) is not None:
+            return found
+        other = self._spellings.get(canonical(name)) if relaxed else None
+        if other is not None and other not in (*names, self._owner):
+            return self._filled(other, self._properties, names)
+        return self._filled(name, self._exact, names) if name in self._exact else None
+
+    def _filled(self, name: str, properties: Properties, names: tuple[str, ...]) -> str:
+        key = name, properties is self._exact
+        if key not in self._known:
+            if name in names:
+                raise InvalidDocument(f"placeholders refer to each other: {_chain((*names, name))}")
+            before, self.missing = self.missing, []
+            text = self._fill(text_of(properties[name]), (*names, name))
+            self._known[key], self.missing = (text, self.missing), before
+        text, missing = self._known[key]
+        if missing:
+            self._miss(missing)
+        return text
+
+
+def _chain(names: tuple[str, ...]) -> str:
+    return " → ".join(names)
+
+
+def _split(content: str) -> tuple[str, str | None]:
+    """Returns the name and the default of a placeholder. A colon within an inner placeholder does not count."""
+    position = 0
+    for start, end in _pairs(content).items():
+        if start >= position:
+            if (colon := content.find(":", position, start)) >= 0:
+                return content[:colon], content[colon + 1 :]
+            position = end + 1
+    colon = content.find(":", position)
+    return (content, None) if colon < 0 else (content[:colon], content[colon + 1 :])
+
+
+def _pairs(text: str) -> dict[int, int]:
+    """Returns where each placeholder in a text begins and ends, in ascending order."""
+    spend(4 + 2 * text.count("{") + text.count("}") + len(text) // CHARACTERS_PER_STEP)
+    found: dict[int, int] = {}
+    opened: list[tuple[int, bool]] = []
+    for brace in _BRACES.finditer(text):
+        if brace[0] != "}":
+            opened.append((brace.start(), brace[0] == "${"))
+        elif opened:
+            start, placeholder = opened.pop()
+            if placeholder:
+                found[start] = brace.start()
+    return dict(sorted(found.items()))

@@ -1,0 +1,218 @@
+"""Profiles and cloud platforms: which are active, and which parts of documents apply to them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from coordinator_common.budget import spend
+from coordinator_common.configuration.names import Step, steps_of
+from coordinator_common.configuration.placeholders import text_of
+from coordinator_common.configuration.text import InvalidDocument
+from coordinator_common.configuration.values import Properties
+
+DEFAULT_PROFILE = "default"
+NO_PLATFORM = "none"
+PLATFORMS = {
+    # In the order in which Spring Boot looks for them, each with the environment variables that show it.
+    "cloud_foundry": (("VCAP_APPLICATION",), ("VCAP_SERVICES",)),
+    "heroku": (("DYNO",),),
+    "sap": (("HC_LANDSCAPE",),),
+    "nomad": (("NOMAD_ALLOC_ID",),),
+    "kubernetes": (("KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT"),),
+    "azure_app_service": (
+        ("WEBSITE_SITE_NAME", "WEBSITE_INSTANCE_ID", "WEBSITE_RESOURCE_GROUP", "WEBSITE_SKU"),
+    ),
+    NO_PLATFORM: (),
+}
+ON_PROFILE = "spring.config.activate.on-profile"
+ON_PLATFORM = "spring.config.activate.on-cloud-platform"
+DEPTH_MAX = 20
+PROFILES_MAX = 100
+"""Active profiles, those of groups and includes included."""
+
+_ACTIVE = "spring.profiles.active"
+_DEFAULT = "spring.profiles.default"
+_INCLUDE = "spring.profiles.include"
+_TOKEN = re.compile(r"\s*([()&|!]|[^()&|!\s]+)")
+
+
+def split_profiles(texts: Iterable[str]) -> tuple[str, ...]:
+    """Returns the profiles in texts that may each list several with commas, as Spring's do. Some may be empty."""
+    return tuple(part.strip() for text in texts for part in text.split(","))
+
+
+@dataclass(frozen=True)
+class Directives:
+    """What a part of a document says about profiles and platforms. None: nothing."""
+
+    on_profile: Sequence[str] | None
+    on_platform: str | None
+    active: Sequence[str] | None
+    default: Sequence[str] | None
+    include: Sequence[str] | None
+    groups: Mapping[str, Sequence[str]]
+
+    @property
+    def conditional(self) -> bool:
+        """Whether the part applies only to some programs."""
+        return self.on_profile is not None or self.on_platform is not None
+
+    def applies(self, profiles: Collection[str], platform: str = NO_PLATFORM) -> bool:
+        """Returns whether the part applies to a program. Raises InvalidDocument."""
+        if self.on_platform not in (None, platform):
+            return False
+        wanted = self.on_profile
+        return wanted is None or any(_Expression(each, profiles).holds() for each in _split(wanted))
+
+
+def directives_of(part: Properties) -> Directives:
+    """Returns the directives of a part, in whatever spelling. Raises InvalidDocument."""
+    spend(10 + 2 * len(part))
+    found: dict[str, list[str]] = {}
+    groups: dict[str, list[str]] = {}
+    for name, value in part.items():
+        steps = steps_of(name)
+        if steps[0].canonical != "spring" or value == {}:
+            continue
+        if steps[-1].position is not None and not _is_group(steps[:-1]):
+            steps = steps[:-1]
+        if len(steps) > 3 and _is_group(steps[:3]):
+            groups.setdefault(".".join(step.text for step in steps[3:]), []).append(text_of(value))
+        elif value != [] or len(steps) == 3:
+            found.setdefault(".".join(step.canonical for step in steps), []).append(text_of(value))
+    # Before Spring Boot 2.4, the condition was `spring.profiles`.
+    legacy = [each for each in found.get("spring.profiles", ()) if each] or None
+    platform = "".join(found.get("spring.config.activate.oncloudplatform", ()))
+    return Directives(
+        on_profile=found.get("spring.config.activate.onprofile", legacy),
+        on_platform=platform_named(platform, ON_PLATFORM) if platform else None,
+        active=found.get(_ACTIVE),
+        default=found.get(_DEFAULT),
+        include=found.get(_INCLUDE),
+        groups=groups,
+    )
+
+
+def _is_group(steps: Sequence[Step]) -> bool:
+    return [step.canonical for step in steps] == ["spring", "profiles", "group"]
+
+
+def is_condition(name: str) -> bool:
+    """Returns whether a property is the condition of its part."""
+    words = _words(name)
+    return words[:3] == ["spring", "config", "activate"] or words == ["spring", "profiles"]
+
+
+def chooses_profiles(name: str) -> bool:
+    """Returns whether a property activates profiles, other than through a group."""
+    return ".".join(_words(name)) in (_ACTIVE, _DEFAULT, _INCLUDE)
+
+
+def _words(name: str) -> list[str]:
+    return [step.canonical for step in steps_of(name) if step.position is None]
+
+
+def platform_named(text: str, name: str) -> str:
+    """Returns the platform that a text names, in whatever spelling. Raises InvalidDocument with `name`."""
+    for platform in PLATFORMS:
+        if Step(platform).canonical == Step(text.strip()).canonical:
+            return platform
+    raise InvalidDocument(f"{name}: the platform must be one of {', '.join(PLATFORMS)}")
+
+
+def platform_of(environment: Mapping[str, str]) -> str:
+    """Returns the platform on which a program with these environment variables runs. Raises InvalidDocument."""
+    for name in ("SPRING_MAIN_CLOUDPLATFORM", "SPRING_MAIN_CLOUD_PLATFORM"):
+        if environment.get(name):
+            return platform_named(environment[name], name)
+    for platform, signs in PLATFORMS.items():
+        if any(all(name in environment for name in names) for names in signs):
+            return platform
+    return NO_PLATFORM
+
+
+def activate(
+    requested: Sequence[str], parts: Sequence[Directives], fill: Callable[[str], str]
+) -> tuple[str, ...]:
+    """Returns the active profiles; the last one has the highest precedence. Raises InvalidDocument.
+
+    `parts`: those that apply whatever the profiles are, the one with the highest precedence first. `fill` replaces
+    placeholders.
+    """
+
+    def names(texts: Iterable[str]) -> list[str]:
+        return [name for name in _split(map(fill, texts)) if name]
+
+    active = requested or names(next((each.active for each in parts if each.active), ()))
+    pending = [*(name for each in parts for name in names(each.include or ())), *active]
+    pending = pending or names(next((each.default for each in parts if each.default), ()))
+    groups = {name: members for each in parts[::-1] for name, members in each.groups.items()}
+    pending = pending[::-1] or [DEFAULT_PROFILE]
+    found: dict[str, None] = {}
+    while pending:
+        if (name := pending.pop()) not in found:
+            found[name] = None
+            pending += names(groups.get(name, ()))[::-1]
+        if len(found) > PROFILES_MAX:
+            raise InvalidDocument(f"more than {PROFILES_MAX} profiles are active")
+    return tuple(found)
+
+
+def _split(texts: Iterable[str]) -> list[str]:
+    found: list[str] = []
+    for text in texts:
+        spend(1 + len(text))
+        found += [each.strip() for each in text.split(",")]
+    return found
+
+
+class _Expression:
+    """An expression such as `prod & (eu | !beta)`."""
+
+    def __init__(self, text: str, profiles: Collection[str]) -> None:
+        self._text = text
+        self._tokens = _TOKEN.findall(text)[::-1]
+        self._profiles = profiles
+
+    def holds(self) -> bool:
+        found = self._combined(0)
+        if self._tokens:
+            raise self._fault()
+        return found
+
+    def _fault(self) -> InvalidDocument:
+        return InvalidDocument(
+            f"{ON_PROFILE}: {self._text.strip()[:100]!r} is no expression of profiles"
+        )
+
+    def _combined(self, depth: int) -> bool:
+        """Evaluates terms with one operator between them; Spring wants brackets where both are mixed."""
+        if depth > DEPTH_MAX:
+            raise self._fault()
+        found = self._term(depth)
+        operator = ""
+        while self._tokens and self._tokens[-1] in ("&", "|"):
+            if operator not in ("", self._tokens[-1]):
+                raise self._fault()
+            operator = self._tokens.pop()
+            term = self._term(depth)
+            found = found and term if operator == "&" else found or term
+        return found
+
+    def _term(self, depth: int) -> bool:
+        negated = False
+        while self._tokens and self._tokens[-1] == "!":
+            self._tokens.pop()
+            negated = not negated
+        if not self._tokens or self._tokens[-1] in "&|)":
+            raise self._fault()
+        token = self._tokens.pop()
+        if token == "(":
+            found = self._combined(depth + 1)
+            if not self._tokens or self._tokens.pop() != ")":
+                raise self._fault()
+        else:
+            found = token in self._profiles
+        return found != negated

@@ -1,0 +1,67 @@
+"""What a running program reports about the version of its configuration."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable
+
+import msgspec
+
+from coordinator_common.configuration.keys import prefix_of
+from coordinator_common.configuration.rollouts import NEXT, read_next
+from coordinator_common.configuration.sources import Request
+
+Stored = tuple[bytes, bytes, int]
+"""A key, its value, and the revision of its last write."""
+
+
+class Version(msgspec.Struct, frozen=True):
+    """A state of the keys of an application: a write raises the revision, and a delete lowers the count."""
+
+    revision: int
+    keys: int
+
+
+class Report(msgspec.Struct, frozen=True, kw_only=True):
+    """The value of a key below `PROGRAMS`."""
+
+    instance: str
+    profiles: tuple[str, ...] = ()
+    label: str = ""
+    versions: dict[str, Version]
+    """Of its own application, and of the shared one."""
+    next: tuple[str, ...] = ()
+    """The documents whose next versions it uses."""
+
+    def encode(self) -> bytes:
+        """Returns the value of its key."""
+        return msgspec.json.encode(self)
+
+
+def version_of(revisions: Iterable[int]) -> Version:
+    """Returns the version of an application whose keys were last written at these revisions."""
+    found = list(revisions)
+    return Version(max(found, default=0), len(found))
+
+
+def report_of(request: Request, keys: list[Stored], used: Container[str]) -> Report:
+    """Returns the report of a program that has these keys. `used`: those of the documents that apply to it."""
+    prefixes = {name: prefix_of(name).encode() for name in request.all_applications}
+    following = {
+        key.removesuffix(NEXT.encode()).decode(errors="replace"): read_next(value)
+        for key, value, _ in keys
+        if key.endswith(NEXT.encode())
+    }
+    return Report(
+        instance=request.program.instance,
+        profiles=request.profiles,
+        label=request.label,
+        versions={
+            name: version_of(revision for key, _, revision in keys if key.startswith(prefix))
+            for name, prefix in prefixes.items()
+        },
+        next=tuple(
+            key
+            for key, each in following.items()
+            if key in used and each and each.is_for(key, request.program)
+        ),
+    )

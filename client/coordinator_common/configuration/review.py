@@ -1,0 +1,102 @@
+"""Checks documents before they are written: what is invalid, and what would not have the expected effect."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from coordinator_common.configuration.documents import FORMATS, read_properties
+from coordinator_common.configuration.keys import Place
+from coordinator_common.configuration.merged import Merged
+from coordinator_common.configuration.rollouts import NEXT
+from coordinator_common.configuration.sources import Documents, Request
+from coordinator_common.configuration.text import InvalidDocument, decode
+
+NAMES_SHOWN = 5
+
+
+def normalised(format: str, content: bytes) -> str:
+    """Returns a document as it is stored, however it was saved. Raises InvalidDocument."""
+    return decode(content, latin_1=format == "properties")
+
+
+def checked(place: Place, content: bytes) -> str:
+    """Like `normalised`, if programs can read the document. Raises InvalidDocument."""
+    try:
+        _documents(place, {place.key.encode(): content}).parts(place)
+    except InvalidDocument as error:
+        # Its cause does not name the key.
+        cause = error.__cause__
+        raise cause if isinstance(cause, InvalidDocument) else error from None
+    return normalised(place.format, content)
+
+
+def warnings(place: Place, before: bytes | None, entries: Mapping[bytes, bytes]) -> Iterator[str]:
+    """Yields what the author of a new version should know. `entries`: the keys of its application afterwards."""
+    if (
+        before is not None
+        and _is_empty(place, entries[place.key.encode()])
+        and not _is_empty(place, before)
+    ):
+        yield f"{place.key}: an empty file replaces this document"
+    if (place.key + NEXT).encode() in entries:
+        yield f"{place.key}: some programs keep the version of its rollout: see `coordctl config rollout`"
+    yield from _hidden(place, entries)
+
+
+def _is_empty(place: Place, content: bytes) -> bool:
+    try:
+        return not any(read_properties(place.format, content))
+    except InvalidDocument:
+        return False
+
+
+def _documents(place: Place, entries: Mapping[bytes, bytes]) -> Documents:
+    current = (each for each in entries.items() if not each[0].endswith(NEXT.encode()))
+    return Documents(current, Request((place.application,), (place.profile,), place.label))
+
+
+def _hidden(place: Place, entries: Mapping[bytes, bytes]) -> Iterator[str]:
+    """Yields a warning for each document of the same profile that has precedence for some of its properties."""
+    try:
+        merged = Merged(_documents(place, entries).sources((place.profile,)), resolve=False)
+    except InvalidDocument as error:
+        if not str(error).startswith(place.key):
+            yield f"programs can't use {place.key} until this is corrected: {error}"
+        return
+    names: dict[str, list[str]] = {}
+    for source in merged.sources:
+        for name, other in merged.hidden_in(source).items() if source.place == place else ():
+            if other.place != place:
+                names.setdefault(other.place.key, []).append(name)
+    for key, hidden in names.items():
+        winner = f"the single values below {key} hide" if key.endswith("/") else f"{key} hides"
+        yield f"{place.key}: {winner} {some(hidden)}"
+
+
+def some(names: Sequence[str]) -> str:
+    """Returns the first names of a list, for a message."""
+    more = len(names) - NAMES_SHOWN
+    return ", ".join(names[:NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
+
+
+def check_schema(place: Place, content: bytes, schemas: Mapping[bytes, bytes]) -> Iterator[str]:
+    """Raises InvalidDocument if a document does not fit its schema; yields warnings. The nodes check it again.
+
+    `schemas`: by the keys of their documents.
+    """
+    key = place.key.encode()
+    if key not in schemas:
+        for other in (replace(place, format=format).key for format in FORMATS):
+            if other.encode() in schemas:
+                yield f"{place.key}: the schema of {other} does not apply to it"
+        return
+    try:
+        from coordinator_common.configuration.schemas.checks import Unfit, check
+    except ModuleNotFoundError:
+        yield f"{place.key}: only a real push checks its schema, unless you install jsonschema-rs"
+        return
+    try:
+        check(key, content, schemas[key])
+    except Unfit as error:
+        raise InvalidDocument(str(error)) from None

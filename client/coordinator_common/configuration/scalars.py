@@ -1,0 +1,117 @@
+"""Reads single values as people write them in files and environment variables.
+
+Each reader takes a value and the text that its document has for it. What it doesn't recognise, it returns unchanged,
+for the validator of the type to accept or refuse.
+"""
+
+from __future__ import annotations
+
+import datetime
+import enum
+import json
+import re
+from collections.abc import Callable, Sequence
+from decimal import Decimal
+from typing import Any, TypeAlias
+
+from coordinator_common.configuration.names import Step
+from coordinator_common.configuration.values import Leaf
+
+Reader: TypeAlias = Callable[[Leaf, str], Any]
+
+_BOOLEANS = dict.fromkeys(("true", "yes", "on", "1"), True) | dict.fromkeys(
+    ("false", "no", "off", "0"), False
+)
+_INTEGER = re.compile(r"[-+]?[0-9]{1,999}(?:_[0-9]{1,9}){0,99}")
+_HEXADECIMAL = re.compile(r"(-?)(?:0[xX]|#)([0-9a-fA-F]{1,999})")
+_FRACTION = re.compile(r"[-+]?(?:[0-9]++\.?[0-9]*+|\.[0-9]++)(?:[eE][-+]?[0-9]+)?")
+_MICROSECONDS: dict[str, Decimal | int] = {
+    "ns": Decimal("0.001"),
+    "us": 1,
+    "ms": 1_000,
+    "s": 1_000_000,
+    "m": 60_000_000,
+    "h": 3_600_000_000,
+    "d": 86_400_000_000,
+}
+_AMOUNT = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,20})?) ?(ns|us|ms|s|m|h|d) ?")
+_DURATION = re.compile(rf"[-+]?(?:{_AMOUNT.pattern}){{1,7}}")
+
+
+def read_text(value: Leaf, text: str) -> Any:
+    """`1.10`, `007` and `no` stay as they are written, and null is empty."""
+    return value if isinstance(value, list | dict) else text
+
+
+def read_boolean(value: Leaf, text: str) -> Any:
+    """Also `yes`, `on` and `1`, and their opposites."""
+    return _BOOLEANS.get(text.strip().lower(), value)
+
+
+def read_integer(value: Leaf, text: str) -> Any:
+    """Also with a sign, leading zeros or `_`, or hexadecimal."""
+    if isinstance(value, str):
+        if _INTEGER.fullmatch(text.strip()):
+            return int(text)
+        if found := _HEXADECIMAL.fullmatch(text.strip()):
+            return int(found[1] + found[2], 16)
+    return value
+
+
+def read_float(value: Leaf, text: str) -> Any:
+    """Also `.5` and `+1`."""
+    return float(text) if isinstance(value, str) and _FRACTION.fullmatch(text.strip()) else value
+
+
+def read_decimal(value: Leaf, text: str) -> Any:
+    """With all digits that are written."""
+    exact = isinstance(value, str | float) and _FRACTION.fullmatch(text.strip())
+    return text.strip() if exact else value
+
+
+def read_duration(value: Leaf, text: str) -> Any:
+    """`30s`, `1.5h`, `1h30m`. A number without a unit is seconds."""
+    text = text.strip().lower()
+    if not _DURATION.fullmatch(text):
+        return read_float(value, text)
+    amounts = (Decimal(number) * _MICROSECONDS[unit] for number, unit in _AMOUNT.findall(text))
+    try:
+        length = datetime.timedelta(microseconds=round(sum(amounts)))
+    except OverflowError:
+        return value
+    return -length if text.startswith("-") else length
+
+
+def choice_of(choices: Sequence[Any]) -> Reader:
+    """Returns a reader for the members of an enum, by value or name in any spelling, or for those of a `Literal`."""
+    values = [each.value if isinstance(each, enum.Enum) else each for each in choices]
+    by_name = {each.name: each.value for each in choices if isinstance(each, enum.Enum)}
+    by_text: dict[str, Any] = {}
+    for choice, value in zip(choices, values, strict=True):
+        if isinstance(choice, enum.Enum):
+            for spelling in (str(value), choice.name):
+                by_text.setdefault(Step(spelling).canonical, value)
+        elif not isinstance(value, str):
+            by_text.setdefault(str(value).lower(), value)
+
+    def read(value: Leaf, text: str) -> Any:
+        if any(type(each) is type(value) and each == value for each in values):
+            return value
+        if text in values:
+            return text
+        return by_name.get(text, by_text.get(Step(text.strip()).canonical, value))
+
+    return read
+
+
+def split_list(text: str) -> list[Leaf]:
+    """Returns the elements of `a, b`, or of a list of single values in JSON."""
+    if text.lstrip().startswith("["):
+        try:
+            found = json.loads(text)
+        except (ValueError, RecursionError):
+            pass
+        else:
+            if not any(isinstance(each, list | dict) for each in found):
+                return list(found)
+    return [each.strip() for each in text.split(",")] if text.strip() else []

@@ -1,0 +1,284 @@
+"""What a type expects of a document: fields, a mapping, a list or a single value."""
+
+from __future__ import annotations
+
+import collections.abc
+import dataclasses
+import datetime
+import enum
+import ipaddress
+import types
+import typing
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass, field, replace
+from decimal import Decimal
+from functools import cached_property, lru_cache
+from pathlib import PurePath
+from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
+
+import msgspec
+
+from coordinator_common.configuration import scalars
+from coordinator_common.configuration.names import canonical, letters_of, steps_of
+
+TYPES_MAX = 256
+"""Types whose shapes are remembered."""
+
+FROM_TEXT = (
+    PurePath,
+    ipaddress.IPv4Address,
+    ipaddress.IPv6Address,
+    ipaddress.IPv4Network,
+    ipaddress.IPv6Network,
+)
+"""Classes that take a text, and that msgspec does not know."""
+
+_READERS: tuple[tuple[type | tuple[type, ...], scalars.Reader], ...] = (
+    (bool, scalars.read_boolean),
+    (int, scalars.read_integer),
+    (float, scalars.read_float),
+    (Decimal, scalars.read_decimal),
+    (datetime.timedelta, scalars.read_duration),
+    (FROM_TEXT, scalars.read_text),
+)
+_OWN_READING = frozenset({"BeforeValidator", "WrapValidator", "PlainValidator", "Json"})
+"""Annotations of pydantic with which a program reads the text of a value by itself."""
+
+
+@dataclass(eq=False)
+class Fields:
+    """The fields of a type, by the names under which its validator reads them."""
+
+    shapes: dict[str, Shape] = field(default_factory=dict)
+    with_default: set[str] = field(default_factory=set)
+    keeps_others: bool = False
+    """Whether the program also gets properties for which there is no field."""
+
+    @cached_property
+    def by_canonical(self) -> dict[str, str]:
+        """The names by their canonical form."""
+        return {canonical(name): name for name in reversed(self.shapes)}
+
+    @cached_property
+    def by_letters(self) -> dict[str, str]:
+        """The names by their letters and digits."""
+        return {letters_of(name): name for name in reversed(self.shapes)}
+
+    @cached_property
+    def depth(self) -> int:
+        """The most steps in a name: an alias may have dots."""
+        return max((len(steps_of(name)) for name in self.shapes), default=1)
+
+
+@dataclass(eq=False)
+class Shape:
+    """What is expected at a place. A union expects several things; if nothing is set, anything is welcome."""
+
+    fields: Fields | None = None
+    values: Shape | None = None
+    """Those of a mapping."""
+    keys: scalars.Reader | None = None
+    items: Sequence[Shape] = ()
+    """Those of a list; the last one repeats."""
+    read: scalars.Reader | None = None
+    """For a single value."""
+    optional: bool = False
+    may_be_empty: bool = False
+    """Whether empty text is a value, and not the lack of one."""
+    raw: bool = False
+    """Whether single values are passed on as the document has them."""
+    hint: Any = Any
+
+    @property
+    def section(self) -> bool:
+        """Whether it has named values."""
+        return self.fields is not None or self.values is not None
+
+    @property
+    def anything(self) -> bool:
+        """Whether it expects nothing in particular."""
+        return not (self.section or self.items or self.read)
+
+
+def unchanged(value: Any, text: str) -> Any:
+    """The reader of a type that needs no help."""
+    return value
+
+
+def union_of(members: Sequence[Shape]) -> Shape:
+    """Returns the shape that expects what one of several does."""
+    if len(members) == 1:
+        return replace(members[0])
+    if any(member.anything for member in members):
+        return Shape()
+    found = Shape(raw=any(member.raw for member in members))
+    readers = {member.read for member in members if member.read is not None}
+    if readers:
+        found.read = readers.pop() if len(readers) == 1 else unchanged
+    for member in members:
+        found.optional |= member.optional
+        found.may_be_empty |= member.may_be_empty
+    lists = [member.items for member in members if member.items]
+    found.items = [
+        union_of([items[min(index, len(items) - 1)] for items in lists])
+        for index in range(max(map(len, lists), default=0))
+    ]
+    if values := [member.values for member in members if member.values is not None]:
+        keys = {member.keys for member in members if member.values is not None}
+        found.values, found.keys = union_of(values), keys.pop() if len(keys) == 1 else None
+    alternatives = [member.fields for member in members if member.fields is not None]
+    if len(alternatives) == 1:
+        found.fields = alternatives[0]
+    elif alternatives:
+        found.fields = Fields(keeps_others=True)
+        for fields in alternatives:
+            for name, shape in fields.shapes.items():
+                # Which member is meant, only the validator knows.
+                if found.fields.shapes.setdefault(name, shape).hint != shape.hint:
+                    found.fields.shapes[name] = Shape()
+    return found
+
+
+@lru_cache(maxsize=TYPES_MAX)
+def shape_of(kind: Hashable) -> Shape:
+    """Returns the shape of a dataclass, msgspec Struct, pydantic model or TypedDict."""
+    return _Types().shape(kind)
+
+
+class _Types:
+    """Builds the shapes of types, which may contain themselves."""
+
+    def __init__(self) -> None:
+        self._fields: dict[type, Fields] = {}
+        self._aliases: set[int] = set()
+
+    def shape(self, hint: Any) -> Shape:
+        found = self._shape(hint)
+        found.hint = hint
+        return found
+
+    def _shape(self, hint: Any) -> Shape:
+        origin, arguments = get_origin(hint), get_args(hint)
+        if origin in (Annotated, typing.Required, typing.NotRequired, typing.Final):
+            found = self.shape(arguments[0])
+            found.raw |= _reads_by_itself(arguments[1:])
+            return found
+        if isinstance(hint, typing.NewType):
+            return self.shape(hint.__supertype__)
+        if type(hint).__name__ == "TypeAliasType" and id(hint) not in self._aliases:
+            self._aliases.add(id(hint))
+            found = self.shape(hint.__value__)
+            self._aliases.remove(id(hint))
+            return found
+        if origin in (Union, types.UnionType):
+            members = [each for each in arguments if each not in (type(None), msgspec.UnsetType)]
+            found = union_of([self.shape(each) for each in members])
+            found.optional |= type(None) in arguments
+            return found
+        if origin is Literal:
+            read = scalars.choice_of(arguments)
+            return Shape(read=read, optional=None in arguments, may_be_empty="" in arguments)
+        kind = origin or hint
+        if not isinstance(kind, type) or kind in (Any, object):
+            return Shape()
+        if getattr(kind, "__pydantic_root_model__", False) and id(kind) not in self._aliases:
+            self._aliases.add(id(kind))
+            found = self.shape(get_type_hints(kind, include_extras=True)["root"])
+            self._aliases.remove(id(kind))
+            return found
+        return self._class(kind, arguments)
+
+    def _class(self, kind: type, arguments: tuple[Any, ...]) -> Shape:
+        if (fields := self._fields_of(kind)) is not None:
+            return Shape(fields=fields)
+        if issubclass(kind, enum.Enum):
+            return Shape(read=scalars.choice_of(list(kind)))
+        if issubclass(kind, str) or kind.__name__ == "SecretStr":
+            return Shape(read=scalars.read_text, may_be_empty=True)
+        for classes, read in _READERS:
+            if issubclass(kind, classes):
+                return Shape(read=read)
+        if issubclass(kind, collections.abc.Mapping):
+            key, value = arguments if len(arguments) == 2 else (Any, Any)
+            keys = self.shape(key).read
+            return Shape(values=self.shape(value), keys=keys)
+        if issubclass(kind, tuple) and hasattr(kind, "_fields"):
+            # pydantic reads a named tuple of a list or of a mapping.
+            return Shape()
+        collection = issubclass(kind, collections.abc.Sequence | collections.abc.Set)
+        if collection and not issubclass(kind, bytes | bytearray):
+            return Shape(items=[self.shape(each) for each in arguments or [Any] if each is not ...])
+        # Such as a date, or a class with which pydantic reads whatever it likes.
+        return Shape(read=unchanged)
+
+    def _fields_of(self, kind: type) -> Fields | None:
+        if kind not in self._fields:
+            if (declared := _declared_fields(kind)) is None:
+                return None
+            extra = getattr(kind, "model_config", {}).get("extra")
+            fields = self._fields[kind] = Fields(keeps_others=extra == "allow")
+            for name, hint, required, raw in declared:
+                shape = fields.shapes[name] = self.shape(hint)
+                shape.raw |= raw
+                if not required:
+                    fields.with_default.add(name)
+        return self._fields[kind]
+
+
+def _reads_by_itself(annotations: Sequence[Any]) -> bool:
+    return any(type(each).__name__ in _OWN_READING for each in annotations)
+
+
+def _declared_fields(kind: Any) -> list[tuple[str, Any, bool, bool]] | None:
+    """Returns of each field: its name in documents, its type, whether it is required, and whether it reads itself."""
+    if hasattr(kind, "__pydantic_decorators__"):
+        return _pydantic_fields(kind)
+    if dataclasses.is_dataclass(kind):
+        missing = dataclasses.MISSING
+        hints = get_type_hints(kind, include_extras=True)
+        return [
+            (each.name, hints[each.name], each.default is each.default_factory is missing, False)
+            for each in dataclasses.fields(kind)
+        ]
+    if issubclass(kind, msgspec.Struct):
+        config = kind.__struct_config__
+        tag = [(config.tag_field, type(config.tag), False, False)] if config.tag_field else []
+        return tag + [
+            (each.encode_name, each.type, each.required, False)
+            for each in msgspec.structs.fields(kind)
+        ]
+    if hasattr(kind, "__required_keys__"):
+        hints = get_type_hints(kind, include_extras=True)
+        return [(name, hint, name in kind.__required_keys__, False) for name, hint in hints.items()]
+    if hasattr(kind, "__attrs_attrs__"):
+        hints = get_type_hints(kind, include_extras=True)
+        return [
+            (each.name, hints.get(each.name, Any), True, False) for each in kind.__attrs_attrs__
+        ]
+    return None
+
+
+def _pydantic_fields(kind: Any) -> list[tuple[str, Any, bool, bool]]:
+    if not kind.__pydantic_complete__ and hasattr(kind, "model_rebuild"):
+        kind.model_rebuild()
+    decorators = kind.__pydantic_decorators__
+    early = {
+        name
+        for each in (*decorators.field_validators.values(), *decorators.validators.values())
+        if each.info.mode != "after"
+        for name in each.info.fields
+    }
+    if any(each.info.mode != "after" for each in decorators.model_validators.values()):
+        early.add("*")
+    config = getattr(kind, "model_config", {})
+    by_name = config.get("populate_by_name") or config.get("validate_by_name")
+    fields = kind.model_fields if hasattr(kind, "model_fields") else kind.__pydantic_fields__
+    found = []
+    for name, info in fields.items():
+        alias = info.validation_alias or info.alias or name
+        names = [each for each in getattr(alias, "choices", [alias]) if isinstance(each, str)]
+        if by_name and canonical(name) not in map(canonical, names):
+            names.append(name)
+        raw = bool(early & {name, "*"}) or _reads_by_itself(info.metadata)
+        found += [(each, info.annotation, info.is_required(), raw) for each in names]
+    return found

@@ -1,0 +1,248 @@
+"""Which documents apply to a program, and their precedence."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+
+from coordinator_common.budget import spend
+from coordinator_common.configuration.documents import FORMATS, merge, read_properties
+from coordinator_common.configuration.keys import (
+    DEFAULT_LABEL,
+    DEFAULT_PROFILE,
+    FILES,
+    SHARED,
+    Place,
+    place_of,
+)
+from coordinator_common.configuration.names import (
+    is_variable,
+    letters_of,
+    make_name,
+    steps_of,
+)
+from coordinator_common.configuration.placeholders import Resolver
+from coordinator_common.configuration.profiles import (
+    NO_PLATFORM,
+    Directives,
+    activate,
+    directives_of,
+    platform_of,
+)
+from coordinator_common.configuration.rollouts import NEXT, Program, read_next
+from coordinator_common.configuration.text import InvalidDocument, decode
+from coordinator_common.configuration.values import DEPTH_MAX, Leaf, Properties
+
+
+@dataclass(frozen=True)
+class Request:
+    """Whose configuration is wanted. Of several applications or profiles, the last one has the highest precedence."""
+
+    applications: tuple[str, ...]
+    profiles: tuple[str, ...] = (DEFAULT_PROFILE,)
+    label: str = DEFAULT_LABEL
+    program: Program = field(default_factory=Program)
+    platform: str = ""
+    """The cloud platform; empty: the one that the environment shows."""
+
+    @property
+    def all_applications(self) -> tuple[str, ...]:
+        """Those whose documents apply, the shared one included."""
+        return tuple(dict.fromkeys((SHARED, *self.applications)))
+
+
+@dataclass(frozen=True)
+class Source:
+    """The properties of one document, of a part of it, or of all single values of an application and profile."""
+
+    place: Place
+    properties: Properties
+    part: int = 0
+    """From 1, if the document has several parts; 0: it has only one."""
+
+    @property
+    def title(self) -> str:
+        """The name of the source."""
+        return f"{self.place.title} (document #{self.part - 1})" if self.part else self.place.title
+
+    @cached_property
+    def directives(self) -> Directives:
+        """What it says about profiles and platforms. Raises InvalidDocument."""
+        return directives_of(self.properties)
+
+    def locate(self, name: str) -> str:
+        """Returns where one of its properties is written, for a message: the key, the part and the name."""
+        if not self.place.format:
+            return replace(self.place, name=name).key
+        return f"{self.place.key}: {f'part {self.part}: ' if self.part else ''}{name}"
+
+
+def precedence(request: Request) -> Iterator[tuple[str, str]]:
+    """Yields the applications and profiles whose documents apply, those with the highest precedence first."""
+    specific = [name for name in dict.fromkeys(request.profiles[::-1]) if name != DEFAULT_PROFILE]
+    for profile in (*specific, DEFAULT_PROFILE):
+        for application in request.all_applications[::-1]:
+            yield application, profile
+
+
+def find_sources(
+    entries: Iterable[tuple[bytes, bytes]],
+    request: Request,
+    environment: Mapping[str, str] | None = None,
+) -> list[Source]:
+    """Returns the sources that apply, the one with the highest precedence first. Raises InvalidDocument.
+
+    `entries`: keys with their values; those of other applications, profiles and labels are left out.
+    `environment`: the variables of the program.
+    """
+    documents = Documents(entries, request)
+    platform = request.platform or platform_of(environment or {})
+    # A program without a profile leaves the choice to `spring.profiles.active`.
+    requested = () if request.profiles == (DEFAULT_PROFILE,) else request.profiles
+    return documents.sources(documents.profiles(requested, platform, environment), platform)
+
+
+class Documents:
+    """The documents and single values with the label of a request. They are read when they are needed."""
+
+    def __init__(self, entries: Iterable[tuple[bytes, bytes]], request: Request) -> None:
+        """See `find_sources`."""
+        self._request = request
+        self._contents: dict[Place, dict[Place, bytes]] = {}
+        self._parts: dict[Place, list[Source]] = {}
+        # In ascending order, so that the next version of a document comes after it.
+        for key, content in sorted(entries):
+            spend(15 + len(key) // 4)
+            if key.endswith(NEXT.encode()):
+                spend(len(content) // 8)
+                key = key.removesuffix(NEXT.encode())
+                following = read_next(content)
+                if following is None or not following.is_for(
+                    key.decode(errors="replace"), request.program
+                ):
+                    continue
+                content = following.document.encode()
+            place = place_of(key)
+            if place and place.label == request.label and not place.name.startswith(FILES):
+                self._contents.setdefault(replace(place, name=""), {})[place] = content
+
+    def places(self, profiles: Sequence[str]) -> Iterator[Place]:
+        """Yields every place that can have a source for these profiles, in the order of precedence."""
+        for application, profile in precedence(replace(self._request, profiles=tuple(profiles))):
+            for format in ("", *FORMATS):
+                spend(8)
+                yield Place(application, profile, self._request.label, format)
+
+    def parts(self, place: Place) -> list[Source]:
+        """Returns all parts at a place, the last one first. Raises InvalidDocument."""
+        if place not in self._parts:
+            self._parts[place] = self._read(place) if place in self._contents else []
+        return self._parts[place]
+
+    def profiles(
+        self,
+        requested: Sequence[str],
+        platform: str = NO_PLATFORM,
+        environment: Mapping[str, str] | None = None,
+    ) -> tuple[str, ...]:
+        """Returns the active profiles, with those of groups and includes. Raises InvalidDocument."""
+        general = [
+            source
+            for place in self.places(())
+            for source in self.parts(place)
+            if source.directives.on_profile is None and source.directives.applies((), platform)
+        ]
+        resolver: Resolver | None = None
+
+        def fill(text: str) -> str:
+            nonlocal resolver
+            if "${" not in text:
+                return text
+            if resolver is None:
+                properties = merge(source.properties for source in general)
+                resolver = Resolver(properties, (environment or {}).get)
+            return resolver.fill(text)
+
+        try:
+            return activate(requested, [source.directives for source in general], fill)
+        except InvalidDocument as error:
+            keys = ", ".join(dict.fromkeys(source.place.key for source in general))
+            raise InvalidDocument(f"{keys}: spring.profiles: {error}".lstrip(": ")) from None
+
+    def sources(self, profiles: Sequence[str], platform: str = NO_PLATFORM) -> list[Source]:
+        """Returns the sources for the active profiles, in the order of precedence. Raises InvalidDocument."""
+        found: list[Source] = []
+        known: list[Source] = []
+        for place in self.places(profiles):
+            if parts := self.parts(place):
+                known += parts
+                with _errors_of(place):
+                    found += [each for each in parts if each.directives.applies(profiles, platform)]
+        return _with_nested_variables(found, known)
+
+    def _read(self, place: Place) -> list[Source]:
+        contents = self._contents[place]
+        values: dict[str, Leaf] = {}
+        if not place.format:
+            for single, content in contents.items():
+                spend(len(single.name) + len(content) // 8)
+                with _errors_of(single):
+                    if len(steps_of(single.name)) > DEPTH_MAX:
+                        raise InvalidDocument(f"the name has more than {DEPTH_MAX} levels")
+                    values[single.name] = decode(content)
+        with _errors_of(place):
+            parts = read_properties(place.format, contents[place]) if place.format else (values,)
+            found = [
+                Source(place, part, number if len(parts) > 1 else 0)
+                for number, part in enumerate(parts, 1)
+            ]
+            for source in found:
+                _check_directives(source)
+        return found[::-1]
+
+
+def _check_directives(source: Source) -> None:
+    """Refuses what would change the profiles after they were chosen, as Spring does."""
+    directives = source.directives
+    conditional = directives.on_profile is not None
+    if any(directives.include or ()) and (conditional or source.place.profile != DEFAULT_PROFILE):
+        raise InvalidDocument(
+            "spring.profiles.include can't depend on a profile: use spring.profiles.group in the default document"
+        )
+    if directives.groups and conditional:
+        raise InvalidDocument("spring.profiles.group can't be in a part that depends on a profile")
+
+
+def _with_nested_variables(sources: list[Source], known: list[Source]) -> list[Source]:
+    """Returns sources in which `DB_HOST` of a `.env` file is also `db.host`, if one of `known` has that property."""
+    if not any(source.place.format == "env" for source in sources):
+        return sources
+    nested = {
+        letters_of(name): name
+        for source in known
+        for name in source.properties
+        if source.place.format != "env" and len(steps_of(name)) > 1
+    }
+
+    def extended(variables: Properties) -> Properties:
+        found = dict(variables)
+        for name, value in variables.items():
+            if is_variable(name) and (other := nested.get(letters_of(name))):
+                found.setdefault(make_name(other, steps_of(other)), value)
+        return found
+
+    return [
+        replace(each, properties=extended(each.properties)) if each.place.format == "env" else each
+        for each in sources
+    ]
+
+
+@contextmanager
+def _errors_of(place: Place) -> Iterator[None]:
+    """Adds the key of a document to errors."""
+    try:
+        yield
+    except InvalidDocument as error:
+        raise InvalidDocument(f"{place.key}: {error}") from error

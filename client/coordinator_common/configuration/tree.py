@@ -1,0 +1,243 @@
+"""Merges the properties of several sources into one tree, where no type says what it should look like."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from itertools import takewhile
+from typing import Any, TypeAlias
+
+from coordinator_common.budget import spend
+from coordinator_common.configuration.names import Kind, Step, Steps, key_of, steps_of
+from coordinator_common.configuration.values import Leaf, Properties, is_empty
+
+
+@dataclass(slots=True, eq=False)
+class SourceProperty:
+    """A property of one source."""
+
+    name: str
+    steps: Steps
+    value: Leaf
+    rank: int
+    """The position of its source; 0 has the highest precedence."""
+
+
+Cursor: TypeAlias = tuple[SourceProperty, int]
+"""An entry, and how many of its steps lead to the current node. Lists of them are in the order of precedence."""
+Tree: TypeAlias = "SourceProperty | list[Tree] | dict[str, Tree]"
+
+_POSITIONS = (Kind.INDEX, Kind.ITEM)
+
+
+def entries_of(sources: Iterable[Properties]) -> list[SourceProperty]:
+    """Returns all properties of sources, of which the first one has the highest precedence."""
+    found: list[SourceProperty] = []
+    for rank, source in enumerate(sources):
+        spend(1 + len(source))
+        found += [
+            SourceProperty(name, steps_of(name), value, rank) for name, value in source.items()
+        ]
+    return found
+
+
+def split(cursors: Sequence[Cursor]) -> tuple[SourceProperty | None, list[Cursor]]:
+    """Returns the winning value of a node itself, and what is below the node. Any other value wins over `{}`."""
+    spend(4 + len(cursors))
+    own, below = None, []
+    for cursor in cursors:
+        entry, at = cursor
+        if at < len(entry.steps):
+            below.append(cursor)
+        elif own is None or own.value == {}:
+            own = entry
+    return own, below
+
+
+def elements_of(cursors: Sequence[Cursor]) -> list[list[Cursor]] | None:
+    """Returns the elements of a list; None if the next steps are not the positions from 0 without a gap."""
+    found: dict[int | None, list[Cursor]] = {}
+    for entry, at in cursors:
+        found.setdefault(entry.steps[at].position, []).append((entry, at + 1))
+    if not all(position in found for position in range(len(found))):
+        return None
+    return [found[position] for position in range(len(found))]
+
+
+def values_of(tree: Tree, value_of: Callable[[SourceProperty], Any]) -> Any:
+    """Returns a tree with values in place of its entries."""
+    if isinstance(tree, dict):
+        return {key: values_of(each, value_of) for key, each in tree.items()}
+    if isinstance(tree, list):
+        return [values_of(each, value_of) for each in tree]
+    # Parsed documents are shared, and a program may add to an empty list.
+    return tree.value.copy() if isinstance(tree.value, list | dict) else value_of(tree)
+
+
+def written_length(cursor: Cursor) -> int:
+    """Returns the number of steps in the key that the document has at a cursor; 1 if that began before."""
+    entry, at = cursor
+    if entry.steps[at].joined or entry.steps[at].kind is not Kind.WORD:
+        return 1
+    # Brackets end it: they say themselves what belongs together.
+    rest = entry.steps[at + 1 :]
+    return 1 + sum(1 for _ in takewhile(lambda step: step.joined and step.kind is Kind.WORD, rest))
+
+
+class DottedKeys:
+    """The keys with dots that some source has in a mapping. A flat name in another source can mean them."""
+
+    def __init__(self, keys: Iterable[str]) -> None:
+        self._root: dict[str | None, Any] = {}
+        for key in keys:
+            if "." in key:
+                node = self._root
+                for word in key.split("."):
+                    node = node.setdefault(word, {})
+                node[None] = True
+
+    def length(self, cursor: Cursor) -> int:
+        """Returns the number of steps of the longest key that is at a cursor; 1 if none is."""
+        entry, at = cursor
+        node, found = self._root, 1
+        for end in range(at, len(entry.steps)):
+            if entry.steps[end].text not in node:
+                break
+            node = node[entry.steps[end].text]
+            if None in node:
+                found = end + 1 - at
+        return found
+
+
+@dataclass
+class Merger:
+    """Mappings are merged key by key, a list replaces a list, and an empty value hides no mapping."""
+
+    as_written: bool = False
+    """Whether keys mean exactly their text. Otherwise dots nest, and all spellings of a key are one."""
+    winners: list[tuple[Steps, SourceProperty]] = field(default_factory=list)
+    """The entries in the tree, and the steps to them."""
+    gaps: list[SourceProperty] = field(default_factory=list)
+    """Entries that try to change a part of a list."""
+
+    def document(self, entries: Iterable[SourceProperty]) -> dict[str, Tree]:
+        """Returns the tree of whole sources."""
+        return self.mapping([(entry, 0) for entry in entries], ())
+
+    def mapping(self, cursors: Sequence[Cursor], path: Steps) -> dict[str, Tree]:
+        """Returns the tree of what is below a node.
+
+        If `a` and `a.b` both have values, as the levels of loggers do, the second one gets the key `a.b`.
+        """
+        found: dict[str, Tree] = {}
+        for step, group in self._groups(cursors):
+            value, section = self._node(group, (*path, step))
+            if value is None:
+                found[step.text] = section
+            else:
+                found[step.text] = value
+                _add_flat(found, step.text, section)
+        return found
+
+    def value(self, cursors: Sequence[Cursor], path: Steps = ()) -> Tree:
+        """Returns the tree of a node."""
+        value, section = self._node(cursors, path)
+        if (
+            section
+            and isinstance(value, SourceProperty)
+            and value.rank < split(cursors)[1][0][0].rank
+        ):
+            return value
+        return section if section or value is None else value
+
+    def _node(self, cursors: Sequence[Cursor], path: Steps) -> tuple[Tree | None, dict[str, Tree]]:
+        own, below = split(cursors)
+        elements, section = _lists_and_sections(below)
+        if elements:
+            first, after = elements[0][0]
+            if own is None or own.value == {} or first.rank <= own.rank:
+                own = None
+                written_as_list = first.steps[after - 1].kind is Kind.ITEM
+                if not section or (written_as_list and first.rank < section[0][0].rank):
+                    steps = (Step(str(index), Kind.ITEM) for index in range(len(elements)))
+                    pairs = zip(elements, steps, strict=True)
+                    return [self.value(each, (*path, step)) for each, step in pairs], {}
+                entry, at = section[0]
+                if entry.steps[at].kind is Kind.INDEX and entry.rank < first.rank:
+                    self.gaps.append(entry)
+                # Beside other keys, the `[0]` of a flat name is a key, too.
+                section = section if written_as_list else below
+        if own is None or (section and is_empty(own.value)):
+            return None, self.mapping(section, path)
+        self.winners.append((path, own))
+        return own, self.mapping(section, path) if section else {}
+
+    def _groups(self, cursors: Sequence[Cursor]) -> Iterable[tuple[Step, list[Cursor]]]:
+        """Yields the keys of a mapping, each as the source with the lowest precedence spells it."""
+        spend(8 + 3 * len(cursors))
+        lengths = _key_lengths(cursors) if self.as_written else [1] * len(cursors)
+        pairs = list(zip(cursors, lengths, strict=True))
+        dotted = DottedKeys({_step(cursor, length).text for cursor, length in pairs})
+        groups: dict[str, list[tuple[Step, Cursor]]] = {}
+        for cursor, length in pairs:
+            length = max(length, dotted.length(cursor))
+            step = _step(cursor, length)
+            key = step.text if self.as_written else step.canonical
+            groups.setdefault(key, []).append((step, (cursor[0], cursor[1] + length)))
+        for group in groups.values():
+            spellings = {(entry.rank, step.text) for step, (entry, _) in group}
+            if len(spellings) == len({rank for rank, _ in spellings}):
+                yield group[-1][0], [cursor for _, cursor in group]
+                continue
+            # A source that has `web-1` beside `web1` means two keys.
+            apart: dict[str, list[Cursor]] = {}
+            for step, cursor in group:
+                apart.setdefault(step.text, []).append(cursor)
+            yield from ((Step(text), each) for text, each in apart.items())
+
+
+def _key_lengths(cursors: Sequence[Cursor]) -> list[int]:
+    """Returns the number of steps in each key. `a.b` overrides `a: {b: 1}` of another source, and is no new key."""
+    found = []
+    nested: dict[tuple[str, ...], int] = {}
+    for entry, at in reversed(cursors):
+        length = written_length((entry, at))
+        start = tuple(step.text for step in entry.steps[at : at + 2])
+        if length == 1:
+            nested.setdefault(start, entry.rank)
+        found.append(1 if nested.get(start, entry.rank) > entry.rank else length)
+    return found[::-1]
+
+
+def _step(cursor: Cursor, length: int) -> Step:
+    """Returns the next steps at a cursor as one."""
+    entry, at = cursor
+    if length == 1:
+        return entry.steps[at]
+    return Step(key_of(entry.steps[at : at + length]), Kind.LITERAL)
+
+
+def _lists_and_sections(below: list[Cursor]) -> tuple[list[list[Cursor]], list[Cursor]]:
+    """Returns the elements of the list with the highest precedence, and all that belongs to no list."""
+    if not any(entry.steps[at].kind in _POSITIONS for entry, at in below):
+        return [], below
+    ranks: dict[int, list[Cursor]] = {}
+    for cursor in below:
+        ranks.setdefault(cursor[0].rank, []).append(cursor)
+    first: list[list[Cursor]] = []
+    section: list[Cursor] = []
+    for cursors in ranks.values():
+        positions = all(entry.steps[at].kind in _POSITIONS for entry, at in cursors)
+        if positions and (elements := elements_of(cursors)):
+            first = first or elements
+        else:
+            section += cursors
+    return first, section
+
+
+def _add_flat(found: dict[str, Tree], key: str, section: dict[str, Tree]) -> None:
+    for name, each in section.items():
+        if isinstance(each, dict):
+            _add_flat(found, f"{key}.{name}", each)
+        else:
+            found[f"{key}.{name}"] = each

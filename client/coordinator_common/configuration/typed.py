@@ -1,0 +1,185 @@
+"""Makes the object that a program wants of its documents: a dataclass, a msgspec Struct or a pydantic model."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar, cast
+
+import msgspec
+
+from coordinator_common.configuration.binder import Binder, Bound, Path
+from coordinator_common.configuration.merged import Merged
+from coordinator_common.configuration.shapes import FROM_TEXT, Shape, shape_of
+from coordinator_common.configuration.text import InvalidDocument
+
+SettingsT = TypeVar("SettingsT")
+
+LISTED_MAX = 10
+"""Properties or documents that one message names."""
+HIDDEN = "…"
+"""What messages have in place of values, as some are secret."""
+
+_AT = re.compile(r"(.*) - at (`key` in )?`\$(.*)`", re.DOTALL)
+_ANY_KEY = object()
+"""msgspec does not say under which key of a mapping a value is."""
+
+
+@dataclass(frozen=True)
+class Binding(Generic[SettingsT]):
+    """The settings of a program."""
+
+    settings: SettingsT
+    unresolved: str
+    """Names the placeholders that have stayed in them; mostly empty."""
+    digest: int
+    """Changes with the values that they were made of."""
+
+
+def bind(merged: Merged, into: type[SettingsT], *, strict: bool = False) -> Binding[SettingsT]:
+    """Returns the settings as this type.
+
+    Raises InvalidDocument, which names the document, the property and the cause, but no value. `strict`: also for a
+    placeholder without a value.
+    """
+    try:
+        shape = Shape() if into is dict else shape_of(cast(type, into))
+    except Exception as error:
+        raise InvalidDocument(f"the fields of {into.__name__} can't be read: {error}") from None
+    binder = Binder(merged)
+    document = binder.document(shape)
+    found = ((entry, merged.unresolved_in(entry)) for entry in binder.used)
+    unresolved = _listed([f"{merged.locate(entry)}: {cause}" for entry, cause in found if cause])
+    if strict and unresolved:
+        raise InvalidDocument(unresolved)
+    digest = _digest(document)
+    try:
+        return Binding(document if into is dict else _convert(document, into), unresolved, digest)
+    except Exception as error:
+        # The program's own checks may raise anything.
+        faults = [_describe(merged, binder, path, cause) for path, cause in _faults(error, binder)]
+    # Without the original error, whose text a traceback would show.
+    raise InvalidDocument(f"the configuration does not fit {into.__name__}: {_listed(faults)}")
+
+
+def _digest(value: Any) -> int:
+    if isinstance(value, dict):
+        return hash(frozenset((key, _digest(each)) for key, each in value.items()))
+    return hash(tuple(map(_digest, value)) if isinstance(value, list) else repr(value))
+
+
+def _convert(document: Any, into: Any) -> Any:
+    validator = getattr(into, "__pydantic_validator__", None)
+    if validator is not None:
+        return validator.validate_python(document)
+    return msgspec.convert(document, into, strict=False, dec_hook=_convert_other)
+
+
+def _convert_other(kind: Any, value: Any) -> Any:
+    """Makes what msgspec does not know."""
+    if hasattr(kind, "__pydantic_validator__"):
+        try:
+            return _convert(value, kind)
+        except ValueError as error:
+            faults = (f"{_name(path)}: {cause}" for path, cause in _pydantic_faults(error))
+            raise ValueError("; ".join(faults)) from None
+    if not (isinstance(kind, type) and issubclass(kind, FROM_TEXT)):
+        raise TypeError(f"a document can't have values of the type {kind!r}")
+    if not (isinstance(value, str) and value):
+        raise ValueError(f"Expected a text that is not empty for `{kind.__name__}`")
+    try:
+        return kind(value)
+    except ValueError:
+        raise ValueError(f"Invalid `{kind.__name__}`") from None
+
+
+def _listed(messages: list[str]) -> str:
+    more = len(messages) - LISTED_MAX
+    return "; ".join(messages[:LISTED_MAX]) + (f"; and {more} more" if more > 0 else "")
+
+
+def _pydantic_faults(error: Any) -> list[tuple[Path, str]]:
+    return [(tuple(fault["loc"]), fault["msg"]) for fault in error.errors()]
+
+
+def _faults(error: Exception, binder: Binder) -> Iterator[tuple[Path, str]]:
+    """Yields where in the document a validator has found faults, and which."""
+    if callable(getattr(error, "errors", None)):
+        for location, cause in _pydantic_faults(error)[: LISTED_MAX + 1]:
+            path: Path = ()
+            for part in location:
+                # Among the parts are the members of unions that were tried.
+                if (*path, part) in binder.bound:
+                    path = (*path, part)
+            missing = cause == "Field required" and location
+            yield path, f"Object missing required field `{location[-1]}`" if missing else cause
+        return
+    cause = " ".join(str(error).split()) or type(error).__name__
+    path = ()
+    if isinstance(error, msgspec.ValidationError) and (found := _AT.fullmatch(cause)):
+        cause, path = f"{'a key: ' if found[2] else ''}{found[1]}", _find(found[3], binder)
+    unknown = re.match("Object contains unknown field `(.*)`", cause)
+    yield (*path, unknown[1]) if unknown and (*path, unknown[1]) in binder.bound else path, cause
+
+
+def _find(text: str, binder: Binder) -> Path:
+    """Returns the place that a path of msgspec such as `.pools[...].size` means, or the nearest known one above."""
+    pattern = [
+        int(position) if position else name or _ANY_KEY
+        for name, position in re.findall(r"\[\.\.\.\]|\.([^.\[]+)|\[(\d+)\]", text)
+    ]
+    while pattern:
+        found = [
+            path
+            for path in binder.bound
+            if len(path) == len(pattern)
+            and all(wanted in (part, _ANY_KEY) for part, wanted in zip(path, pattern, strict=True))
+        ]
+        for path in found:
+            if len(found) == 1 or not _is_valid(binder.bound[path]):
+                return path
+        pattern.pop()
+    return ()
+
+
+def _is_valid(bound: Bound) -> bool:
+    try:
+        _convert(bound.value, bound.shape.hint)
+    except Exception:
+        return False
+    return True
+
+
+def _describe(merged: Merged, binder: Binder, path: Path, cause: str) -> str:
+    """Returns a fault with its document and property."""
+    bound = binder.bound[path]
+    if not re.match("Object (missing required|contains unknown) field|Expected `", cause):
+        cause = _without_values(cause, bound.value)
+    if len(bound.entries) == 1 and path and not (isinstance(bound.value, dict) and bound.value):
+        unresolved = merged.unresolved_in(bound.entries[0])
+        return f"{merged.locate(bound.entries[0])}: {unresolved or cause}"
+    places = dict.fromkeys(merged.sources[entry.rank].place for entry in bound.entries)
+    keys = ", ".join(place.key for place in list(places)[:LISTED_MAX]) or "there is no document"
+    return ": ".join(filter(None, (keys, _name(path), cause)))
+
+
+def _name(path: Path) -> str:
+    parts = (f"[{part}]" if isinstance(part, int) else f".{part}" for part in path)
+    return "".join(parts).removeprefix(".")
+
+
+def _without_values(cause: str, value: Any) -> str:
+    """Returns a message without the values that a validator or the program has put into it."""
+    cause = re.sub(r"^(Invalid (?:enum )?value|Input tag) .*?( found using .*)?$", r"\1\2", cause)
+    texts, pending = set(), [value]
+    while pending:
+        each = pending.pop()
+        if isinstance(each, dict | list):
+            pending += each.values() if isinstance(each, dict) else each
+        elif len(text := str(each)) >= 4 and not isinstance(each, bool | None):
+            texts |= {" ".join(text.split()), repr(text)[1:-1]}
+    for text in sorted(texts, key=len, reverse=True):
+        if text and text in cause:
+            cause = re.sub(rf"(?<!\w){re.escape(text)}(?!\w)", HIDDEN, cause)
+    return cause

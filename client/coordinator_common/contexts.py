@@ -1,0 +1,147 @@
+"""Contexts: the endpoints, certificates and user of a cluster, stored under a name. They hold no password.
+
+`find_target` decides from them and from the environment where `coordctl` and `connect()` go.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from coordinator_client.errors import InvalidArgument
+from coordinator_common import validation
+from coordinator_common.files import private
+from coordinator_common.schemes import without_schemes
+from coordinator_common.tls import VARIABLES, Tls
+
+ENDPOINTS_VARIABLE = "COORDINATOR_ENDPOINTS"
+ENDPOINTS_DEFAULT = "127.0.0.1:2379"
+CONTEXT_VARIABLE = "COORDINATOR_CONTEXT"
+CONTEXTS_VARIABLE = "COORDINATOR_CONTEXTS"
+"""The path of the file."""
+IN_FOLDER = "context.json"
+"""One context, as `coordinator init` writes it."""
+FILES = ("ca_file", "cert_file", "key_file")
+FIELDS = ("endpoints", "user", *FILES, "server_name")
+SIZE_BYTES_MAX = 1024 * 1024
+VERSION = 1
+NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
+
+Context = dict[str, str]
+
+
+class ContextFile:
+    """The contexts of this user of the machine. Methods raise InvalidArgument, and OSError."""
+
+    def __init__(self) -> None:
+        self.path = _path()
+        content = _read(self.path) if os.path.exists(self.path) else {"version": VERSION}
+        contexts: object = content.get("contexts", {})
+        current = content.get("current", "")
+        if content.get("version") != VERSION or not isinstance(contexts, dict):
+            raise InvalidArgument(f"{self.path} is not a file of contexts that this version knows")
+        self.contexts: dict[str, Context] = {
+            name: _checked(each, self.path) for name, each in contexts.items()
+        }
+        self.current = str(current)
+        """The name of the context that applies if no endpoints are given; empty: none."""
+
+    def find(self, name: str) -> Context:
+        """Returns a context."""
+        if name not in self.contexts:
+            raise InvalidArgument(
+                f"there is no context {validation.shown(name)}: see `coordctl context list`"
+            )
+        return self.contexts[name]
+
+    def save(self) -> None:
+        """Writes the file."""
+        content = {"version": VERSION, "current": self.current, "contexts": self.contexts}
+        self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        private.replace(self.path.resolve(), json.dumps(content, indent=2).encode() + b"\n")
+
+
+def find_context(chosen: str) -> Context:
+    """Returns the context with a name, or that of a folder if `chosen` is a path. Empty: the current one, if any."""
+    if chosen and not NAME.fullmatch(chosen):
+        file = Path(chosen, IN_FOLDER)
+        return _checked(_read(file), file)
+    stored = ContextFile()
+    return stored.find(name) if (name := chosen or stored.current) else {}
+
+
+def chosen_context(chosen: str = "", *, has_endpoints: bool = False) -> Context:
+    """Returns the context that applies, with endpoints in any case. `has_endpoints`: the caller was given some.
+
+    The current context applies only if there are no others, so its certificate and user go to no other cluster.
+    """
+    chosen = chosen or os.environ.get(CONTEXT_VARIABLE, "")
+    endpoints = os.environ.get(ENDPOINTS_VARIABLE)
+    stored = find_context(chosen) if chosen or not (endpoints or has_endpoints) else {}
+    return {"endpoints": endpoints or ENDPOINTS_DEFAULT, **stored}
+
+
+def tls_of(fields: Mapping[str, Any]) -> Tls | None:
+    """Returns the TLS settings in the fields of a context, and for the others those of the environment."""
+    found = Tls.from_environment()
+    given = {name: value for name in VARIABLES if (value := fields.get(name))}
+    return replace(found or Tls(), **given) if given else found
+
+
+@dataclass(frozen=True)
+class Target:
+    """A cluster, and how to connect to it."""
+
+    endpoints: str
+    """Without `http://` and `https://`."""
+    tls: Tls | None
+    user: str | None
+
+
+def find_target(chosen: str = "") -> Target:
+    """Returns what `coordctl` uses if it has no other option than `--context`. Raises InvalidArgument."""
+    context = chosen_context(chosen)
+    endpoints, needs_tls = without_schemes(context["endpoints"])
+    return Target(endpoints, tls_of(context) or (Tls() if needs_tls else None), context.get("user"))
+
+
+def _read(path: Path) -> dict[str, Any]:
+    try:
+        with path.open("rb") as file:
+            content = validation.json_object(
+                file.read(SIZE_BYTES_MAX).removeprefix(b"\xef\xbb\xbf")
+            )
+    except OSError as error:
+        raise InvalidArgument(f"can't read {path}: {error.strerror}") from None
+    if content is None:
+        raise InvalidArgument(f"{path} is not a JSON object")
+    return content
+
+
+def _checked(context: object, file: Path) -> Context:
+    """Returns a context with absolute paths; relative ones begin at the folder of its file."""
+    if (
+        not isinstance(context, dict)
+        or not context.get("endpoints")
+        or not all(name in FIELDS and isinstance(value, str) for name, value in context.items())
+    ):
+        raise InvalidArgument(
+            f"a context in {file} must have endpoints, and only the texts {', '.join(FIELDS)}"
+        )
+    return {
+        name: os.path.abspath(file.parent / value) if name in FILES else value
+        for name, value in context.items()
+        if value
+    }
+
+
+def _path() -> Path:
+    if given := os.environ.get(CONTEXTS_VARIABLE):
+        return Path(given)
+    base = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
+    return Path(base, "coordinator", "contexts.json")

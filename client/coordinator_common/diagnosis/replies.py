@@ -1,0 +1,16 @@
+"""Reads the facts in the reply to `Examine`."""
+
+from __future__ import annotations
+
+import msgspec
+from google.protobuf.json_format import MessageToDict
+
+from coordinator_client.pb import cluster_pb2
+from coordinator_common.diagnosis.facts import Examination
+
+
+def examination_in(reply: cluster_pb2.ExamineResponse) -> Examination:
+    """Raises msgspec.ValidationError."""
+    fields = MessageToDict(reply, preserving_proto_field_name=True)
+    # Not strict, as integers of 64 bits are text there.
+    return msgspec.convert(fields, Examination, strict=False)

@@ -1,0 +1,730 @@
+"""The checks. Each one reads an examination, and yields its findings."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from statistics import median_low
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct
+
+from coordinator_common.diagnosis import authorities
+from coordinator_common.diagnosis.facts import Examination, ExaminedMember, Vitals
+from coordinator_common.diagnosis.recovery import compare_copies
+from coordinator_common.diagnosis.troubles import SYNC_S_MAX, TROUBLES
+from coordinator_common.sizes import size_text
+
+LAG_ENTRIES_MAX = 1_000
+STALENESS_S_SHOWN = 2.0
+CLOCK_OFFSET_S_MAX = 1.0
+SET_BACK_FORMAT = 4
+"""The format from which on the time of writes can be set back."""
+DISK_FREE_BYTES_MIN = 10**9
+FULL_SHARE = 0.9
+"""Of a quota."""
+BACKUP_INTERVALS_MAX = 2
+POSTPONED_S_MAX = 2.0
+CONNECTING_S = 10.0
+"""How long a node may take after its start to connect to the others."""
+_REPLACE = re.compile("run `coordctl member replace [^`]*`")
+
+Severity = Literal["critical", "warning", "info"]
+Verdict = Literal["critical", "warning", "ok"]
+SEVERITIES: tuple[Severity, ...] = ("critical", "warning", "info")
+
+
+class Finding(Struct, frozen=True, kw_only=True):
+    """A problem, and what to do about it."""
+
+    check: str
+    severity: Severity
+    member: Annotated[str, Meta(description="Empty: the whole cluster.")]
+    problem: str
+    advice: Annotated[str, Meta(description="Commands and settings stand in backticks.")]
+
+
+class Diagnosis(Struct, frozen=True, kw_only=True):
+    """The findings, the most severe first."""
+
+    status: Annotated[Verdict, Meta(description="The worst severity; `info` counts as `ok`.")]
+    node: Annotated[str, Meta(description="The member that has examined the others.")]
+    checks: Annotated[list[str], Meta(description="All that were made.")]
+    findings: list[Finding]
+
+
+@dataclass(frozen=True)
+class _Case:
+    """What the checks read."""
+
+    cluster: Examination
+    unreachable: Mapping[str, str]
+
+    @property
+    def running(self) -> list[tuple[ExaminedMember, Vitals]]:
+        return [(each, each.vitals) for each in self.cluster.members if each.vitals is not None]
+
+    @property
+    def reporting(self) -> list[tuple[ExaminedMember, Vitals]]:
+        return [(each, vitals) for each, vitals in self.running if vitals.complete]
+
+    @property
+    def clocks(self) -> list[tuple[float, float, str]]:
+        """The offsets of those that were measured, each with its error and its member."""
+        return [
+            (each.clock_offset_s, each.clock_error_s, each.name)
+            for each in self.cluster.members
+            if each.clock_offset_s is not None
+        ]
+
+    @property
+    def trusting(self) -> dict[str, Vitals]:
+        """The members that report their authorities and settings, by name."""
+        return {
+            each.name: vitals for each, vitals in self.running if authorities.reports_trust(vitals)
+        }
+
+    @property
+    def has_majority(self) -> bool:
+        """Whether a majority of the voters runs and can write, which every change of the members needs."""
+        voters = [each.vitals for each in self.cluster.members if each.voter]
+        working = sum(vitals is not None and vitals.trouble != "disk-hangs" for vitals in voters)
+        return 2 * working > len(voters)
+
+    def alarms(self, kind: str) -> list[tuple[str, str]]:
+        """Returns the members that an alarm is about, each with one message; nodes word it with their own figures."""
+        found = {each.member: each.message for each in self.cluster.alarms if each.kind == kind}
+        return sorted(found.items())
+
+
+_Found = Iterator[tuple[Severity, str, str, str]]
+"""Severity, member, problem and advice."""
+
+
+def diagnose(cluster: Examination, unreachable: Mapping[str, str]) -> Diagnosis:
+    """Makes all checks. `unreachable`: why clients don't reach members at their advertised addresses, by name."""
+    case = _Case(cluster, unreachable)
+    findings = [
+        Finding(
+            check=check,
+            severity=severity,
+            member=member,
+            problem=problem,
+            advice=_feasible(case, advice),
+        )
+        for check, rule in CHECKS.items()
+        for severity, member, problem, advice in rule(case)
+    ]
+    return summarize(cluster.node, list(CHECKS), findings)
+
+
+def _feasible(case: _Case, advice: str) -> str:
+    """Returns advice without the command that can't work now."""
+    if case.has_majority:
+        return advice
+    return _REPLACE.sub("replace it once a majority is back", advice)
+
+
+def summarize(node: str, checks: list[str], findings: Sequence[Finding]) -> Diagnosis:
+    """Returns findings in their order, with their status."""
+    ordered = sorted(findings, key=lambda each: SEVERITIES.index(each.severity))
+    worst = ordered[0].severity if ordered else "info"
+    status: Verdict = "ok" if worst == "info" else worst
+    return Diagnosis(status=status, node=node, checks=checks, findings=ordered)
+
+
+def _majority(case: _Case) -> _Found:
+    voters = [each for each in case.cluster.members if each.voter]
+    down = [each.name for each in voters if each.vitals is None]
+    running, needed = len(voters) - len(down), len(voters) // 2 + 1
+    count = f"{running} of {len(voters)} voters"
+    shortened = [
+        each.name for each in voters if each.vitals and each.vitals.trouble == "journal-lost"
+    ]
+    if running < needed:
+        yield (
+            "critical",
+            "",
+            f"There is no majority: only {count} can be reached, and writes need {needed}.",
+            f"Start {_listed(down)}, or repair the network. If a majority can't be started, {compare_copies()}.",
+        )
+    elif not case.cluster.leader and running - len(shortened) < needed:
+        yield (
+            "critical",
+            "",
+            f"There is no leader: {_listed(shortened)} can't lead after a loss in the journal, and can only vote "
+            f"for a member that is sure to have what was lost. An election needs {needed} of {len(voters)} voters.",
+            f"Start {_listed(down)}. If that is not enough, {compare_copies()}."
+            if down
+            else f"If this lasts, {compare_copies()}.",
+        )
+    elif not case.cluster.leader:
+        yield (
+            "critical",
+            "",
+            f"There is no leader, although {count} run, so writes fail.",
+            "An election takes about a second. If this lasts, check the connections between the members, and their "
+            "logs.",
+        )
+    elif running == needed and down:
+        yield (
+            "warning",
+            "",
+            f"Only {count} can be reached: one more failure stops all writes.",
+            f"Restart no other node before {_listed(down)} is back.",
+        )
+    elif len(voters) < 3:
+        yield (
+            "info",
+            "",
+            f"With {len(voters)} voter{'s' * (len(voters) > 1)}, the cluster survives no failure.",
+            "Production needs three or five: see `coordctl member add`.",
+        )
+
+
+def _members(case: _Case) -> _Found:
+    # The alarm says why they have stopped, and that they are not simply to be started or replaced.
+    forked = dict(case.alarms("forked-history"))
+    for each in case.cluster.members:
+        if each.vitals is None and each.name not in forked:
+            yield (
+                "warning",
+                each.name,
+                f"{each.name} is down, hangs, or is cut off: it does not answer.",
+                f"Start its node, or read its log; other members connect to it at {each.peer_address}. If its data is "
+                f"lost, run `coordctl member replace {each.name}`.",
+            )
+
+
+def _leader_lacks_snapshot(case: _Case) -> bool:
+    """Returns whether it is the leader's fault if members stay behind."""
+    return any(
+        each.name == case.cluster.leader and vitals.trouble == "snapshot-damaged"
+        for each, vitals in case.running
+    )
+
+
+def _troubles(case: _Case) -> _Found:
+    for each, vitals in case.running:
+        if vitals.trouble == "behind" and _leader_lacks_snapshot(case):
+            continue
+        # Without any leader, all members are cut off, and `_majority` says why.
+        if vitals.trouble in TROUBLES and (case.cluster.leader or vitals.trouble != "cut-off"):
+            problem, advice = (text.format(name=each.name) for text in TROUBLES[vitals.trouble])
+            if (vitals.staleness_s or 0) >= STALENESS_S_SHOWN:
+                problem += f" Its state is {_duration(vitals.staleness_s or 0)} old."
+            stops_writes = vitals.trouble == "disk-hangs" and not case.has_majority
+            yield "critical" if stops_writes else "warning", each.name, problem, advice
+
+
+def _lag(case: _Case) -> _Found:
+    for each, vitals in case.running:
+        if each.lag > LAG_ENTRIES_MAX and not vitals.trouble and not _leader_lacks_snapshot(case):
+            yield (
+                "warning",
+                each.name,
+                f"{each.name} is {each.lag:,} log entries behind.",
+                "After a start, it catches up by itself. If the lag in `coordctl member list` does not shrink, check "
+                "its disk, processor and network.",
+            )
+
+
+def _versions(case: _Case) -> _Found:
+    names: defaultdict[str, list[str]] = defaultdict(list)
+    for each, vitals in case.running:
+        if vitals.version:
+            names[vitals.version].append(each.name)
+    reports = [vitals for _, vitals in case.reporting]
+    if len(names) == 1 and len({vitals.format_max for vitals in reports}) > 1:
+        # Builds that don't know their commit can have the same version.
+        names.clear()
+        for each, vitals in case.reporting:
+            names[f"{vitals.version} with formats up to {vitals.format_max}"].append(each.name)
+    if len(names) > 1:
+        versions = "; ".join(f"{version} on {_listed(names[version])}" for version in sorted(names))
+        advice = "Upgrade the remaining nodes one at a time, or take the others back."
+        switches = any(vitals.format < vitals.format_max for vitals in reports)
+        if switches and not any(vitals.format_held for vitals in reports):
+            advice += " Without the setting `hold_format`, there is no way back once the last node is upgraded."
+        yield "warning", "", f"The members run different versions: {versions}.", advice
+    elif held := [vitals for vitals in reports if vitals.format_held]:
+        yield (
+            "info",
+            "",
+            f"The upgrade is not finalized: the cluster keeps format {held[0].format}, and refuses the features that "
+            f"need format {held[0].format_max}.",
+            "Run `coordctl upgrade finalize` once no node needs to go back.",
+        )
+    if silent := [each.name for each, vitals in case.running if not vitals.complete]:
+        yield (
+            "info",
+            "",
+            f"Clocks, disk latency, certificates and backups were not checked on {_listed(silent)}.",
+            "Members report these from version 0.2.0 on.",
+        )
+
+
+def _clocks(case: _Case) -> _Found:
+    if stuck := [vitals for _, vitals in case.running if vitals.stamps_ahead_s]:
+        held = stuck[0].format < SET_BACK_FORMAT
+        yield (
+            "warning",
+            "",
+            f"Writes get a time that is {_duration(stuck[0].stamps_ahead_s)} ahead, so TTL znodes don't expire.",
+            "Upgrade all nodes and run `coordctl upgrade finalize`; the time is then set back."
+            if held
+            else "Synchronize the clocks with NTP. The leader sets the time back as soon as it can write.",
+        )
+    if not (measured := case.clocks):
+        return
+    usual_s, usual_error_s, usual_name = median_low(measured)
+    for offset_s, error_s, name in measured:
+        if abs(offset_s - usual_s) - error_s - usual_error_s > CLOCK_OFFSET_S_MAX:
+            side = "ahead of" if offset_s > usual_s else "behind"
+            yield (
+                "warning",
+                name,
+                f"The clock of {name} is {_duration(abs(offset_s - usual_s))} {side} that of {usual_name}.",
+                "Synchronize the clocks with NTP. Nodes use the median of the voters' clocks, but each checks "
+                "certificates by its own.",
+            )
+
+
+def _disk_latency(case: _Case) -> _Found:
+    for each, vitals in case.running:
+        if vitals.sync_s > SYNC_S_MAX and vitals.trouble not in ("disk-hangs", "disk-slow"):
+            yield (
+                "warning",
+                each.name,
+                f"The disk of {each.name} is slow: a tenth of its latest syncs took {vitals.sync_s * 1000:,.0f} ms or "
+                "more.",
+                TROUBLES["disk-slow"][1],
+            )
+
+
+def _disk_space(case: _Case) -> _Found:
+    full = dict(case.alarms("disk"))
+    for name in full:
+        yield (
+            "critical",
+            name,
+            f"The disk of {name} is nearly full and no majority has room, so the cluster refuses writes that add data.",
+            "Free space there or enlarge the disk, or start a member that is down.",
+        )
+    for each, vitals in case.running:
+        free = vitals.disk_free_bytes
+        wanted = max(DISK_FREE_BYTES_MIN, 2 * vitals.disk_free_bytes_min)
+        if (
+            free is not None
+            and free < wanted
+            and each.name not in full
+            and vitals.trouble != "disk-low"
+        ):
+            yield (
+                "warning",
+                each.name,
+                f"The disk of {each.name} has only {size_text(free)} left.",
+                "Free space there or enlarge the disk: below `disk_free_bytes_min`, the member drops out.",
+            )
+
+
+def _quotas(case: _Case) -> _Found:
+    size, size_max = case.cluster.state_size_bytes, case.cluster.state_size_bytes_max
+    advice = (
+        "`coordctl du` shows what takes the space. "
+        "Delete keys, or raise `state_size_bytes_max` on all nodes if they have the memory."
+    )
+    if case.alarms("space-quota"):
+        problem = f"The state has reached its quota of {size_text(size_max)}, so writes that add data are refused."
+        yield "critical", "", problem, advice
+    elif size > FULL_SHARE * size_max > 0:
+        problem = (
+            f"The state takes {100 * size // size_max} % of its quota of {size_text(size_max)}."
+        )
+        yield "warning", "", problem, advice
+    for each in case.cluster.quotas:
+        if each.used >= FULL_SHARE * each.limit > 0:
+            owner = f"The prefix {each.prefix}" if each.prefix else f"The user {each.user}"
+            amount = size_text if each.resource.endswith("_bytes") else "{:,}".format
+            yield (
+                "warning",
+                "",
+                f"{owner} uses {amount(each.used)} of its quota of {amount(each.limit)} for `{each.resource}`.",
+                "Free some, or raise the quota with `coordctl quota set`.",
+            )
+
+
+def _large_ranges(case: _Case) -> _Found:
+    reported = [each for _, vitals in case.running for each in vitals.large_ranges]
+    # Several members may have served the same range.
+    seen = {(each.start, each.deleted): each for each in reported if not each.assumed}
+    for each in [seen[key] for key in sorted(seen)] or reported[:1]:
+        keys = f"the keys from {each.start} on" if each.start else "a range of keys"
+        size, size_max = size_text(each.used), size_text(each.limit)
+        advice = (
+            "Make the program read in pages, as Kubernetes does, or raise `etcd_reply_size_bytes_max` and "
+            "`connection_unread_bytes_max` on all nodes."
+        )
+        if each.assumed:
+            problem = (
+                f"All keys take about {size}, and a client of etcd can read {size_max} in one call."
+            )
+        elif each.deleted:
+            problem = (
+                f"A client of etcd deletes {keys} in one call. There are {each.used:,}, and the limit is "
+                f"{each.limit:,}."
+            )
+            advice = "Keep fewer keys there, or make the program delete them in parts."
+        else:
+            problem = f"A client of etcd reads {keys} in one call. They take about {size}, and the limit is {size_max}."
+        problem += " A program that exceeds it may fail only at its next start."
+        yield "info" if each.assumed else "warning", "", problem, advice
+
+
+def _registries(case: _Case) -> _Found:
+    # A former leader may still have some.
+    reports = (
+        vitals.skipped_keys for each, vitals in case.running if each.name == case.cluster.leader
+    )
+    skipped = next(reports, ())
+    named = [each for each in skipped if each.key]
+    for each in named:
+        if each.key.startswith("/system/registries/"):
+            problem = f"The entry {each.key} has no effect: {each.reason}."
+            advice = "Correct it with `coordctl put`, or delete it."
+        else:
+            problem = f"The key {each.key} is not in the catalog of services: {each.reason}."
+            advice = (
+                "Correct the program that writes it, or the layout in `/system/registries/`. If a right is missing, "
+                "give it with `coordctl role grant`, and `--register` for the service."
+            )
+        yield "warning", "", problem, advice
+    if skipped and skipped[0].total > len(named):
+        yield (
+            "warning",
+            "",
+            f"Keys of registries that have no effect on the catalog of services: {skipped[0].total:,} in all.",
+            "Correct those above to see the next ones."
+            if named
+            else "Run `coordctl doctor` as `root` to see them.",
+        )
+
+
+def _foreign_keys(case: _Case) -> _Found:
+    for each in case.cluster.foreign_keys:
+        keys = "a key" if each.count == 1 else f"{each.count:,} keys"
+        problem = f"The prefix /services/{each.service}/ has {keys} of another program, such as {each.example}. "
+        problem += (
+            "A program that reads this prefix also gets the catalog's JSON, and may take it for addresses."
+            if each.exists
+            else "Once a service of this name registers, a program that reads this prefix also gets the catalog's JSON."
+        )
+        advice = "Give that program a prefix outside `/services/`, and delete the keys that it leaves behind."
+        yield "warning" if each.exists else "info", "", problem, advice
+
+
+_INTEGRITY_ADVICE = {
+    "diverged": "Don't just restart it: check its memory and disk, then run `coordctl member replace {member}`.",
+    "disagreement": "Stop writing, compare important keys with `coordctl get --local` on each member, and replace all "
+    "but the one that is right. Keep their data folders.",
+    "forked-history": "Keep its data folder, which may be the last copy of acknowledged writes. Stop writing, and read "
+    "its log: it says how to save both histories, and how to go on with one.",
+    "shrunk-log": "Find out whether it was started from an old copy of its data folder or machine, which can lose "
+    "acknowledged writes. It catches up by itself; check that all members run. This alarm ends after 15 minutes.",
+    "clone": "Stop the copy at once: together they can vote twice, and lose writes. Then run `coordctl member replace "
+    "{member}`.",
+    "raised-no-space": "Find out who raised it in `coordctl audit`, and end it with `etcdctl alarm disarm`.",
+    "raised-corrupt": "Find out who raised it in `coordctl audit`, and end it with `etcdctl alarm disarm`.",
+}
+
+
+def _integrity(case: _Case) -> _Found:
+    for kind, advice in _INTEGRITY_ADVICE.items():
+        for name, message in case.alarms(kind):
+            yield "critical", name, f"Alarm: {message}.", advice.format(member=name)
+
+
+def _certificates(case: _Case) -> _Found:
+    for each, vitals in case.running:
+        # Settings often name the same file.
+        settings: defaultdict[tuple[float, bool], list[str]] = defaultdict(list)
+        for file in vitals.certificates:
+            if vitals.time_s >= min(file.warn_s, file.expires_s):
+                settings[file.expires_s, file.setting.endswith("ca_file")].append(
+                    f"`{file.setting}`"
+                )
+            if file.missing_host:
+                yield (
+                    "warning",
+                    each.name,
+                    f"The certificate of {each.name} does not name {file.missing_host}, which it advertises.",
+                    f"Run `coordinator certs renew DIR {each.name} --add-host {file.missing_host}` and install the "
+                    "result, or correct `advertised_client_address`.",
+                )
+        for (expires_s, authority), names in settings.items():
+            left_s = expires_s - vitals.time_s
+            when = f"expires in {_duration(left_s)}," if left_s > 0 else "expired"
+            kind = "authority" if authority else "certificate"
+            date = time.strftime("%Y-%m-%d", time.gmtime(expires_s))
+            yield (
+                "warning" if left_s > 0 else "critical",
+                each.name,
+                f"The {kind} of {each.name} ({_listed(names)}) {when} on {date}.",
+                "Replace it with `coordinator certs replace-authority`."
+                if authority
+                else f"Run `coordinator certs renew DIR {each.name}` and install the result; it needs no restart.",
+            )
+
+
+def _authorities(case: _Case) -> _Found:
+    members, step = case.trusting, "coordinator certs replace-authority DIR"
+    for name, vitals in members.items():
+        if any(each.revoked for each in vitals.certificates):
+            yield (
+                "critical",
+                name,
+                f"The certificate of {name} is revoked.",
+                f"Create a new one with `coordinator certs node DIR {name} HOST` and install it.",
+            )
+        own = authorities.files_of(vitals).get("peer_tls_cert_file")
+        refusing = [
+            other
+            for other, each in members.items()
+            if own is not None
+            and own.authorities
+            and (known := authorities.trusted(each, authorities.OF_MEMBERS))
+            and set(known).isdisjoint(own.authorities)
+        ]
+        if refusing:
+            yield (
+                "critical",
+                name,
+                f"The authority that has signed for {name} is unknown to {_listed(refusing)}, so they can't connect "
+                "again.",
+                "Restart no node until `peer_tls_ca_file` has that authority on all of them.",
+            )
+    trusted: tuple[str, ...] = ()
+    for setting in authorities.TRUSTING:
+        lists = {name: authorities.trusted(each, setting) for name, each in members.items()}
+        if len(set(map(frozenset, lists.values()))) > 1:
+            values = {name: ", ".join(each) or "none" for name, each in lists.items()}
+            yield (
+                "warning",
+                "",
+                f"The members trust different authorities in `{setting}`: {_by_value(values)}.",
+                "Install the same file on all nodes. During a replacement, complete this step before the next one.",
+            )
+            return
+        trusted = trusted or next(iter(lists.values()), ())
+    if len(trusted) < 2 or len(members) < len(case.cluster.members):
+        return
+    waiting = [name for name, each in members.items() if authorities.signers(each) - {trusted[-1]}]
+    if not waiting:
+        problem = f"All members use {trusted[-1]}, and still trust {_listed(trusted[:-1])}."
+        advice = (
+            f"Once all clients have new certificates, run `{step} finish` and install the result."
+        )
+    elif len(waiting) == len(members):
+        problem = f"All members trust {trusted[-1]}, but none uses it yet."
+        advice = f"Once all clients trust it, too, run `{step} switch` and install the result."
+    else:
+        problem = f"There is no certificate of {trusted[-1]} on {_listed(waiting)} yet."
+        advice = f"Install the result of `{step} switch` there."
+    yield "info", "", problem, advice
+
+
+def _settings(case: _Case) -> _Found:
+    members = case.trusting
+    for setting in sorted({name for each in members.values() for name in each.settings}):
+        values = {
+            name: each.settings[setting] or "empty"
+            for name, each in members.items()
+            if setting in each.settings
+        }
+        if len(set(values.values())) > 1:
+            yield (
+                "warning",
+                "",
+                f"The members differ in `{setting}`: {_by_value(values)}.",
+                "Give all nodes the same value, and restart them one at a time.",
+            )
+    if members and (old := [each.name for each, _ in case.running if each.name not in members]):
+        yield (
+            "info",
+            "",
+            f"Authorities and settings were not compared with {_listed(old)}, where `coordctl cert revoke` has no "
+            "effect either.",
+            "Upgrade these nodes.",
+        )
+
+
+def _by_value(values: Mapping[str, str]) -> str:
+    """Takes a value for each member; returns which members have each."""
+    names: defaultdict[str, list[str]] = defaultdict(list)
+    for name, value in values.items():
+        names[value].append(name)
+    return "; ".join(f"{value} on {_listed(names[value])}" for value in sorted(names))
+
+
+def _backups(case: _Case) -> _Found:
+    for each, vitals in case.running:
+        if (backups := vitals.backups) is None:
+            continue
+        now_s = vitals.time_s
+        if each.clock_offset_s is not None:  # Backups are dated by the median.
+            now_s += median_low(case.clocks)[0] - each.clock_offset_s
+        age_s = now_s - backups.newest_s if backups.newest_s else vitals.uptime_s
+        if backups.error:
+            problem = f"The last backup of {each.name} failed: {backups.error.rstrip('.')}."
+            advice = "Make sure that its `backup_dir` exists, is writable and has room; it tries again by itself."
+            yield "warning", each.name, problem, advice
+        elif age_s > BACKUP_INTERVALS_MAX * backups.interval_s:
+            age, interval = _duration(age_s), _duration(backups.interval_s)
+            problem = f"{each.name} has taken no backup for {age}; one is due every {interval}."
+            yield (
+                "warning",
+                each.name,
+                problem,
+                "Read its log, and check the disk of its `backup_dir`.",
+            )
+    known = [vitals.backups for _, vitals in case.reporting]
+    if len(known) == len(case.cluster.members) and not any(known):
+        advice = (
+            "Set `backup_dir`, unless you run `coordctl snapshot save` on a schedule of your own."
+        )
+        yield "info", "", "No member takes scheduled backups.", advice
+
+
+def _addresses(case: _Case) -> _Found:
+    running = {each.name: each for each, _ in case.running}
+    closed = {each.name for each, vitals in case.running if vitals.trouble == "journal-lost"}
+    for name, why in case.unreachable.items():
+        if name in running and name not in closed:
+            yield (
+                "warning",
+                name,
+                f"{name} runs, but can't be reached at its advertised address {running[name].client_address}: {why}.",
+                "Open the port in the firewall, or set its `advertised_client_address` to where clients reach it.",
+            )
+    yield from _stored_addresses(case)
+    starting = {each.id for each, vitals in case.reporting if vitals.uptime_s < CONNECTING_S}
+    broken = {
+        frozenset((each.name, other.name))
+        for each, vitals in case.reporting
+        for other in running.values()
+        if other is not each
+        and other.id not in vitals.connected
+        and starting.isdisjoint((each.id, other.id))
+    }
+    while broken:
+        # The member that lacks the most connections is the likely cause.
+        name, _ = Counter(sorted(name for pair in broken for name in pair)).most_common(1)[0]
+        own = {pair for pair in broken if name in pair}
+        broken -= own
+        others = [running[other] for other in sorted(frozenset().union(*own) - {name})]
+        addresses = [each.peer_address for each in (running[name], *others)]
+        yield (
+            "warning",
+            name,
+            f"{name} runs, but has no connection to {_listed([each.name for each in others])}.",
+            f"Check the firewall and the certificates at {_listed(addresses)}; the logs say why connections fail. "
+            "`coordctl member update-address` corrects an address.",
+        )
+
+
+def _stored_addresses(case: _Case) -> _Found:
+    owners = {each.peer_address: each.name for each in case.cluster.members}
+    for each, vitals in case.running:
+        if not (actual := vitals.listens_elsewhere):
+            continue
+        problem = f"{each.name} listens for members at {actual}, but they look for it at {each.peer_address}."
+        target = re.sub(r"^(0\.0\.0\.0|\[::\]):", "HOST:", actual)
+        advice = (
+            f"If it has moved, run `coordctl member update-address {each.name} {target}`. Otherwise, correct its "
+            "`peer_address`; if the stored address is forwarded to it, set `advertised_peer_address` to that."
+        )
+        if (owner := owners.get(actual, each.name)) != each.name:
+            advice = (
+                f"The cluster has {actual} for {owner}. Correct `peer_address` on {each.name}, or follow "
+                '"Swap two addresses" in the manual.'
+            )
+        yield "warning", each.name, problem, advice
+
+
+_POSTPONEMENTS = {
+    "overload": (
+        "{member} is overloaded, or many clients arrive there",
+        "Meanwhile, crashed programs stay listed and keep their locks. Give {member} more processor time, or find the "
+        "clients that connect to it in bursts.",
+    ),
+    "reconnects": (
+        "many clients lost their connections at once",
+        "This ends within ten seconds. If it recurs, check the proxies between clients and nodes.",
+    ),
+    "silent_member": (
+        "{member} is slow to answer the leader",
+        "Check the processor and the network of {member}.",
+    ),
+    "leader_change": (
+        "a change of leader has restarted the TTL",
+        "Further changes don't restart it again.",
+    ),
+    "outage": (
+        "an outage has restarted the TTL",
+        "Clients that still run have that long to return.",
+    ),
+}
+"""By cause: what happened, and the advice."""
+
+
+def _expiry(case: _Case) -> _Found:
+    names = {each.id: each.name for each in case.cluster.members}
+    for _, vitals in case.running:
+        for each in vitals.postponements:
+            name = names.get(each.member, "")
+            why, advice = _POSTPONEMENTS.get(each.cause, ("of the cluster's own trouble", ""))
+            sessions = f"{each.sessions:,} session{'s' * (each.sessions != 1)}"
+            delay = f", by {_duration(each.delay_s)} so far," if each.delay_s else ""
+            yield (
+                "warning" if each.delay_s > POSTPONED_S_MAX else "info",
+                name,
+                f"The expiry of {sessions} is postponed{delay} because {why.format(member=name)}.",
+                advice.format(member=name),
+            )
+
+
+CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
+    "majority": _majority,
+    "members": _members,
+    "troubles": _troubles,
+    "lag": _lag,
+    "versions": _versions,
+    "clocks": _clocks,
+    "disk-latency": _disk_latency,
+    "disk-space": _disk_space,
+    "quotas": _quotas,
+    "large-ranges": _large_ranges,
+    "foreign-keys": _foreign_keys,
+    "registries": _registries,
+    "integrity": _integrity,
+    "certificates": _certificates,
+    "authorities": _authorities,
+    "settings": _settings,
+    "backups": _backups,
+    "addresses": _addresses,
+    "expiry": _expiry,
+}
+
+
+def _listed(names: Sequence[str]) -> str:
+    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
+
+
+def _duration(seconds: float) -> str:
+    for unit, length_s in (("days", 86_400), ("hours", 3_600), ("minutes", 60)):
+        if seconds >= 2 * length_s:
+            return f"{seconds / length_s:,.0f} {unit}"
+    return f"{seconds:.3g} s"

@@ -1,0 +1,67 @@
+"""Reads JSON that a person may have written, and refuses what other readers would take differently."""
+
+from __future__ import annotations
+
+import json
+import math
+import re
+from collections import Counter
+from collections.abc import Callable
+from typing import Any, NoReturn
+
+from coordinator_common.configuration.text import InvalidDocument, decode
+
+_WORDS = re.compile(r'"(?:[^"\\]++|\\.)*+"|[-+.\w]+')
+
+
+class _NoNumber(Exception):
+    """NaN, Infinity, or a number beyond the range of floats."""
+
+
+def as_utf8(content: bytes) -> bytes:
+    """Returns JSON in UTF-8 without a byte-order mark, for fast readers. Raises InvalidDocument."""
+    # JSON begins with ASCII, and any line ends are white space.
+    start = content[:2]
+    return content if start.isascii() and 0 not in start else decode(content).encode()
+
+
+def read_json(text: str, fraction: Callable[[str], Any] | None = None) -> Any:
+    """Returns the value of a text from `decode`. Raises InvalidDocument, which names the line or the key.
+
+    `fraction`: makes the values of numbers that are not whole; by default, finite floats.
+    """
+    try:
+        return json.loads(
+            text, object_pairs_hook=_object, parse_constant=_refuse, parse_float=fraction or _finite
+        )
+    except json.JSONDecodeError as error:
+        raise InvalidDocument(f"{error.msg}, at column {error.colno}", error.lineno) from None
+    except RecursionError:
+        raise InvalidDocument("values nest deeper than can be read") from None
+    except _NoNumber as error:
+        (word,) = error.args
+        start = next((each.start() for each in _WORDS.finditer(text) if each[0] == word), 0)
+        line = text.count("\n", 0, start) + 1
+        raise InvalidDocument(f"{word[:40]} is no value in JSON", line) from None
+    except InvalidDocument:
+        raise
+    except ValueError:
+        raise InvalidDocument("a number has too many digits") from None
+
+
+def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    found = dict(pairs)
+    if len(found) < len(pairs):
+        name = Counter(name for name, _ in pairs).most_common(1)[0][0]
+        raise InvalidDocument(f"the key {name} is there twice")
+    return found
+
+
+def _refuse(name: str) -> NoReturn:
+    raise _NoNumber(name)
+
+
+def _finite(number: str) -> float:
+    if math.isinf(found := float(number)):
+        raise _NoNumber(number)
+    return found

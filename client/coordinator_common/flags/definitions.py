@@ -1,0 +1,289 @@
+"""The definition of a flag: the JSON in its key. docs/reference/flags.md specifies it.
+
+It is the form that flagd gives to a flag, with a rollout.
+"""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Mapping
+from typing import Any, Literal
+
+import msgspec
+
+from coordinator_common.configuration.text import InvalidDocument
+from coordinator_common.files.json_text import as_utf8
+from coordinator_common.flags.faults import Fault
+from coordinator_common.sizes import over_limit
+from coordinator_common.validation import shown
+
+ROOT = "/flags/"
+"""A flag is in the key that consists of this and its name."""
+
+KEY_SIZE_MAX = 200
+"""Characters in the name of a flag."""
+SIZE_BYTES_MAX = 512 * 1024
+VALUES_MAX = 100_000
+"""Values in the variants and the rule together."""
+LEVELS_MAX = 128
+"""Objects and lists within each other. Near Python's own limit, a value could be read but not written again."""
+VARIANTS_MAX = 1000
+METADATA_MAX = 100
+STEPS_MAX = 100
+STEP_S_MAX = 366 * 86_400
+GATES_MAX = 20
+
+ENABLED, DISABLED = "ENABLED", "DISABLED"
+LOWERED = "lowered"
+"""How `Rollout.stopped` begins if a person has stopped the steps."""
+SWITCHED_OFF = "switched off"
+"""The condition of the rule that switches a flag off (`switch.py`), and `Rollout.stopped` if that removed steps."""
+
+
+class Step(msgspec.Struct, frozen=True, kw_only=True):
+    """A later share of a rollout."""
+
+    percent: float
+    after_s: float
+    """How many seconds after the last change of the flag it begins."""
+
+
+class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A rollout as it was written, before steps were taken or removed."""
+
+    percent: float = 0
+    steps: tuple[Step, ...] = msgspec.field(name="then", default=())
+    """All its steps. They have another name in JSON, so that `steps` in a flag are always those that will be taken."""
+    resumed: int = 0
+    """How often a person has resumed it. A write that raises this number starts a stopped schedule."""
+
+    def ends_with(self, steps: tuple[Step, ...]) -> bool:
+        """Returns whether steps are what is left of it at some point."""
+        return not steps or self.steps[-len(steps) :] == steps
+
+
+class Gate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A line that ends a rollout when it is crossed: of the health of a service, or of a metric."""
+
+    service: str | None = None
+    healthy_min: int | None = None
+    """The least number of healthy instances."""
+    healthy_percent_min: float | None = None
+    """The least share of the instances that must be healthy."""
+    metric: str | None = None
+    """The name of a metric that somebody posts to the HTTP API."""
+    min: float | None = None
+    max: float | None = None
+
+
+class Rollout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """Gives a variant to a part of the users that no rule applies to."""
+
+    variant: str
+    percent: float = 0
+    """The share of the users. Raising it only adds users."""
+    steps: tuple[Step, ...] = ()
+    """The next steps. Nodes remove a step when it starts."""
+    gates: tuple[Gate, ...] = ()
+    stopped: str = ""
+    """Why the steps were removed: a gate was crossed, the rollout was lowered, or the flag was switched off."""
+    schedule: Schedule | None = None
+    """What was written, once the rollout has moved on. With `stopped`, writing that again starts nothing."""
+
+    def as_written(self) -> Schedule:
+        """Returns the schedule that this rollout follows, or has followed."""
+        if self.schedule is not None and self.schedule.ends_with(self.steps):
+            return self.schedule
+        return Schedule(percent=self.percent, steps=self.steps)
+
+    def moved(self, percent: float, steps: tuple[Step, ...] = (), stopped: str = "") -> Rollout:
+        """Returns the rollout at another point of its schedule, which it remembers."""
+        return msgspec.structs.replace(
+            self, percent=percent, steps=steps, stopped=stopped, schedule=self.as_written()
+        )
+
+
+class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A flag."""
+
+    state: Literal["ENABLED", "DISABLED"] = "ENABLED"
+    """Disabled, each program uses the default in its own code."""
+    variants: dict[str, Any]
+    """The possible values, all of one type, by their names."""
+    default_variant: str | None = msgspec.field(name="defaultVariant", default=None)
+    """For users to whom nothing else applies; None: the default in the program's code."""
+    targeting: dict[str, Any] | None = None
+    """A rule that returns the name of a variant, or null if it does not apply; see `targeting`."""
+    rollout: Rollout | None = None
+    metadata: dict[str, bool | int | float | str] = {}
+    """Passed on to programs with the value."""
+
+
+_decode = msgspec.json.Decoder(Definition).decode
+_KINDS: dict[str, type[msgspec.Struct]] = {
+    "": Definition,
+    "rollout": Rollout,
+    "rollout.steps": Step,
+    "rollout.gates": Gate,
+    "rollout.schedule": Schedule,
+}
+"""The objects whose fields are fixed, by their places."""
+
+
+def key_fault(key: object) -> str | None:
+    """Returns what is wrong with the name of a flag; None: nothing."""
+    if not isinstance(key, str) or not 0 < len(key) <= KEY_SIZE_MAX:
+        return f"{shown(key)} is not text of 1 to {KEY_SIZE_MAX} characters"
+    if not key.isprintable() or key != key.strip():
+        return f"{shown(key)} has a line break, another control character, or a space at one end"
+    if not {"", ".", ".."}.isdisjoint(key.split("/")):
+        # Clients of HTTP would change such a path.
+        return f"{shown(key)} has a part between slashes that is empty, '.' or '..'"
+    return None
+
+
+def read(value: bytes) -> Definition:
+    """Returns the definition in the value of a key. Raises Fault.
+
+    Unknown fields are ignored, as a newer version may have written them.
+    """
+    check_bytes(value)
+    try:
+        found = _decode(as_utf8(value))
+    except InvalidDocument as error:
+        raise Fault(str(error)) from None
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise Fault(_explain(str(error))) from None
+    except RecursionError:
+        raise Fault("it is nested too deeply") from None
+    check(found)
+    return found
+
+
+def check_bytes(value: bytes) -> None:
+    """Raises Fault if the value of a key is too large for a definition."""
+    if len(value) > SIZE_BYTES_MAX:
+        raise Fault(f"it has {over_limit(len(value), SIZE_BYTES_MAX)}")
+
+
+def write(definition: Definition) -> bytes:
+    """Returns the value of the key."""
+    rollout = definition.rollout
+    if rollout is not None and (
+        rollout.steps
+        or (rollout.percent and not rollout.stopped.startswith((LOWERED, SWITCHED_OFF)))
+    ):
+        # The rollout continues.
+        rollout = msgspec.structs.replace(rollout, stopped="")
+        definition = msgspec.structs.replace(definition, rollout=rollout)
+    return msgspec.json.encode(definition)
+
+
+def document_of(definition: Definition) -> dict[str, Any]:
+    """Returns a definition as decoded JSON."""
+    document: dict[str, Any] = msgspec.to_builtins(definition)
+    return document
+
+
+def check_fields(document: Mapping[str, Any]) -> None:
+    """Raises Fault for a field that does not exist: in a new definition, it is a mistake."""
+    for place, kind in _KINDS.items():
+        known = {field.encode_name for field in msgspec.structs.fields(kind)}
+        for fields in _objects_at(place, document):
+            for field in fields:
+                if field not in known:
+                    name = f"{place}.{field}".lstrip(".")
+                    raise Fault(f"{name} is none of the fields {', '.join(sorted(known))}")
+
+
+def _objects_at(place: str, document: Any) -> list[Mapping[str, Any]]:
+    """Returns the objects at a place, which may be a list."""
+    for name in filter(None, place.split(".")):
+        document = document.get(name) if isinstance(document, Mapping) else None
+    items = document if isinstance(document, list) else [document]
+    return [item for item in items if isinstance(item, Mapping)]
+
+
+def kind_of(value: Any) -> str:
+    """Returns the type of a flag with this value, as people call it."""
+    if isinstance(value, bool):
+        return "boolean"
+    if isinstance(value, int | float):
+        return "number"
+    if isinstance(value, str):
+        return "string"
+    return "object" if isinstance(value, dict | list) else "null"
+
+
+def check_size(*documents: Any) -> None:
+    """Raises Fault if decoded JSON has too many values or levels."""
+    level, count = list(documents), 0
+    for _ in range(LEVELS_MAX):
+        # The items of all lists and objects of a level, without a loop in Python.
+        level = gc.get_referents(*level)
+        if (count := count + len(level)) > VALUES_MAX:
+            raise Fault(f"it has more than {VALUES_MAX} values")
+        if not level:
+            return
+    raise Fault(f"it is nested too deeply: more than {LEVELS_MAX} levels")
+
+
+def check(definition: Definition) -> None:
+    """Raises Fault if fields don't fit each other."""
+    variants = definition.variants
+    check_size(variants, definition.targeting)
+    if not 0 < len(variants) <= VARIANTS_MAX:
+        raise Fault(f"variants has {len(variants)} entries, not 1 to {VARIANTS_MAX}")
+    kinds = {kind_of(value) for value in variants.values()}
+    if len(kinds) > 1 or "null" in kinds:
+        raise Fault(
+            f"variants has values of the types {', '.join(sorted(kinds))}, and needs one of boolean, string, number "
+            "and object"
+        )
+    if "" in variants:
+        raise Fault("variants has an empty name")
+    named = {"defaultVariant": definition.default_variant}
+    if (rollout := definition.rollout) is not None:
+        named["rollout.variant"] = rollout.variant
+        _check_rollout(rollout)
+    for field, variant in named.items():
+        if variant is not None and variant not in variants:
+            raise Fault(f"{field} is {shown(variant)}, which is none of the variants")
+    if len(definition.metadata) > METADATA_MAX:
+        raise Fault(f"metadata has {len(definition.metadata)} entries, more than {METADATA_MAX}")
+
+
+def _check_rollout(rollout: Rollout) -> None:
+    if not 0 <= rollout.percent <= 100:
+        raise Fault(f"rollout.percent is {shown(rollout.percent)}, not 0 to 100")
+    written = rollout.schedule or rollout
+    if max(len(rollout.steps), len(written.steps)) > STEPS_MAX or len(rollout.gates) > GATES_MAX:
+        raise Fault(f"a rollout has at most {STEPS_MAX} steps and {GATES_MAX} gates")
+    before = rollout.percent
+    for number, step in enumerate(rollout.steps):
+        if not before < step.percent <= 100:
+            raise Fault(
+                f"rollout.steps[{number}].percent is {shown(step.percent)}, not above {before:g} and at most 100"
+            )
+        if not 0 < step.after_s <= STEP_S_MAX:
+            raise Fault(
+                f"rollout.steps[{number}].after_s is {shown(step.after_s)}, not 0 to {STEP_S_MAX}"
+            )
+        before = step.percent
+    for number, gate in enumerate(rollout.gates):
+        of_service = (gate.healthy_min, gate.healthy_percent_min) != (None, None)
+        of_metric = (gate.min, gate.max) != (None, None)
+        if (gate.service is None) == (gate.metric is None) or (
+            (gate.service is not None, gate.metric is not None) != (of_service, of_metric)
+        ):
+            raise Fault(
+                f"rollout.gates[{number}] needs either service with healthy_min or healthy_percent_min, or metric with "
+                "min or max"
+            )
+
+
+def _explain(message: str) -> str:
+    """Returns an error of the decoder, beginning with its place."""
+    fault, _, place = message.partition(" - at `$")
+    place = place.strip("`").lstrip(".")
+    return f"{place}: {fault[:1].lower()}{fault[1:]}" if place else fault

@@ -1,0 +1,215 @@
+"""How a rollout continues automatically: its next step, its end, and what a new definition keeps of that end."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from coordinator_common.flags.definitions import (
+    DISABLED,
+    LOWERED,
+    STEPS_MAX,
+    SWITCHED_OFF,
+    Definition,
+    Gate,
+    Rollout,
+    read,
+    write,
+)
+from coordinator_common.flags.faults import Fault
+from coordinator_common.flags.switch import keep_off, switched_off
+
+VERSIONS_MAX = STEPS_MAX + 2
+"""How many versions of a flag `overruled` needs: back to the beginning of the longest schedule."""
+
+
+def active(definition: Definition) -> Rollout | None:
+    """Returns the rollout if it may change by itself; None: there is none, it has ended, or it does not apply."""
+    rollout = definition.rollout
+    if rollout is None or definition.state == DISABLED or switched_off(definition):
+        return None
+    return rollout if rollout.steps or (rollout.gates and rollout.percent) else None
+
+
+def advance(definition: Definition) -> Definition:
+    """Returns the definition with the next step of its rollout."""
+    rollout = definition.rollout
+    assert rollout is not None
+    step, *later = rollout.steps
+    return replace(definition, rollout=rollout.moved(step.percent, tuple(later)))
+
+
+def stop(definition: Definition, reason: str) -> Definition:
+    """Returns the definition with the rollout rolled back: no user is in it any more."""
+    assert definition.rollout is not None
+    return replace(definition, rollout=definition.rollout.moved(0.0, (), reason))
+
+
+def with_percent(rollout: Rollout, percent: float) -> Rollout:
+    """Returns a rollout whose share a person has set. A higher one skips steps; a lower one, or 0, removes all."""
+    if not rollout.steps and rollout.schedule is None:
+        stopped = rollout.stopped if percent == rollout.percent else ""
+        return replace(rollout, percent=percent, stopped=stopped)
+    if percent < rollout.percent or (rollout.steps and not percent):
+        return rollout.moved(percent, (), _lowered(percent))
+    if percent == rollout.percent:
+        return rollout
+    return rollout.moved(percent, tuple(each for each in rollout.steps if each.percent > percent))
+
+
+def resumed(rollout: Rollout, percent: float) -> Rollout:
+    """Returns a rollout that follows its schedule again, from a share on. Raises Fault."""
+    schedule = rollout.as_written()
+    steps = tuple(each for each in schedule.steps if each.percent > percent)
+    if not steps:
+        raise Fault(f"the rollout has no scheduled steps above {percent:g} % to resume")
+    schedule = replace(schedule, resumed=schedule.resumed + 1)
+    return replace(rollout, percent=percent, steps=steps, stopped="", schedule=schedule)
+
+
+def keep_stopped(before: Rollout | None, after: Rollout) -> Rollout:
+    """Returns what becomes of a rollout that is written as a whole over another one.
+
+    A stopped schedule stays stopped, and a lower share stops a schedule unless all its steps are new.
+    """
+    if before is None or (after.stopped and after.schedule and not after.steps):
+        return after
+    old, new = before.as_written(), after.as_written()
+    if new.resumed > old.resumed:
+        return after
+    lower, same_variant = after.percent < before.percent, after.variant == before.variant
+    goes_on = same_variant and old.ends_with(after.steps)
+    if before.stopped and before.schedule and not before.steps and same_variant:
+        unchanged = (new.percent, new.steps) == (old.percent, old.steps)
+        if (unchanged and (after.steps or not after.schedule)) or (
+            goes_on and after.percent <= before.percent
+        ):
+            percent = min(after.percent, before.percent)
+            reason = _lowered(percent) if lower else before.stopped
+            return replace(after, percent=percent, steps=(), stopped=reason, schedule=old)
+        return after
+    if after.steps:
+        stops = lower and not set(after.steps).isdisjoint(
+            old.steps if same_variant else before.steps
+        )
+    else:
+        stops = goes_on and bool(old.steps) and (lower or not after.percent)
+    if not stops:
+        return after
+    reason = after.stopped or _lowered(after.percent)
+    return replace(after, steps=(), stopped=reason, schedule=old if goes_on else new)
+
+
+class Replacement(NamedTuple):
+    """What to write for a new definition of a flag."""
+
+    value: bytes
+    stays_off: bool = False
+    stopped: str = ""
+    """Why its rollout does not go on as the new definition says; empty: it does."""
+
+
+def has_decisions(value: bytes) -> bool:
+    """Returns quickly whether the value of a flag may have something that `replacing` keeps."""
+    return SWITCHED_OFF.encode() in value or b'"rollout"' in value
+
+
+def replacing(before: bytes, value: bytes) -> Replacement:
+    """Returns what to write instead of a valid definition, given the value `before` it. Raises Fault.
+
+    So a deployment that writes its flags again switches none on, and starts no schedule that was stopped.
+    """
+    try:
+        old = read(before) if has_decisions(before) else None
+    except Fault:
+        old = None
+    if old is None:
+        return Replacement(value)
+    new = kept = read(value)
+    if new.rollout is not None:
+        kept = replace(new, rollout=keep_stopped(old.rollout, new.rollout))
+    stopped = ""
+    if new.rollout and kept.rollout and kept.rollout != new.rollout:
+        held = new.rollout.steps or new.rollout.percent != kept.rollout.percent
+        stopped = kept.rollout.stopped if held else why_steps_ended(old, kept)
+    return Replacement(write(keep_off(old, kept)), switched_off(old) is not None, stopped)
+
+
+def why_steps_ended(before: Definition | None, after: Definition) -> str:
+    """Returns why a change has removed all steps of a rollout; empty: it has not, or gives no reason."""
+    had_steps = before and before.rollout and before.rollout.steps
+    return after.rollout.stopped if had_steps and after.rollout and not after.rollout.steps else ""
+
+
+def rollouts_in(values: Iterable[bytes]) -> list[Rollout]:
+    """Returns the rollout of each valid version of a flag; for one that has none, an empty one."""
+    found = []
+    for value in values:
+        try:
+            found.append(read(value).rollout or Rollout(variant=""))
+        except Fault:
+            continue
+    return found
+
+
+def overruled(versions: Sequence[Rollout]) -> Rollout | None:
+    """Returns what must replace the newest of these versions, which comes first; None: its steps may be taken.
+
+    A plain write of the key replaces the record of a stop, and earlier releases keep none. So this applies
+    `keep_stopped` to such writes afterwards, in their order.
+    """
+    if not versions or not versions[0].steps:
+        return None
+    now = versions[-1]
+    for written in reversed(versions[:-1]):
+        if not written.schedule and now.steps and _is_next_step(now, written):
+            now = now.moved(written.percent, written.steps)
+        elif not written.steps and written.percent > now.percent:
+            now = written  # The nodes take nothing back from a rollout without steps.
+        else:
+            now = keep_stopped(now, written)
+    return None if now.steps else now
+
+
+def _is_next_step(before: Rollout, after: Rollout) -> bool:
+    first, later = before.steps[0], before.steps[1:]
+    return after == replace(before, percent=first.percent, steps=later, schedule=None)
+
+
+def stop_notice(name: str, reason: str) -> str:
+    """Returns what the person is told whose write has stopped a schedule, or has not started a stopped one."""
+    cause = reason if reason.startswith((LOWERED, SWITCHED_OFF)) else f"rolled back ({reason})"
+    return (
+        f"flag {name} was {cause}, which stops its schedule; to go on, write new steps, or use `coordctl flag "
+        "rollout`, with --resume for the old steps"
+    )
+
+
+def _lowered(percent: float) -> str:
+    return f"{LOWERED} to {percent:g} %"
+
+
+def service_fault(gate: Gate, healthy: int, total: int) -> str | None:
+    """Returns why the health of a service ends a rollout; None: it does not."""
+    if gate.healthy_min is not None and healthy < gate.healthy_min:
+        return (
+            f"service {gate.service} has {healthy} healthy instances, less than {gate.healthy_min}"
+        )
+    least = gate.healthy_percent_min
+    if least is not None and 100 * healthy < least * total:
+        return f"{healthy} of {total} instances of service {gate.service} are healthy, less than {least:g} %"
+    return None
+
+
+def metric_fault(gate: Gate, metrics: Mapping[str, float]) -> str | None:
+    """Returns why one of these metrics ends a rollout; None: none does."""
+    value = None if gate.metric is None else metrics.get(gate.metric)
+    if value is None:
+        return None
+    if gate.max is not None and value > gate.max:
+        return f"{gate.metric} is {value:g}, more than {gate.max:g}"
+    if gate.min is not None and value < gate.min:
+        return f"{gate.metric} is {value:g}, less than {gate.min:g}"
+    return None

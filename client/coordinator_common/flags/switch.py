@@ -1,0 +1,162 @@
+"""Switches a flag on and off, and says what its users get. All interfaces use these functions.
+
+The switch is a rule around the flag's own rule: `{"if": ["switched off", VARIANT, RULE]}`. Its condition is a text,
+which counts as true. So every evaluator, also flagd, gives everybody the variant, and programs that rewrite a
+definition keep the switch and the rule. Earlier releases would drop a field that they don't know.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+from msgspec.structs import replace
+
+from coordinator_common.flags.definitions import (
+    DISABLED,
+    ENABLED,
+    SWITCHED_OFF,
+    Definition,
+)
+from coordinator_common.flags.faults import Fault
+from coordinator_common.validation import shown
+
+Status = Literal["on", "off", "mixed", "fixed", "disabled"]
+"""Everybody gets the on variant; the off variant; it depends on the user; everybody gets another value; disabled."""
+
+
+def switched_off(definition: Definition) -> str | None:
+    """Returns the variant that the switch gives to everybody; None: the flag is not switched off."""
+    return _split(definition.targeting)[0]
+
+
+def own_rule(definition: Definition) -> dict[str, Any] | None:
+    """Returns the rule that applies while the flag is not switched off."""
+    return _split(definition.targeting)[1] or None
+
+
+def behind_switch(rule: Any, variant: str | None) -> Any:
+    """Returns the `targeting` of a flag with this rule that is switched off to a variant; None: that is not."""
+    if variant is None:
+        return rule
+    own = _split(rule)[1]
+    return {"if": [SWITCHED_OFF, variant, *(() if own in (None, {}) else (own,))]}
+
+
+def _split(rule: Any) -> tuple[str | None, Any]:
+    match rule:
+        case {"if": [mark, str(variant)]} if mark == SWITCHED_OFF:
+            return variant, None
+        case {"if": [mark, str(variant), dict() | None as own]} if mark == SWITCHED_OFF:
+            return variant, own
+    return None, rule
+
+
+def variant_for(definition: Definition, *, on: bool) -> str | None:
+    """Returns the on or the off variant: the one of this name, or else the first that is true or false."""
+    variants, name = definition.variants, "on" if on else "off"
+    if name in variants:
+        return name
+    return next((each for each, value in variants.items() if value is on), None)
+
+
+def off_variant(definition: Definition) -> str | None:
+    """Returns what `switch_off` gives everybody unless it is told a variant; None: it must be told."""
+    return switched_off(definition) or variant_for(definition, on=False)
+
+
+def switch_off(definition: Definition, variant: str | None = None) -> Definition:
+    """Returns the definition that gives everybody a variant, by default the off variant. Raises Fault."""
+    off = variant_for(definition, on=False)
+    if variant is None:
+        variant = off_variant(definition)
+    if variant not in definition.variants:
+        lacking = "no variant that is named off or is false"
+        raise Fault(
+            f"it has {lacking if variant is None else f'no variant {shown(variant)}'}: name the variant that "
+            f"everybody should get, one of {shown(list(definition.variants))}"
+        )
+    if (rollout := definition.rollout) and rollout.steps:
+        definition = replace(definition, rollout=rollout.moved(rollout.percent, (), SWITCHED_OFF))
+    if _is_plain(definition) and off and variant_for(definition, on=True):
+        # A rollout that is added now must start from nobody.
+        definition = replace(definition, default_variant=off)
+    targeting = behind_switch(definition.targeting, variant)
+    return replace(definition, state=ENABLED, targeting=targeting)
+
+
+def switch_on(definition: Definition) -> Definition:
+    """Returns the definition whose rule and rollout apply; without these, everybody gets the on variant.
+
+    Raises Fault if that would switch nothing on.
+    """
+    changed = replace(definition, state=ENABLED, targeting=own_rule(definition))
+    if _is_plain(changed) and (on := variant_for(changed, on=True)):
+        return replace(changed, default_variant=on)
+    if changed != definition or status_of(changed) in ("on", "mixed"):
+        return changed
+    lacking = "its rollout decides" if changed.rollout else "no variant is named on or is true"
+    raise Fault(
+        f"it is not switched off, and {lacking} (users get: {who_gets(changed)}); to give everybody a variant, set "
+        "its rollout to 100 %"
+    )
+
+
+def _is_plain(definition: Definition) -> bool:
+    return own_rule(definition) is None and definition.rollout is None
+
+
+def keep_off(before: Definition, definition: Definition) -> Definition:
+    """Returns a new definition, switched off if the one `before` it is. Raises Fault."""
+    if (variant := switched_off(before)) is None:
+        return definition
+    variant = switched_off(definition) or variant
+    if variant not in definition.variants:
+        raise Fault(
+            f"the flag is switched off to the variant {shown(variant)}: keep that variant, or switch the flag on first"
+        )
+    return switch_off(definition, variant)
+
+
+def stays_off_notice(name: str) -> str:
+    """Returns what the person is told who has changed a flag that is switched off."""
+    return f"flag {name} stays switched off; the change applies after `coordctl flag on`"
+
+
+def variants_given(definition: Definition) -> set[str | None] | None:
+    """Returns the variants that users get, with None for each program's default; None: a rule decides."""
+    if definition.state == DISABLED:
+        return {None}
+    if (variant := switched_off(definition)) is not None:
+        return {variant}
+    if definition.targeting:
+        return None
+    rollout, default = definition.rollout, definition.default_variant
+    if rollout is None or not rollout.percent:
+        return {default}
+    return {rollout.variant} if rollout.percent == 100 else {rollout.variant, default}
+
+
+def status_of(definition: Definition) -> Status:
+    """Returns in one word what users get."""
+    if definition.state == DISABLED:
+        return "disabled"
+    given = variants_given(definition)
+    if given is None or len(given) > 1:
+        return "mixed"
+    if given == {None}:
+        return "fixed"
+    if switched_off(definition) or given == {variant_for(definition, on=False)}:
+        return "off"
+    return "on" if given == {variant_for(definition, on=True)} else "fixed"
+
+
+def who_gets(definition: Definition) -> str:
+    """Returns for people what users get, such as `on for 10 %, else off`."""
+    given, own = variants_given(definition), "each program's default"
+    if given is None:
+        return f"by its rule, else {who_gets(replace(definition, targeting=None))}"
+    if len(given) == 1:
+        return given.pop() or own
+    rollout = definition.rollout
+    assert rollout is not None
+    return f"{rollout.variant} for {rollout.percent:g} %, else {definition.default_variant or own}"

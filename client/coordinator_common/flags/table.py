@@ -1,0 +1,131 @@
+"""All flags of a cluster, ready to be evaluated, as of one revision.
+
+A definition that can't be used does not count: the flag stays as it was. This happens to definitions that were written
+as plain keys, since all other ways check them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Generic, Protocol, TypeVar
+
+from coordinator_common.flags.definitions import ROOT, key_fault
+from coordinator_common.flags.evaluation import (
+    FLAG_NOT_FOUND,
+    PARSE_ERROR,
+    Evaluation,
+    Flag,
+    failed,
+    read_flag,
+)
+from coordinator_common.flags.faults import Fault
+from coordinator_common.flags.values import user_id
+
+PREFIX = ROOT.encode()
+
+
+class Record(Protocol):
+    """A key with its value, as the client library or a node has it."""
+
+    @property
+    def key(self) -> bytes: ...
+
+    @property
+    def value(self) -> bytes: ...
+
+
+RecordT = TypeVar("RecordT", bound=Record)
+
+
+class FlagTable(Generic[RecordT]):
+    """The flags, by their names."""
+
+    def __init__(self) -> None:
+        self.flags: dict[str, Flag] = {}
+        self.records: dict[str, RecordT] = {}
+        """The keys whose definitions are used."""
+        self.evaluated: set[str] = set()
+        """The flags that were evaluated since this was last replaced."""
+        self.faults: dict[str, str] = {}
+        """What is wrong with the current definitions that can't be used."""
+
+    def put(self, record: RecordT) -> str | None:
+        """Applies a written key. Returns the name of the flag if it has changed."""
+        key = name_of(record.key)
+        try:
+            if (fault := key_fault(key)) is not None:
+                raise Fault(f"the name {fault}")
+            flag = read_flag(key, record.value)
+        except Fault as fault:
+            self.faults[key] = str(fault)
+            return None
+        self.faults.pop(key, None)
+        before = self.flags.get(key)
+        self.records[key] = record
+        if before is not None and before.definition == flag.definition:
+            return None
+        self.flags[key] = flag
+        return key
+
+    def delete(self, key: bytes) -> str | None:
+        """Applies a deleted key. Returns the name of the flag if there was one."""
+        name = name_of(key)
+        self.faults.pop(name, None)
+        self.records.pop(name, None)
+        return None if self.flags.pop(name, None) is None else name
+
+    def replace(self, records: Iterable[RecordT]) -> list[str]:
+        """Applies all keys that there are. Returns the names of the flags that have changed."""
+        found = list(records)
+        names = {name_of(record.key) for record in found}
+        gone = [name for name in (*self.flags, *self.faults) if name not in names]
+        changed = [self.delete(PREFIX + encode_name(name)) for name in gone]
+        changed += [self.put(record) for record in found]
+        return [name for name in changed if name is not None]
+
+    def lost(self) -> list[str]:
+        """Returns the names of faulty flags of which an earlier definition may exist, but is not known here."""
+        return [name for name in self.faults if name not in self.flags and not key_fault(name)]
+
+    def restore(self, name: str, versions: Iterable[RecordT]) -> None:
+        """Uses the newest valid definition of a `lost` flag, if there is one.
+
+        `versions`: those of its key, the newest first.
+        """
+        for record in versions:
+            try:
+                self.flags[name] = read_flag(name, record.value)
+            except Fault:
+                continue
+            self.records[name] = record
+            return
+
+    def evaluate(self, key: str, user: Any, attributes: Mapping[str, Any]) -> Evaluation:
+        """Returns the value of a flag for a user, whose id may also be a number or a UUID."""
+        flag = self.flags.get(key)
+        if flag is not None:
+            self.evaluated.add(key)
+            if user.__class__ is not str:
+                user = user_id(user)
+            return flag.evaluate(user, attributes)
+        if key in self.faults:
+            return no_definition(key, self.faults[key])
+        return failed(FLAG_NOT_FOUND, f"flag {key} not found")
+
+    def __iter__(self) -> Iterator[Flag]:
+        return iter(list(self.flags.values()))
+
+
+def no_definition(key: str, fault: str) -> Evaluation:
+    """Returns the result for a flag that never had a valid definition."""
+    return failed(PARSE_ERROR, f"flag {key} has no valid definition: {fault}")
+
+
+def name_of(key: bytes) -> str:
+    """Returns the name of the flag in a key."""
+    return key.removeprefix(PREFIX).decode(errors="surrogateescape")
+
+
+def encode_name(name: str) -> bytes:
+    """Returns the bytes of a name; the reverse of `name_of`."""
+    return name.encode(errors="surrogateescape")

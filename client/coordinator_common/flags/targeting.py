@@ -1,0 +1,623 @@
+"""Turns targeting rules into functions.
+
+The rules are those of flagd: JsonLogic (https://jsonlogic.com) with `fractional`, `starts_with`, `ends_with` and
+`sem_ver`.
+
+A function is made once for each definition, so that an evaluation takes about a microsecond. `map`, `filter`, `all`,
+`some` and `none` can't contain each other.
+
+An evaluation has a budget. Each operator takes time in proportion to the size of its values, so it is enough to count
+the operations, and the size of each value where it comes from: constants when the rule is built, attributes when they
+are read, and lists and texts when they are made.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any
+from uuid import UUID
+
+from coordinator_common.budget import CHARACTERS_PER_STEP, Budget, OverBudget
+from coordinator_common.flags import buckets, values, versions
+from coordinator_common.flags.faults import Fault
+from coordinator_common.flags.values import (
+    equal,
+    identical,
+    less,
+    less_or_equal,
+    number,
+    text,
+    truth,
+)
+from coordinator_common.validation import shown
+
+USER = "targetingKey"
+"""The attribute that identifies the user."""
+FLAG_KEY = "$flagd.flagKey"
+TIMESTAMP = "$flagd.timestamp"
+"""Attributes that an evaluation adds: the key of the flag, and the time in seconds since 1970."""
+
+DEPTH_MAX = 50
+"""The number of operations within each other."""
+WEIGHTS_MAX = (1 << 31) - 1
+"""The sum of the weights of `fractional`, as in flagd."""
+
+SIZE_MAX = 10_000
+"""The steps that it may take to build a rule: a constant takes one."""
+OPERATION_SIZE = 3
+"""The steps for building an operation."""
+STEPS_MAX = 20_000
+"""The steps of one evaluation."""
+SEARCHED_PER_STEP = 16
+"""Items of a list in which `in` searches."""
+
+
+class _Run(Budget):
+    """One evaluation."""
+
+    __slots__ = ("user",)
+
+    def __init__(self, user: str | None, steps: int) -> None:
+        self.user = user
+        self.left = steps
+
+
+Logic = Callable[[_Run, Any], Any]
+"""Returns a value for a user and its attributes."""
+Rule = Callable[[str | None, Any], Any]
+"""Returns the name of a variant, or None, for a user and its attributes. Raises OverBudget."""
+
+_PLAIN = frozenset({str, int, float, bool, type(None), list, dict})
+_SIMPLE = _PLAIN - {list, dict}
+_MAKING = frozenset({"cat", "substr", "merge", "missing", "missing_some"})
+"""The operators that make texts and lists."""
+_OF_IDS = frozenset({"in", "==", "!=", "===", "!=="})
+"""The operators for which a whole number beside the id of the user is an id, too."""
+
+
+_clock: ContextVar[Callable[[], float] | None] = ContextVar("clock", default=None)
+
+
+@contextmanager
+def by_clock(now_s: Callable[[], float]) -> Iterator[None]:
+    """Lets the rules that are evaluated within the block read the time from this function, not from the machine."""
+    before = _clock.set(now_s)
+    try:
+        yield
+    finally:
+        _clock.reset(before)
+
+
+def build(rule: Any, key: str, variants: Sequence[str]) -> Rule:
+    """Returns a rule that is ready to be evaluated. Raises Fault. `key`: that of the flag."""
+    builder = _Builder(key)
+    try:
+        logic = builder.logic(rule, 0)
+    except OverBudget:
+        raise Fault(
+            f"the rule is too large: it takes more than {SIZE_MAX} steps to prepare"
+        ) from None
+    _check_results(rule, frozenset(variants))
+    left = STEPS_MAX - builder.steps
+    return lambda user, attributes: logic(_Run(user, left), attributes)
+
+
+def _counted(budget: Budget, value: Any) -> Any:
+    """Spends a step for each item in a value and for each 64 characters, and returns it. Raises OverBudget."""
+    pending = [value]
+    for each in pending:
+        kind = each.__class__
+        if kind is str:
+            if len(each) >= CHARACTERS_PER_STEP:
+                budget.spend(len(each) // CHARACTERS_PER_STEP)
+        elif kind is int:
+            if (bits := each.bit_length()) > 64:
+                budget.spend(bits // 32)
+        elif kind is list or kind is dict:
+            budget.spend(len(each))
+            pending += each if kind is list else each.values()
+    return value
+
+
+def _check_results(rule: Any, variants: Collection[str]) -> None:
+    """Raises Fault if the rule can return the name of a variant that does not exist, as far as that is visible."""
+    if isinstance(rule, dict) and len(rule) == 1:
+        ((operator, given),) = rule.items()
+        if operator in ("if", "?:") and isinstance(given, list):
+            results = [*given[1::2], *(given[-1:] if len(given) % 2 else ())]
+            for result in results if len(given) > 1 else ():
+                _check_results(result, variants)
+        elif operator == "fractional" and isinstance(given, list):
+            for part in given:
+                if isinstance(part, list) and part:
+                    _check_results(part[0], variants)
+    elif isinstance(rule, bool | str) and text(rule) not in variants:
+        raise Fault(f"{shown(rule)} is none of the variants")
+
+
+class _Constant:
+    """A function that always returns the same value."""
+
+    __slots__ = ("value",)
+
+    def __init__(self, value: Any) -> None:
+        self.value = value
+
+    def __call__(self, run: _Run, data: Any) -> Any:
+        return self.value
+
+
+class _Builder:
+    """Makes the functions for the rules of one flag."""
+
+    def __init__(self, key: str) -> None:
+        self._key = key
+        self._inner = False
+        """Whether it is within an operation on the items of a list, where only an item's attributes exist."""
+        self._size = Budget(SIZE_MAX)
+        self._unspent = 0
+        """Steps of building that an evaluation does not take."""
+
+    @property
+    def steps(self) -> int:
+        """What an evaluation takes for all that was built so far, apart from values that are not known yet."""
+        return SIZE_MAX - self._size.left - self._unspent
+
+    def logic(self, rule: Any, depth: int, *, counted: bool = True) -> Logic:
+        """Returns the function for a rule or a constant. Raises Fault and OverBudget.
+
+        Without `counted`, the caller counts the size of an attribute.
+        """
+        if depth > DEPTH_MAX:
+            raise Fault(f"there are more than {DEPTH_MAX} operations within each other")
+        self._size.spend(1)
+        if isinstance(rule, list):
+            self._size.require(len(rule))
+            if depth < DEPTH_MAX and _SIMPLE.issuperset(map(type, rule)):
+                return _Constant(_counted(self._size, [*rule]))
+            items = [self.logic(item, depth + 1) for item in rule]
+            constants = [item.value for item in items if isinstance(item, _Constant)]
+            if len(constants) == len(items):
+                return _Constant(constants)
+            return lambda run, data: [item(run, data) for item in items]
+        if not isinstance(rule, dict):
+            return _Constant(_counted(self._size, rule))
+        if len(rule) != 1:
+            raise Fault(f"{shown(rule)} has {len(rule)} operators instead of one")
+        self._size.spend(OPERATION_SIZE - 1)
+        self._unspent += OPERATION_SIZE - 1
+        ((operator, given),) = rule.items()
+        arguments = given if isinstance(given, list) else [given]
+        if operator == "var":
+            return self._attribute(arguments, _counted if counted else lambda run, value: value)
+        if operator == "fractional":
+            return self._fractional(arguments, depth)
+        if operator in _OF_ITEMS:
+            return self._of_items(operator, arguments, depth)
+        of_ids = operator in _OF_IDS and not self._inner and any(map(_is_user, arguments[:2]))
+        argument = self._ids if of_ids else self.logic
+        if operator == "in":
+            if len(arguments) != 2:
+                raise Fault(f"'in' needs 2 values, not {len(arguments)}")
+            return self._search(argument(arguments[0], depth + 1), arguments[1], depth + 1, of_ids)
+        if operator not in _OPERATORS:
+            raise Fault(f"there is no operator {shown(operator)}")
+        least, most, make = _OPERATORS[operator]
+        if not least <= len(arguments) <= most:
+            wanted = str(least) if least == most else f"{least} or more"
+            raise Fault(f"{operator!r} needs {wanted} values, not {len(arguments)}")
+        if operator == "sem_ver":
+            if arguments[1] not in list(versions.COMPARISONS):
+                known = ", ".join(versions.COMPARISONS)
+                raise Fault(f"'sem_ver' compares with {known}, not with {shown(arguments[1])}")
+            self._size.spend(8)
+        self._size.require(len(arguments))
+        made = make([argument(each, depth + 1) for each in arguments])
+        if operator in _MAKING:
+            return lambda run, data: _counted(run, made(run, data))
+        return made
+
+    def _ids(self, rule: Any, depth: int) -> Logic:
+        """Returns what the id of the user is compared with, be it a constant or an attribute."""
+        logic = self.logic(_as_ids(rule), depth)
+        if isinstance(logic, _Constant) or _is_user(rule):
+            return logic
+        return lambda run, data: _as_ids(logic(run, data))
+
+    def _search(self, item: Logic, among: Any, depth: int, of_ids: bool) -> Logic:
+        """Returns the function for `in`. Its list may be long, as a search takes little time for each item."""
+        container: Logic
+        if isinstance(among, list) and _SIMPLE.issuperset(kinds := set(map(type, among))):
+            self._size.spend(size := 1 + len(among) // SEARCHED_PER_STEP)
+            self._unspent += size
+            # Not for numbers, whose hashes can be made to collide.
+            if kinds <= ({str, int} if of_ids else {str}):
+                texts = frozenset(map(str, among))
+                return lambda run, data: (
+                    isinstance(found := item(run, data), str) and found in texts
+                )
+            container = _Constant(among)
+        else:
+            container = self.logic(among, depth, counted=False)
+
+        def search(run: _Run, data: Any) -> bool:
+            wanted, found = item(run, data), container(run, data)
+            if of_ids and found.__class__ is int:
+                found = str(found)
+            if isinstance(found, str):
+                return text(wanted) in _counted(run, found)
+            if not isinstance(found, list):
+                return False
+            if wanted.__class__ not in _SIMPLE:
+                _counted(run, found)
+            run.spend(len(found) // (SEARCHED_PER_STEP // 4 if of_ids else SEARCHED_PER_STEP))
+            return wanted in (_as_ids(found) if of_ids else found)
+
+        return search
+
+    # --- attributes -------------------------------------------------------------------------------
+
+    def _attribute(self, arguments: list[Any], count: Callable[[_Run, Any], Any]) -> Logic:
+        name, default = [*arguments[:2], None, None][:2]
+        if isinstance(name, dict | list) or isinstance(default, dict | list):
+            raise Fault("'var' needs the name of an attribute, and possibly a default")
+        if name is None or name == "":
+            return count
+        name = _counted(self._size, text(name))
+        _counted(self._size, default)
+        if not self._inner:
+            if name == USER:
+                return lambda run, data: default if run.user is None else _counted(run, run.user)
+            if name == FLAG_KEY:
+                return _Constant(self._key)
+            if name == TIMESTAMP:
+                return lambda run, data: int((_clock.get() or time.time)())
+        if "." in name or self._inner:
+            self._size.spend(2 * name.count("."))
+            path = name.split(".")
+            return lambda run, data: count(run, _read_path(name, path, default, data))
+
+        def read(run: _Run, data: Any) -> Any:
+            value = data.get(name)
+            if value is None:
+                return default
+            if value.__class__ is str and len(value) < CHARACTERS_PER_STEP:
+                return value
+            return count(run, value if value.__class__ in _PLAIN else values.plain(value))
+
+        return read
+
+    # --- fractions --------------------------------------------------------------------------------
+
+    def _fractional(self, arguments: list[Any], depth: int) -> Logic:
+        """Returns the function that gives each variant to its share of the users."""
+        bucket_by: Logic | None = None
+        if arguments and not isinstance(arguments[0], list):
+            bucket_by = self.logic(arguments[0], depth + 1)
+            arguments = arguments[1:]
+        self._size.spend(4 * (1 + len(arguments)))
+        parts = [self._part(part, depth) for part in arguments]
+        weights = [weight for _, weight in parts if isinstance(weight, int)]
+        calculated = len(weights) < len(parts)
+        total = sum(weights)
+        if not (total or calculated) or total > WEIGHTS_MAX:
+            raise Fault(f"the weights of 'fractional' add up to {total}, not to 1 to {WEIGHTS_MAX}")
+        fixed = (
+            None
+            if calculated
+            else _limits([(variant, int(number(weight))) for variant, weight in parts])
+        )
+        prefix = buckets.flag_prefix(self._key)
+
+        def choose(run: _Run, data: Any) -> Any:
+            if bucket_by is None:
+                if not (user := run.user):
+                    return None
+                run.spend(len(user) // CHARACTERS_PER_STEP)
+                found = buckets.hash_of_user(prefix, user)
+            else:
+                value = bucket_by(run, data)
+                if value is None:
+                    return None
+                found = buckets.hash_of(value)
+            for limit, variant in fixed or _limits(
+                [(variant, _weigh(weight, run, data)) for variant, weight in parts]
+            ):
+                if found < limit:
+                    return variant(run, data)
+            return None
+
+        return choose
+
+    def _part(self, part: Any, depth: int) -> tuple[Logic, int | Logic]:
+        """Returns the variant of a part of the users, and its weight, which a rule may calculate."""
+        if not isinstance(part, list) or not 1 <= len(part) <= 2:
+            raise Fault(f"'fractional' has {shown(part)} in place of a variant with its weight")
+        variant, weight = self.logic(part[0], depth + 1), part[1] if len(part) == 2 else 1
+        if isinstance(weight, dict):
+            return variant, self.logic(weight, depth + 1)
+        if isinstance(weight, float) and weight.is_integer():
+            weight = int(weight)
+        if isinstance(weight, bool) or not isinstance(weight, int) or weight < 0:
+            raise Fault(f"'fractional' has the weight {shown(weight)}, not a whole number from 0")
+        return variant, weight
+
+    # --- lists ------------------------------------------------------------------------------------
+
+    def _of_items(self, operator: str, arguments: list[Any], depth: int) -> Logic:
+        if len(arguments) != 2:
+            raise Fault(f"{operator!r} needs a list and a rule")
+        if self._inner:
+            raise Fault(f"{operator!r} is within another operation on the items of a list")
+        items = self.logic(arguments[0], depth + 1, counted=False)
+        self._inner, before = True, self.steps
+        rule = self.logic(arguments[1], depth + 1)
+        self._inner, steps = False, self.steps - before
+        result = _OF_ITEMS[operator]
+
+        def apply(run: _Run, data: Any) -> Any:
+            def of_item(item: Any) -> Any:
+                run.spend(1 + steps)
+                return rule(run, item)
+
+            found = items(run, data)
+            user, run.user = run.user, None
+            made = result(found if isinstance(found, list) else [], of_item)
+            run.user = user
+            return _counted(run, made)
+
+        return apply
+
+
+def _is_user(rule: Any) -> bool:
+    """Returns whether a rule is the id of the user."""
+    name = rule.get("var") if isinstance(rule, dict) else None
+    return bool((name[0] if isinstance(name, list) and name else name) == USER)
+
+
+def _as_ids(given: Any) -> Any:
+    """Returns a value, or a list of them, with text in place of whole numbers and UUIDs."""
+    if isinstance(given, list):
+        return [str(item) if item.__class__ in (int, UUID) else item for item in given]
+    return str(given) if given.__class__ is int else given
+
+
+def _limits(parts: Sequence[tuple[Logic, int]]) -> list[tuple[int, Logic]]:
+    """Returns for each part of the users the number below which its hashes are, and those of the parts before it."""
+    total, reached = sum(weight for _, weight in parts), 0
+    limits = list[tuple[int, Logic]]()
+    for variant, weight in parts if 0 < total <= WEIGHTS_MAX else ():
+        reached += weight
+        limits.append((buckets.limit(reached, total), variant))
+    return limits
+
+
+def _weigh(weight: int | Logic, run: _Run, data: Any) -> int:
+    return weight if isinstance(weight, int) else max(0, int(number(weight(run, data))))
+
+
+def _read_path(name: str, path: Sequence[str], default: Any, data: Any) -> Any:
+    """Returns an attribute within others, such as `device.os` or `roles.0`."""
+    if isinstance(data, Mapping) and data.get(name) is not None:
+        return values.plain(data[name])
+    for step in path:
+        if isinstance(data, Mapping):
+            data = data.get(step)
+        elif isinstance(data, list | tuple) and step.isdecimal() and int(step[:9]) < len(data):
+            data = data[int(step)]
+        else:
+            return default
+    return default if data is None else values.plain(data)
+
+
+_OF_ITEMS: dict[str, Callable[[list[Any], Callable[[Any], Any]], Any]] = {
+    "map": lambda items, rule: [rule(item) for item in items],
+    "filter": lambda items, rule: [item for item in items if truth(rule(item))],
+    "all": lambda items, rule: bool(items) and all(truth(rule(item)) for item in items),
+    "some": lambda items, rule: any(truth(rule(item)) for item in items),
+    "none": lambda items, rule: not any(truth(rule(item)) for item in items),
+}
+
+
+# --- operators ------------------------------------------------------------------------------------
+
+
+def _if(arguments: list[Logic]) -> Logic:
+    if len(arguments) == 1:
+        return arguments[0]
+    branches = list(zip(arguments[::2], arguments[1::2], strict=False))
+    otherwise = arguments[-1] if len(arguments) % 2 else _Constant(None)
+    if len(branches) == 1:
+        ((condition, result),) = branches
+
+        def choose_one(run: _Run, data: Any) -> Any:
+            found = condition(run, data)
+            if found is True or (found is not False and truth(found)):
+                return result(run, data)
+            return otherwise(run, data)
+
+        return choose_one
+
+    def choose(run: _Run, data: Any) -> Any:
+        for condition, result in branches:
+            if truth(condition(run, data)):
+                return result(run, data)
+        return otherwise(run, data)
+
+    return choose
+
+
+def _and(arguments: list[Logic]) -> Logic:
+    def check(run: _Run, data: Any) -> Any:
+        found = None
+        for argument in arguments:
+            found = argument(run, data)
+            if found is not True and not truth(found):
+                break
+        return found
+
+    return check
+
+
+def _or(arguments: list[Logic]) -> Logic:
+    def check(run: _Run, data: Any) -> Any:
+        found = None
+        for argument in arguments:
+            found = argument(run, data)
+            if found is True or truth(found):
+                break
+        return found
+
+    return check
+
+
+def _of_two(compare: Callable[[Any, Any], Any]) -> Callable[[list[Logic]], Logic]:
+    def make(arguments: list[Logic]) -> Logic:
+        one, other = arguments
+        if isinstance(other, _Constant):
+            # The most frequent case.
+            value = other.value
+            return lambda run, data: compare(one(run, data), value)
+        return lambda run, data: compare(one(run, data), other(run, data))
+
+    return make
+
+
+def _between(compare: Callable[[Any, Any], bool]) -> Callable[[list[Logic]], Logic]:
+    """For comparisons that may have a third value, which the second one must also be before."""
+
+    def make(arguments: list[Logic]) -> Logic:
+        if len(arguments) == 2:
+            return _of_two(compare)(arguments)
+        one, middle, other = arguments
+
+        def check(run: _Run, data: Any) -> bool:
+            found = middle(run, data)
+            return compare(one(run, data), found) and compare(found, other(run, data))
+
+        return check
+
+    return make
+
+
+def _of_all(calculate: Callable[..., Any]) -> Callable[[list[Logic]], Logic]:
+    """For functions of any number of values."""
+
+    def make(arguments: list[Logic]) -> Logic:
+        return lambda run, data: calculate(*[argument(run, data) for argument in arguments])
+
+    return make
+
+
+def _multiply(*factors: Any) -> float:
+    product: float = 1
+    for factor in factors:
+        product *= number(factor)
+        if abs(product) > 1 << 64:
+            # Whole numbers would grow without end, and take ever more time.
+            product = float(product)
+    return product
+
+
+def _subtract(one: Any, *other: Any) -> float:
+    return number(one) - number(other[0]) if other else -number(one)
+
+
+def _divide(one: Any, other: Any) -> float:
+    divisor = number(other)
+    return number(one) / divisor if divisor else math.nan
+
+
+def _remainder(one: Any, other: Any) -> float:
+    divisor = number(other)
+    # The result has the sign of the dividend, as in JavaScript.
+    return math.fmod(number(one), divisor) if divisor else math.nan
+
+
+def _part_of(whole: Any, start: Any, size: Any = None) -> str:
+    found = text(whole)[int(number(start)) :]
+    return found if size is None else found[: int(number(size))]
+
+
+def _merge(*lists: Any) -> list[Any]:
+    return [item for each in lists for item in (each if isinstance(each, list) else [each])]
+
+
+def _text_test(test: Callable[[str, str], bool]) -> Callable[[Any, Any], bool | None]:
+    """For tests of texts, which have no result for anything else."""
+    return lambda one, other: (
+        test(one, other) if isinstance(one, str) and isinstance(other, str) else None
+    )
+
+
+def _compare_versions(one: Any, operator: str, other: Any) -> bool | None:
+    """Returns the result of a comparison; None if one of them is no version."""
+    left, right = versions.version(one), versions.version(other)
+    return None if left is None or right is None else versions.COMPARISONS[operator](left, right)
+
+
+def _missing(names: Sequence[Any], run: _Run, data: Any) -> list[Any]:
+    found = []
+    for name in names:
+        run.spend(2 + 3 * (written := text(name)).count("."))
+        value = run.user if name == USER else _read_path(written, written.split("."), None, data)
+        if value is None or value == "":
+            found.append(name)
+    return found
+
+
+def _find_missing(arguments: list[Logic]) -> Logic:
+    def find(run: _Run, data: Any) -> list[Any]:
+        return _missing(_merge(*[argument(run, data) for argument in arguments]), run, data)
+
+    return find
+
+
+def _find_some_missing(arguments: list[Logic]) -> Logic:
+    needed, among = arguments
+
+    def find(run: _Run, data: Any) -> list[Any]:
+        names = _merge(among(run, data))
+        missing = _missing(names, run, data)
+        return [] if len(names) - len(missing) >= number(needed(run, data)) else missing
+
+    return find
+
+
+_MANY = 1_000_000
+_OPERATORS: dict[str, tuple[int, int, Callable[[list[Logic]], Logic]]] = {
+    "if": (1, _MANY, _if),
+    "?:": (3, 3, _if),
+    "and": (1, _MANY, _and),
+    "or": (1, _MANY, _or),
+    "!": (1, 1, _of_all(lambda value: not truth(value))),
+    "!!": (1, 1, _of_all(truth)),
+    "==": (2, 2, _of_two(equal)),
+    "!=": (2, 2, _of_two(lambda one, other: not equal(one, other))),
+    "===": (2, 2, _of_two(identical)),
+    "!==": (2, 2, _of_two(lambda one, other: not identical(one, other))),
+    "<": (2, 3, _between(less)),
+    "<=": (2, 3, _between(less_or_equal)),
+    ">": (2, 2, _of_two(lambda one, other: less(other, one))),
+    ">=": (2, 2, _of_two(lambda one, other: less_or_equal(other, one))),
+    "starts_with": (2, 2, _of_two(_text_test(str.startswith))),
+    "ends_with": (2, 2, _of_two(_text_test(str.endswith))),
+    "sem_ver": (3, 3, _of_all(_compare_versions)),
+    "cat": (1, _MANY, _of_all(lambda *parts: "".join(map(text, parts)))),
+    "substr": (2, 3, _of_all(_part_of)),
+    "merge": (1, _MANY, _of_all(_merge)),
+    "missing": (1, _MANY, _find_missing),
+    "missing_some": (2, 2, _find_some_missing),
+    "+": (1, _MANY, _of_all(lambda *terms: sum(map(number, terms)))),
+    "-": (1, 2, _of_all(_subtract)),
+    "*": (1, _MANY, _of_all(_multiply)),
+    "/": (2, 2, _of_two(_divide)),
+    "%": (2, 2, _of_two(_remainder)),
+    "min": (1, _MANY, _of_all(lambda *terms: min(map(number, terms)))),
+    "max": (1, _MANY, _of_all(lambda *terms: max(map(number, terms)))),
+}
+"""For each operator: the least and the largest number of values, and what makes its function of theirs."""

@@ -1,0 +1,96 @@
+"""Which purposes the permissions of a role cover, and what to grant or revoke for one: for `coordctl` and the nodes.
+
+Only permissions for one key or for a prefix can be parts of a purpose. Functions raise InvalidArgument for a name.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from coordinator_client.errors import InvalidArgument
+from coordinator_common.purposes import (
+    CONFIG,
+    PURPOSES,
+    READ,
+    WRITE,
+    Keys,
+    Layout,
+    Purpose,
+    both,
+)
+
+CONFIGURATION = b"/config/"
+"""Where keys usually are that programs only read; below it, permissions are shown as `--config`."""
+
+Held = Mapping[Keys, str]
+"""The access of a role to each range of keys."""
+
+
+class Covered(NamedTuple):
+    """A purpose of which a role has all parts."""
+
+    purpose: Purpose
+    name: str
+    parts: Held
+
+
+def recognise(held: Held, layout: Layout) -> Iterator[Covered | None]:
+    """Yields the purposes that permissions cover whole, and None after each step, so that a node can pause."""
+    left = dict(held)
+    for purpose in PURPOSES:
+        for keys in list(left):
+            if keys in left and (purpose is not CONFIG or keys.key.startswith(CONFIGURATION)):
+                found = _with_part(purpose, keys, held, layout)
+                for part, access in found.parts.items() if found else ():
+                    if left.get(part) == access:
+                        del left[part]
+                yield found
+
+
+def _with_part(purpose: Purpose, keys: Keys, held: Held, layout: Layout) -> Covered | None:
+    for name in purpose.names_in(keys, layout):
+        with contextlib.suppress(InvalidArgument):
+            parts = purpose.grants(name, layout)
+            if parts.get(keys) == held[keys] and all(
+                held.get(part) == access for part, access in added_to(held, parts).items()
+            ):
+                return Covered(purpose, name, parts)
+    return None
+
+
+def added_to(held: Held, parts: Held) -> dict[Keys, str]:
+    """Returns the permissions to grant for the parts of a purpose. They take no access away."""
+    return {keys: both(held.get(keys, access), access) for keys, access in parts.items()}
+
+
+def taken_away(before: str, after: str) -> str:
+    """Returns the access that is lost if a permission replaces another for the same keys; empty: none."""
+    if both(before, after) == after:
+        return ""
+    return WRITE if after == READ else READ
+
+
+def shared_keys(purpose: Purpose, layout: Layout) -> set[Keys]:
+    """Returns the parts that a purpose has for all of its names."""
+    return {part.keys("", layout) for part in purpose.parts if part.shared and purpose.metavar}
+
+
+def revocable(held: Held, parts: Held, shared: set[Keys], layout: Layout) -> Iterator[Keys | None]:
+    """Yields the parts to take from a role: not what it lacks, and no shared one that it needs for something else.
+
+    A role that has these keys only with another access has them for another reason, and keeps them. Yields None after
+    other steps.
+    """
+    own = [keys for keys in parts if keys in held and keys not in shared]
+    if own and all(held[keys] != parts[keys] for keys in own):
+        return
+    yield from own
+    spare = {keys for keys in shared if keys in held and held[keys] == parts.get(keys)}
+    rest = {keys: access for keys, access in held.items() if keys not in parts or keys in shared}
+    for found in recognise(rest, layout) if spare else ():
+        if found is not None and len(found.parts) > 1:
+            spare -= found.parts.keys()
+        yield None
+    yield from sorted(spare)

@@ -1,0 +1,191 @@
+"""Limits of a connection, the leaky buckets that enforce rates, and counters of what peers did wrong."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from coordinator_common.http2.errors import ConnectionFailure, ErrorCode
+from coordinator_common.http2.frames import (
+    FRAME_SIZE_BYTES_DEFAULT,
+    FRAME_SIZE_BYTES_MAX,
+    WINDOW_MAX,
+)
+
+KIB = 1024
+MIB = 1024 * KIB
+
+
+@dataclass(frozen=True)
+class Rate:
+    """A leaky bucket: `burst` uses at once, and `per_s` over time."""
+
+    per_s: float
+    burst: float
+
+
+@dataclass(frozen=True)
+class Http2Limits:
+    """Limits of each connection. Exceeding a limit of a stream ends the stream, exceeding any other the connection."""
+
+    streams_max: int = 20_000
+    """Open streams that a server accepts; more are refused, and a client may retry those."""
+    header_list_size_bytes_max: int = 16 * KIB
+    """Size of one decoded header block, with 32 bytes for each field (RFC 9113, section 6.5.2)."""
+    header_table_size_bytes: int = 4 * KIB
+    """Size of the dynamic table that the peer may use (RFC 7541, section 4.2)."""
+    header_block_size_bytes_max: int = 32 * KIB
+    """Size of one encoded header block, over all its frames."""
+    continuation_frames_max: int = 16
+    """CONTINUATION frames after one HEADERS frame."""
+    block_cache_entries_max: int = 256
+    block_cache_size_bytes_max: int = 128 * KIB
+    """Size of the decoded header blocks that are cached."""
+    frame_size_bytes_max: int = 16 * KIB
+    """Largest frame that is accepted; between 16,384 and 16,777,215."""
+    stream_window_bytes: int = 1 * MIB
+    """Bytes that the peer may send on one stream before they are consumed."""
+    connection_window_bytes: int = 4 * MIB
+    """Bytes that the peer may have in flight on the connection; at least 65,535 (RFC 9113, section 6.9.2)."""
+    unread_bytes_max: int = 8 * MIB
+    """Received content that is not consumed yet. Up to this size, the connection's window is returned on receipt."""
+    control_output_bytes_max: int = 256 * KIB
+    """Responses to control frames that wait for `Connection.output`."""
+    closed_streams_max: int = 4_096
+    """Streams closed by us that are remembered, so that late frames on them are ignored."""
+
+    resets: Rate = Rate(per_s=500, burst=5_000)
+    """Streams reset by the peer, or by us for a mistake of the peer."""
+    malformed: Rate = Rate(per_s=50, burst=500)
+    """Requests or responses with header fields that HTTP forbids."""
+    settings: Rate = Rate(per_s=10, burst=100)
+    """SETTINGS and GOAWAY frames."""
+    pings: Rate = Rate(per_s=5_000, burst=10_000)
+    """gRPC clients that estimate the bandwidth send one per round trip."""
+    empty_frames: Rate = Rate(per_s=100, burst=1_000)
+    """DATA and CONTINUATION frames that neither have content nor end anything."""
+    window_updates: Rate = Rate(per_s=50_000, burst=100_000)
+    """Clients may send two for each of our DATA frames."""
+    priorities: Rate = Rate(per_s=1_000, burst=20_000)
+    unknown_frames: Rate = Rate(per_s=100, burst=1_000)
+
+    def __post_init__(self) -> None:
+        """Raises `ValueError` for values that HTTP/2 can't express (RFC 9113, section 6.5.2)."""
+        if not FRAME_SIZE_BYTES_DEFAULT <= self.frame_size_bytes_max <= FRAME_SIZE_BYTES_MAX:
+            raise ValueError(
+                f"frame_size_bytes_max must be between {FRAME_SIZE_BYTES_DEFAULT} and {FRAME_SIZE_BYTES_MAX}"
+            )
+        for name in ("stream_window_bytes", "connection_window_bytes"):
+            if not 0 <= getattr(self, name) <= WINDOW_MAX:
+                raise ValueError(f"{name} must be between 0 and {WINDOW_MAX}")
+
+
+KINDS = (
+    "foreign_preface",
+    "protocol_errors",
+    "rapid_reset",
+    "settings_flood",
+    "ping_flood",
+    "empty_frame_flood",
+    "window_update_flood",
+    "priority_flood",
+    "unknown_frame_flood",
+    "malformed_flood",
+    "continuation_flood",
+    "unread_output",
+    "compression_errors",
+    "flow_control_errors",
+    "frame_size_errors",
+    "stream_closed_errors",
+    "calm_enhanced",
+    "malformed_blocks",
+    "header_lists_too_large",
+    "streams_refused",
+    "streams_reset_by_client",
+    "streams_reset_by_us",
+    "frames_on_closed_streams",
+    "unknown_frames",
+)
+"""A flood ends its connection and is counted once; the names in the plural count every occurrence."""
+
+
+class Counters:
+    """Totals since the start of the server, over all its connections."""
+
+    __slots__ = ("totals",)
+
+    totals: dict[str, int]
+    """By name; all of `KINDS` are present from the beginning."""
+
+    def __init__(self) -> None:
+        self.totals = dict.fromkeys(KINDS, 0)
+
+    def count(self, kind: str) -> None:
+        self.totals[kind] += 1
+
+    def count_failure(self, code: int) -> None:
+        """Counts a connection that ended for a mistake of the peer, by its error code."""
+        self.count(_KIND_OF_CODE.get(code, "protocol_errors"))
+
+
+_KIND_OF_CODE: dict[int, str] = {
+    ErrorCode.FLOW_CONTROL_ERROR: "flow_control_errors",
+    ErrorCode.STREAM_CLOSED: "stream_closed_errors",
+    ErrorCode.FRAME_SIZE_ERROR: "frame_size_errors",
+    ErrorCode.COMPRESSION_ERROR: "compression_errors",
+    ErrorCode.ENHANCE_YOUR_CALM: "calm_enhanced",
+}
+
+
+KNOWN_REASONS = {"ping_flood": "too_many_pings"}
+"""Reasons that gRPC clients recognise: after `too_many_pings` they ping less often."""
+
+
+class LeakyBucket:
+    """Each use adds one, and it drains at its rate."""
+
+    __slots__ = ("_counters", "_kind", "_level", "_rate", "_then")
+
+    def __init__(self, kind: str, rate: Rate, counters: Counters) -> None:
+        self._kind = kind
+        self._rate = rate
+        self._counters = counters
+        self._level = 0.0
+        self._then = 0.0
+
+    def spend(self, now: float) -> None:
+        """Counts one use at `now`, in seconds; raises `ConnectionFailure` if that exceeds the burst."""
+        rate = self._rate
+        passed = now - self._then
+        if passed:  # A clock that steps back changes nothing.
+            self._level = max(0.0, self._level - max(0.0, passed) * rate.per_s)
+            self._then = now
+        self._level += 1.0
+        if self._level > rate.burst:
+            self._counters.count(self._kind)
+            reason = KNOWN_REASONS.get(self._kind) or self._kind.replace("_", " ")
+            raise ConnectionFailure(ErrorCode.ENHANCE_YOUR_CALM, reason)
+
+
+class FloodLimits:
+    """All buckets of one connection."""
+
+    __slots__ = (
+        "empty_frames",
+        "malformed",
+        "pings",
+        "priorities",
+        "resets",
+        "settings",
+        "unknown_frames",
+        "window_updates",
+    )
+
+    def __init__(self, limits: Http2Limits, counters: Counters) -> None:
+        self.resets = LeakyBucket("rapid_reset", limits.resets, counters)
+        self.malformed = LeakyBucket("malformed_flood", limits.malformed, counters)
+        self.settings = LeakyBucket("settings_flood", limits.settings, counters)
+        self.pings = LeakyBucket("ping_flood", limits.pings, counters)
+        self.empty_frames = LeakyBucket("empty_frame_flood", limits.empty_frames, counters)
+        self.window_updates = LeakyBucket("window_update_flood", limits.window_updates, counters)
+        self.priorities = LeakyBucket("priority_flood", limits.priorities, counters)
+        self.unknown_frames = LeakyBucket("unknown_frame_flood", limits.unknown_frames, counters)

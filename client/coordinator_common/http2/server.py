@@ -1,0 +1,201 @@
+"""The server's end of a connection. Sections without the name of an RFC are those of RFC 9113."""
+
+from __future__ import annotations
+
+from coordinator_common.http2.connection import JOINED_SIZE_BYTES_MAX, Connection, Stream
+from coordinator_common.http2.errors import (
+    ConnectionFailure,
+    ErrorCode,
+    HeaderListTooLarge,
+    Malformed,
+)
+from coordinator_common.http2.events import Event, Headers
+from coordinator_common.http2.frames import (
+    END_HEADERS,
+    END_STREAM,
+    FRAME_HEADER,
+    FRAME_SIZE_BYTES_DEFAULT,
+    HEADERS,
+    MAX_CONCURRENT_STREAMS,
+    PREFACE,
+    STREAM_ID_MAX,
+    goaway,
+)
+from coordinator_common.http2.limits import Counters, Http2Limits
+
+GAPS_MAX = 16
+"""Ranges of skipped stream ids that are remembered, to distinguish them from closed streams."""
+
+_LAST_HEADERS_FLAGS = END_HEADERS | END_STREAM
+_pack_frame_header = FRAME_HEADER.pack
+
+
+class ServerConnection(Connection):
+    """The server's end of one connection; see `Connection`."""
+
+    not_http2: bool
+    """Whether the connection begins with something other than HTTP/2; `first_bytes` returns those bytes."""
+
+    def __init__(self, limits: Http2Limits, counters: Counters) -> None:
+        super().__init__(limits, counters)
+        self.preface_received = False
+        self.not_http2 = False
+        self._last_stream_id = 0
+        # The last stream that is served, once that is decided.
+        self._final_stream_id: int | None = None
+        # Ranges of stream ids that the client skipped.
+        self._gaps: tuple[tuple[int, int], ...] = ()
+
+    @property
+    def first_bytes(self) -> bytes:
+        """The bytes of an incomplete preface, or of something that is not HTTP/2."""
+        return b"" if self.preface_received else bytes(self._buffer)
+
+    def begin(self) -> None:
+        """Queues our SETTINGS, which are written after the client's preface was received (section 3.4)."""
+        self._begin([(MAX_CONCURRENT_STREAMS, self._limits.streams_max)])
+
+    def shut_down(self) -> None:
+        """Asks the client to open no more streams; streams that it still opens are served until `finish`."""
+        if not self._ended:
+            self._out.append(goaway(STREAM_ID_MAX, ErrorCode.NO_ERROR, b""))
+
+    def finish(self, code: int = ErrorCode.NO_ERROR, reason: bytes = b"") -> None:
+        """Sends the id of the last stream that is served; newer streams are ignored (section 6.8)."""
+        if not self._ended:
+            self._out.append(goaway(self._stop_accepting_streams(), code, reason))
+
+    def send_response(
+        self, stream_id: int, headers: bytes, payload: bytes, trailers: bytes
+    ) -> bool:
+        """Sends a whole response, faster than the three methods above. Returns False if the stream is closed."""
+        stream = self._streams.get(stream_id)
+        if stream is None or stream.sent_end:
+            return False
+        size = len(payload)
+        headers_size = len(headers)
+        trailers_size = len(trailers)
+        if (
+            0 < size <= JOINED_SIZE_BYTES_MAX
+            and size <= self._send_window
+            and size <= self._initial_send_window + stream.send_window_delta
+            and headers_size <= FRAME_SIZE_BYTES_DEFAULT
+            and trailers_size <= FRAME_SIZE_BYTES_DEFAULT
+            and not stream.queue
+            and not self._table_update_due
+        ):
+            self._send_window -= size
+            self._out.append(
+                b"".join(
+                    (
+                        _pack_frame_header(headers_size << 8 | HEADERS, END_HEADERS, stream_id),
+                        headers,
+                        _pack_frame_header(size << 8, 0, stream_id),
+                        payload,
+                        _pack_frame_header(
+                            trailers_size << 8 | HEADERS, _LAST_HEADERS_FLAGS, stream_id
+                        ),
+                        trailers,
+                    )
+                )
+            )
+            self._end_sending(stream)
+            return True
+        self.send_headers(stream_id, headers)
+        self.send_data(stream_id, payload)
+        return self.send_trailers(stream_id, trailers)
+
+    def _read_preface(self, data: bytes) -> int:
+        """Checks the preface; returns its size, or 0 while it is incomplete."""
+        size = len(PREFACE)
+        if data.startswith(PREFACE):
+            self.preface_received = True
+            return size
+        self._buffer += data
+        if not PREFACE.startswith(data):
+            self.not_http2 = True
+            self._counters.count("foreign_preface")
+            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "no HTTP/2 preface")
+        self._needed_size_bytes = len(data) + 1
+        return 0
+
+    def _stop_accepting_streams(self) -> int:
+        if self._final_stream_id is None:
+            self._final_stream_id = self._last_stream_id
+        return self._final_stream_id
+
+    def _receive_block(self, flags: int, stream_id: int, raw: bytes, events: list[Event]) -> None:
+        if stream_id <= self._last_stream_id:
+            self._receive_later_block(flags, stream_id, raw, events)
+            return
+        if stream_id - self._last_stream_id > 2:
+            self._gaps = (*self._gaps, (self._last_stream_id, stream_id))[-GAPS_MAX:]
+        self._last_stream_id = stream_id
+        # Every block is decoded, as it may change the dynamic table.
+        try:
+            block = self._block_reader.read_request(raw)
+        except (Malformed, HeaderListTooLarge) as failure:
+            self._refuse_request(stream_id, failure)
+            return
+        if self._final_stream_id is not None:
+            self._closed_streams.add(stream_id)
+            self._floods.resets.spend(self._now)
+            return
+        if len(self._streams) >= self._limits.streams_max:
+            self._counters.count("streams_refused")
+            self._send_reset(stream_id, ErrorCode.REFUSED_STREAM)
+            return
+        ended = bool(flags & END_STREAM)
+        if ended and block.content_length > 0:
+            self._refuse_request(stream_id, Malformed())
+            return
+        self._streams[stream_id] = Stream(
+            stream_id, self._initial_receive_window, block.content_length, ended
+        )
+        events.append(Headers(stream_id, block, ended))
+
+    def _receive_later_block(
+        self, flags: int, stream_id: int, raw: bytes, events: list[Event]
+    ) -> None:
+        """Handles a header block on a stream that was opened before."""
+        stream = self._streams.get(stream_id)
+        if stream is None or stream.received_end:
+            self._block_reader.skip(raw)
+            if stream is not None:
+                self._fail_stream(stream, ErrorCode.STREAM_CLOSED, events)
+            elif stream_id in self._closed_streams:
+                self._counters.count("frames_on_closed_streams")
+                self._floods.malformed.spend(self._now)
+            elif any(low < stream_id < high for low, high in self._gaps):
+                raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "stream id smaller than before")
+            else:
+                raise ConnectionFailure(ErrorCode.STREAM_CLOSED, "HEADERS on a closed stream")
+            return
+        self._receive_trailers(stream, flags, raw, events)
+
+    def _refuse_request(self, stream_id: int, failure: Malformed | HeaderListTooLarge) -> None:
+        """Resets the stream of a request that breaks HTTP's rules or our limits."""
+        self._floods.malformed.spend(self._now)
+        if isinstance(failure, HeaderListTooLarge):
+            self._counters.count("header_lists_too_large")
+            self._send_reset(stream_id, ErrorCode.ENHANCE_YOUR_CALM)
+        else:
+            self._counters.count("malformed_blocks")
+            self._send_reset(stream_id, ErrorCode.PROTOCOL_ERROR)
+
+    def _drop_ignored_streams(self, last_stream_id: int, events: list[Event]) -> None:
+        pass  # We open no streams.
+
+    def _require_not_idle(self, stream_id: int) -> None:
+        if not stream_id & 1 or stream_id > self._last_stream_id:
+            raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "frame on an idle stream")
+
+    def _end_receiving(self, stream: Stream) -> None:
+        stream.received_end = True
+
+    def _end_sending(self, stream: Stream) -> None:
+        if stream.received_end:
+            self._close_stream(stream)
+        else:
+            # The rest of the request is not needed: ask the client to stop (section 8.1).
+            self._reset_stream(stream, ErrorCode.NO_ERROR)

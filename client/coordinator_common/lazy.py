@@ -1,0 +1,75 @@
+"""Imports parts of the library when they are first used, so that a program only loads what it needs.
+
+Only calls of the program may cause such an import. Background work and the handling of failures must not: they have to
+go on when the process can't open a file.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import os
+from _thread import get_ident
+from collections.abc import Callable, Iterator, Mapping
+from time import monotonic, sleep
+from typing import Any
+
+FORK_WAIT_S_MAX = 5.0
+
+_importers: list[int] = []
+"""The threads that are importing a part."""
+
+
+@contextlib.contextmanager
+def importing() -> Iterator[None]:
+    """Encloses an import within a function. A fork in another thread waits for its end."""
+    thread = get_ident()
+    _importers.append(thread)
+    try:
+        yield
+    finally:
+        with contextlib.suppress(ValueError):  # A signal handler has forked meanwhile.
+            _importers.remove(thread)
+
+
+def _wait_for_importers() -> None:
+    """Keeps a child from inheriting the lock of a module, which no thread there would release."""
+    give_up_s = monotonic() + FORK_WAIT_S_MAX
+    while set(_importers) - {get_ident()} and monotonic() < give_up_s:
+        sleep(0.001)
+
+
+if hasattr(os, "register_at_fork"):  # not on Windows, which has no forks
+    os.register_at_fork(before=_wait_for_importers, after_in_child=_importers.clear)
+
+
+class Module:
+    """Stands for a module, which is imported when one of its names is used.
+
+    A `name` that begins with a dot is relative to `coordinator_client`.
+    """
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __getattr__(self, name: str) -> Any:
+        with importing():
+            return getattr(importlib.import_module(self._name, "coordinator_client"), name)
+
+
+def exports(
+    namespace: dict[str, Any], homes: Mapping[str, str]
+) -> tuple[list[str], Callable[[str], Any], Callable[[], list[str]]]:
+    """Returns `__all__`, `__getattr__` and `__dir__` for a module that offers the names of other ones.
+
+    `namespace`: its globals. `homes`: the names, separated by spaces, by the module that defines them.
+    """
+    found = {name: Module(home) for home, names in homes.items() for name in names.split()}
+
+    def get(name: str) -> Any:
+        if name not in found:
+            raise AttributeError(f"module {namespace['__name__']!r} has no attribute {name!r}")
+        value = namespace[name] = getattr(found[name], name)
+        return value
+
+    return sorted(found), get, lambda: sorted({*namespace, *found})

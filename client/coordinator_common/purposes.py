@@ -1,0 +1,317 @@
+"""The one table of what permissions are for, such as locks or flags, and of the keys that each purpose needs.
+
+`coordctl role grant` makes its options from it, `role get` recognises them again, and a refusal names the one that
+would allow the call.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from coordinator_client.errors import InvalidArgument
+from coordinator_common import service_rules as services
+from coordinator_common import validation
+
+READ, WRITE, READ_WRITE = "read", "write", "read-write"
+NAME_LENGTH_MAX = 200
+
+Layout = Mapping[str, str]
+"""Settings of the nodes, of which those in `LAYOUT` count."""
+LAYOUT: Layout = {"zookeeper_prefix": "/zk", "consul_prefix": "/consul/"}
+"""The settings that move keys, with their defaults."""
+
+
+class Keys(NamedTuple):
+    """One key, or all that begin with it."""
+
+    key: bytes
+    prefix: bool
+
+    def cover(self, other: Keys) -> bool:
+        """Returns whether these include all the others."""
+        return other.key.startswith(self.key) if self.prefix else other == self
+
+
+class Part(NamedTuple):
+    """One permission of a purpose."""
+
+    access: str
+    pattern: str
+    """A key with `{name}` and the names in `LAYOUT`; it ends with `*` if it is a prefix."""
+
+    @property
+    def shared(self) -> bool:
+        """Whether it is the same for all names."""
+        return "{name}" not in self.pattern
+
+    def keys(self, name: str, layout: Layout) -> Keys:
+        """Returns the keys for a name."""
+        key = self.pattern.removesuffix("*").format_map({**LAYOUT, **layout, "name": name})
+        return Keys(key.encode(errors="surrogateescape"), self.pattern.endswith("*"))
+
+    def after_head(self, key: bytes, layout: Layout) -> str | None:
+        """Returns the rest of a key from where the name would begin; None: it does not begin like the pattern."""
+        head = Part(self.access, self.pattern.partition("{name}")[0]).keys("", layout).key
+        return key[len(head) :].decode(errors="surrogateescape") if key.startswith(head) else None
+
+
+@dataclass(frozen=True)
+class Purpose:
+    """An option of `coordctl role grant`."""
+
+    option: str
+    metavar: str
+    """Empty: it takes no name."""
+    help: str
+    parts: tuple[Part, ...]
+    in_keys: Callable[[str], str] = str
+    """Returns a name as it is in keys. Raises InvalidArgument."""
+
+    def grants(self, name: str, layout: Layout = LAYOUT) -> dict[Keys, str]:
+        """Returns the access to each range of keys. Raises InvalidArgument."""
+        name, found = self.in_keys(name), dict[Keys, str]()
+        for part in self.parts:
+            keys = part.keys(name, layout)
+            found[keys] = both(found.get(keys, part.access), part.access)
+        if self.parts[0] == _OWN_KEYS and (other := _in_the_way(name, layout)):
+            raise InvalidArgument(
+                f"--{self.option} {name} would include {other}: choose another name"
+            )
+        return found
+
+    def names_in(self, keys: Keys, layout: Layout) -> Iterator[str]:
+        """Yields the names for which a permission may be one of this purpose."""
+        for part in self.parts:
+            rest = part.after_head(keys.key, layout)
+            if rest is not None and not (part.shared and self.metavar):
+                name = rest.removesuffix(part.pattern.partition("{name}")[2].removesuffix("*"))
+                if part.keys(name, layout) == keys:
+                    yield name
+
+
+def both(one: str, other: str) -> str:
+    """Returns the access that includes two others."""
+    return one if one == other else READ_WRITE
+
+
+def _parts(access: str, *patterns: str) -> tuple[Part, ...]:
+    return tuple(Part(access, each) for each in patterns)
+
+
+def _named(*roots: str) -> tuple[Part, ...]:
+    """For things with one key: NAME, and those whose names begin with `NAME.`."""
+    return _parts(READ_WRITE, *(f"/{root}/{{name}}{end}" for root in roots for end in ("", ".*")))
+
+
+def _folders(*roots: str) -> tuple[Part, ...]:
+    """The same for things with keys below their name."""
+    return _parts(READ_WRITE, *(f"/{root}/{{name}}{end}" for root in roots for end in ("/*", ".*")))
+
+
+def _service(name: str) -> str:
+    if fault := services.service_fault(name):
+        raise InvalidArgument(f"service name {fault}")
+    return services.portable_service(name)
+
+
+def _word(name: str) -> str:
+    return validation.name(name, "permission")
+
+
+def _label(name: str) -> str:
+    if not services.SERVICE_PATTERN.fullmatch(name):
+        raise InvalidArgument(
+            f"{validation.shown(name)} is not a name of 1 to 63 lower-case letters, digits and inner dashes"
+        )
+    return name
+
+
+def _application(name: str) -> str:
+    if name in ("application", services.NODES):
+        raise InvalidArgument(f"{name} is shared by all applications: choose another name")
+    return _label(name)
+
+
+def _path(path: str) -> str:
+    if not (name := path.strip("/")):
+        raise InvalidArgument("the path is empty; for all keys, grant their prefix")
+    return name
+
+
+def _folder(path: str) -> str:
+    if not path:
+        raise InvalidArgument("the path is empty; for all keys, give /")
+    return path.rstrip("/")
+
+
+_SERVICE = services.ROOT + "{name}/"
+_NODES = f"{services.ROOT}{services.NODES}/"
+_OWN_KEYS = Part(READ_WRITE, "/{name}/*")
+
+REGISTER = Purpose(
+    "register",
+    "SERVICE",
+    "Register as instances of this service.",
+    _parts(
+        READ_WRITE,
+        *(
+            f"{_SERVICE}{each}/*"
+            for each in (services.DEFINITIONS, services.STATES, services.CHECKS)
+        ),
+    ),
+    _service,
+)
+MACHINE = Purpose(
+    "machine",
+    "NODE",
+    "Set the address, checks and maintenance of this machine, for all services on it.",
+    _parts(
+        READ_WRITE,
+        services.MACHINES + "{name}",
+        f"{_NODES}{services.DEFINITIONS}/{{name}}",
+        f"{_NODES}{services.STATES}/{{name}}",
+        f"{_NODES}{services.CHECKS}/{{name}}/*",
+    ),
+    lambda name: services.portable_id(name.lower()),
+)
+DISCOVER = Purpose(
+    "discover",
+    "SERVICE",
+    "Find the instances of this service.",
+    _parts(READ, f"{_SERVICE}*"),
+    _service,
+)
+DISCOVER_ALL = Purpose(
+    "discover-all", "", "Find the instances of all services.", _parts(READ, f"{services.ROOT}*")
+)
+CONFIG = Purpose(
+    "config",
+    "PATH",
+    "Read the keys below this path.",
+    _parts(READ, "{name}/*"),
+    _folder,
+)
+LOCKS = Purpose(
+    "locks",
+    "NAME",
+    "Use the locks, elections, semaphores, barriers and counters NAME and NAME.*.",
+    (
+        *_folders("locks", "elections", "semaphores", "double-barriers"),
+        *_named("barriers", "counters"),
+    ),
+    _word,
+)
+QUEUES = Purpose(
+    "queues",
+    "NAME",
+    "Use the queues NAME and NAME.*.",
+    _folders("queues", "priority-queues"),
+    _word,
+)
+TOPICS = Purpose(
+    "topics",
+    "NAME",
+    "Publish and subscribe to the topics and channels NAME and NAME.*.",
+    (*_folders("topics"), *_named("channels")),
+    _word,
+)
+FLAGS = Purpose(
+    "flags",
+    "NAME",
+    "Evaluate and change the feature flags NAME, NAME.* and NAME/*.",
+    (
+        *_named("flags", "flags-evaluated"),
+        *_parts(READ_WRITE, "/flags/{name}/*", "/flags-evaluated/{name}/*"),
+    ),
+    _word,
+)
+SETTINGS = Purpose(
+    "settings",
+    "APPLICATION",
+    "Read and change the settings of this application, read the shared ones, and report their use.",
+    (
+        Part(READ_WRITE, "/config/{name}/*"),
+        *_parts(READ, "/config/application/*", "/system/schemas/config/{name}/*"),
+        *_parts(READ_WRITE, "/system/config/faults/{name}/*", "/system/config/programs/{name}/*"),
+    ),
+    _word,
+)
+ZNODES = Purpose(
+    "znodes",
+    "PATH",
+    "Use this znode, and those below it.",
+    _parts(READ_WRITE, "{zookeeper_prefix}/{name}", "{zookeeper_prefix}/{name}/*"),
+    _path,
+)
+CONSUL_KEYS = Purpose(
+    "consul-keys",
+    "PATH",
+    "Use the keys below this path in Consul's key-value store.",
+    _parts(READ_WRITE, "{consul_prefix}{name}/*"),
+    _path,
+)
+_OF_AN_APPLICATION = (
+    REGISTER,
+    DISCOVER,
+    LOCKS,
+    QUEUES,
+    TOPICS,
+    FLAGS,
+    SETTINGS,
+    ZNODES,
+    CONSUL_KEYS,
+)
+APP = Purpose(
+    "app",
+    "NAME",
+    "All that an application needs: the keys below /NAME/, the settings of its service, and "
+    f"{', '.join(f'--{each.option}' for each in _OF_AN_APPLICATION)} with this name.",
+    (
+        _OWN_KEYS,
+        Part(READ_WRITE, _SERVICE + services.SETTINGS),
+        *(part for each in _OF_AN_APPLICATION for part in each.parts),
+    ),
+    _application,
+)
+PURPOSES = (APP, MACHINE, *_OF_AN_APPLICATION, DISCOVER_ALL, CONFIG)
+"""Each before those that it contains."""
+
+_SUGGESTED = {
+    READ: (LOCKS, QUEUES, DISCOVER),
+    WRITE: (LOCKS, QUEUES, REGISTER, MACHINE, TOPICS, FLAGS, SETTINGS),
+}
+"""A reader is not told to ask for more, unless reading is of no use alone."""
+
+
+def _in_the_way(name: str, layout: Layout) -> str:
+    """Returns the keys with a purpose of their own that overlap those below /NAME/; empty: there are none."""
+    own = _OWN_KEYS.keys(name, layout)
+    for part in (part for each in _OF_AN_APPLICATION for part in each.parts):
+        root = Part(READ, part.pattern.partition("{name}")[0]).keys("", layout).key
+        if root.startswith(own.key):
+            return f"all keys below {root.decode(errors='replace')}"
+    return ""
+
+
+def grant_for(access: str, keys: Keys) -> str:
+    """Returns the arguments of `coordctl role grant` that allow an access; empty: they can't be typed."""
+    text = keys.key.decode(errors="replace")
+    if len(text) > NAME_LENGTH_MAX or not text.isprintable() or "\ufffd" in text or text[:1] == "-":
+        return ""
+    for purpose in _SUGGESTED[READ if access == READ else WRITE]:
+        for part in purpose.parts:
+            name = (part.after_head(keys.key, LAYOUT) or "").partition("/")[0].removesuffix(".")
+            try:
+                granted = purpose.grants(name) if name else {}
+            except InvalidArgument:
+                continue
+            if any(
+                own.cover(keys) and each in (access, READ_WRITE) for own, each in granted.items()
+            ):
+                return f"--{purpose.option} {shlex.quote(name)}"
+    if access == READ and keys in DISCOVER_ALL.grants(""):
+        return f"--{DISCOVER_ALL.option}"
+    return f"{access} {shlex.quote(text)}{' --prefix' * keys.prefix}"

@@ -1,0 +1,225 @@
+"""Reads the values of the keys below /services/, for the server and the client library (docs/reference/keys.md).
+
+Any client may write these keys, with any value. An invalid definition is no instance, an invalid state is `unknown`, an
+invalid result is `critical`, and an invalid proxy is ignored. Nothing here raises.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Protocol, TypedDict
+
+import msgspec
+
+from coordinator_common import service_rules as rules
+from coordinator_common.validation import json_object
+
+TTL = "ttl"
+"""The kind of check whose result the service itself reports."""
+ALIAS = "alias"
+"""The kind of check that mirrors the health of another instance, or of a node of Consul."""
+
+
+class Stored(Protocol):
+    """A key, or the instance that it defines."""
+
+    @property
+    def session(self) -> int: ...
+
+    @property
+    def create_revision(self) -> int: ...
+
+    @property
+    def mod_revision(self) -> int: ...
+
+
+def parse_object(value: bytes) -> dict[str, Any] | None:
+    """Returns the JSON object in a value, as `json_object` does but faster; None if there is none."""
+    try:
+        parsed = msgspec.json.decode(value)
+    except (msgspec.DecodeError, ValueError, RecursionError):
+        return json_object(value)
+    return parsed if isinstance(parsed, dict) else None
+
+
+# --- definitions ----------------------------------------------------------------------------------
+
+
+class Details(TypedDict):
+    """The fields that an `Instance` has both in the server and in the client library."""
+
+    address: str
+    port: int
+    metadata: Mapping[str, str]
+    ports: Mapping[str, int]
+    protocols: Mapping[str, str]
+    tags: tuple[str, ...]
+    weight: int | None
+    zone: str | None
+    version: str | None
+    interface: str
+    create_revision: int
+    mod_revision: int
+    session: int
+
+
+def read_definition(
+    service: str, id: str, fields: Mapping[str, Any], kv: Stored
+) -> tuple[str, str, Details]:
+    """Returns the name of the service and the id that an instance was registered with, and its details.
+
+    `service`, `id`: those in the key. `fields`: from the value of `kv`; `definition_fault` has accepted them. An
+    invalid part of their field `full` is ignored, so that all releases list the same instances.
+    """
+    tags, metadata = fields.get("tags"), fields.get("metadata")
+    if isinstance(full := fields.get("full"), dict):
+        service = rules.registered_name(service, full.get("service"))
+        if not rules.id_fault(full.get("id")) and rules.portable_id(full["id"]) == id:
+            id = full["id"]
+        if not rules.full_tags_fault(full.get("tags")):
+            tags = full["tags"]
+        if not rules.full_metadata_fault(full.get("metadata")):
+            metadata = full["metadata"]
+    ports, protocols = split_ports(fields.get("ports") or {})
+    details = Details(
+        address=fields["address"],
+        port=fields["port"],
+        metadata=metadata or {},
+        ports=ports,
+        protocols=protocols,
+        tags=tuple(tags or ()),
+        weight=fields.get("weight"),
+        zone=fields.get("zone"),
+        version=fields.get("version"),
+        interface=rules.interface_of(fields),
+        create_revision=kv.create_revision,
+        mod_revision=kv.mod_revision,
+        session=kv.session,
+    )
+    return service, id, details
+
+
+def split_ports(written: Mapping[str, Any]) -> tuple[dict[str, int], dict[str, str]]:
+    """Returns the numbers and the protocols of valid ports, by name; no protocols for TCP."""
+    ports: dict[str, int] = {}
+    protocols: dict[str, str] = {}
+    for name, port in written.items():
+        ports[name] = port if isinstance(port, int) else port["port"]
+        protocol = None if isinstance(port, int) else port.get("protocol")
+        if protocol is not None and protocol.lower() != rules.PROTOCOL:
+            protocols[name] = protocol
+    return ports, protocols
+
+
+def read_proxies(settings: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
+    """Returns the valid definitions of the proxies in the settings of a service, by id."""
+    written = settings.get(rules.PROXIES)
+    found: dict[str, dict[str, Any]] = {}
+    for fields in written[: rules.PROXIES_MAX] if isinstance(written, list) else ():
+        if not isinstance(fields, dict) or rules.definition_fault(fields) or not fields["port"]:
+            continue
+        id = fields.get("id")
+        if id is None:
+            id = rules.proxy_id(fields["address"], fields["port"])
+        if rules.is_id(id):
+            found.setdefault(id, fields)
+    return found
+
+
+# --- states, and the results of checks ------------------------------------------------------------
+
+
+class InstanceState(msgspec.Struct, frozen=True, gc=False):
+    """The state of an instance, or of one of its checks."""
+
+    status: str = "passing"
+    """One of STATUSES."""
+    note: str = ""
+    """A sentence for people."""
+    guarded: bool = False
+    """Whether its session has ended and the cluster keeps it for a while."""
+
+
+NOT_REPORTED = InstanceState("critical", "nothing is reported")
+INVALID_RESULT = InstanceState("critical", "the result makes no sense")
+NO_RESULT = {status: InstanceState(status, "no result yet") for status in rules.RANKS}
+
+
+class CheckResult(msgspec.Struct, frozen=True, gc=False):
+    """The result of a check, as its key stores it."""
+
+    state: InstanceState
+    session: int
+    mod_revision: int
+
+
+def parse_state(value: bytes) -> InstanceState:
+    """Returns the state in the value of a state key."""
+    fields = parse_object(value) or {}
+    status, note = fields.get("state"), fields.get("note")
+    return InstanceState(
+        status if isinstance(status, str) and status in rules.STATUSES else "unknown",
+        note[: rules.NOTE_SIZE_MAX] if isinstance(note, str) else "",
+        fields.get("guarded") is True,
+    )
+
+
+class StoredValue(Stored, Protocol):
+    """A key with its value."""
+
+    @property
+    def value(self) -> bytes: ...
+
+
+def parse_result(kv: StoredValue) -> CheckResult:
+    """Returns the result in the key of a check."""
+    state = parse_state(kv.value)
+    valid = state if state.status in rules.RESULTS else INVALID_RESULT
+    return CheckResult(valid, kv.session, kv.mod_revision)
+
+
+def is_current(definition: Mapping[str, Any], instance: Stored, result: CheckResult) -> bool:
+    """Returns whether a result is about this instance, and not about an earlier one with the same id.
+
+    A node writes results under the session of the definition, so a result of another session, or one older than the
+    definition, is about an earlier instance. What a service reports has a session of its own.
+    """
+    return definition.get("kind") == TTL or (
+        result.session == instance.session and result.mod_revision >= instance.create_revision
+    )
+
+
+def check_states(
+    definitions: Mapping[str, Mapping[str, Any]],
+    instance: Stored,
+    results: Mapping[str, CheckResult],
+) -> dict[str, InstanceState]:
+    """Returns the state of each check of an instance."""
+    states = {}
+    for name, definition in definitions.items():
+        result = results.get(name)
+        if result is not None and is_current(definition, instance, result):
+            states[name] = result.state
+        elif definition.get("kind") == TTL:
+            states[name] = NOT_REPORTED
+        else:
+            initial = definition.get("initial")
+            known = isinstance(initial, str) and NO_RESULT.get(initial)
+            states[name] = known or NO_RESULT["starting"]
+    return states
+
+
+def worst(own: InstanceState, checks: Mapping[str, InstanceState]) -> InstanceState:
+    """Returns the state of an instance: its own, unless that is healthy and a check is worse.
+
+    If several checks are equally bad, the note is from the first one by name.
+    """
+    if own.status not in rules.RESULTS or not checks:
+        return own
+    name = max(sorted(checks), key=lambda name: rules.RANKS[checks[name].status])
+    check = checks[name]
+    if rules.RANKS[check.status] <= rules.RANKS[own.status]:
+        return own
+    note = f"{name}: {check.note}" if check.note else name
+    guarded = own.guarded or all(c.guarded for c in checks.values() if c.status == check.status)
+    return InstanceState(check.status, note[: rules.NOTE_SIZE_MAX], guarded)

@@ -1,0 +1,272 @@
+"""The two formats in which keys are exported and imported: JSON lines, and CSV for spreadsheets."""
+
+from __future__ import annotations
+
+import base64
+import csv
+import io
+import re
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
+
+import msgspec
+from msgspec import UNSET, Raw, Struct, UnsetType
+
+from coordinator_common.configuration.text import InvalidDocument
+from coordinator_common.subtrees import foreign
+from coordinator_common.subtrees.items import Item, decode_details, encode_details
+from coordinator_common.subtrees.reach import Coverage
+
+COLUMNS = ("key", "key_base64", "value", "value_base64", "folder", "folder_base64", "details")
+CELL_LENGTH_MAX = 1 << 27
+
+_FORMULA = re.compile(r"'*[=+\-@\t\r]")
+"""How a cell begins that a spreadsheet would calculate instead of showing it, or that looks like one with its quote."""
+_FRAGILE = re.compile("[\r\0]")
+"""What does not survive in a text file whose line ends may be converted."""
+_SEPARATOR = re.compile(r"\s*sep=.\n", re.IGNORECASE)
+_HEADER = re.compile(rf"""\s*"?(?:{"|".join(COLUMNS)})"? *([,;\t])""", re.IGNORECASE)
+_CONSUL = re.compile(r"\s*(?:\[\s*(?:[{\]]|$)|null\s*$)")
+_ETCD = re.compile(r'\s*\{\s*"(?:header|kvs|count)"')
+_TITLE = "CSV must begin with the header `key,value`, so delete any title row above that"
+
+_Text = str | UnsetType
+
+
+class _Line(Struct, kw_only=True, gc=False, forbid_unknown_fields=True):
+    key: _Text = UNSET
+    key_base64: _Text = UNSET
+    value: _Text = UNSET
+    value_base64: _Text = UNSET
+    folder: _Text = UNSET
+    folder_base64: _Text = UNSET
+    details: Raw = UNSET  # type: ignore[assignment]  # msgspec has no unions with Raw
+    total: int | UnsetType = UNSET
+    """The number of keys: only in the last line, which has no key. So an export that broke off is noticed."""
+    prefix: _Text = UNSET
+    """Beside the total: what was exported. Exports of earlier releases may have none."""
+    prefix_base64: _Text = UNSET
+
+
+_decoder = msgspec.json.Decoder(_Line)
+_EMPTY = _Line()
+
+
+class ExportWriter:
+    """Returns the parts of one export."""
+
+    def __init__(self, *, as_csv: bool) -> None:
+        self._as_csv = as_csv
+        self.keys = 0
+
+    def begin(self) -> bytes:
+        return ",".join(COLUMNS).encode() + b"\r\n" if self._as_csv else b""
+
+    def add(self, items: Iterable[Item]) -> bytes:
+        lines = list(map(_line_of_item, items))
+        self.keys += sum(line.folder is line.folder_base64 for line in lines)
+        if not self._as_csv:
+            return msgspec.json.Encoder().encode_lines(lines)
+        text = io.StringIO()
+        csv.writer(text).writerows(map(_row, lines))
+        return text.getvalue().encode()
+
+    def end(self, prefix: bytes) -> bytes:
+        line = _Line(total=self.keys)
+        line.prefix, line.prefix_base64 = _text_of(prefix)
+        return b"" if self._as_csv else msgspec.json.encode(line) + b"\n"
+
+
+def _line_of_item(item: Item) -> _Line:
+    line = _Line()
+    if item.value is None:
+        line.folder, line.folder_base64 = _text_of(item.key)
+    else:
+        line.key, line.key_base64 = _text_of(item.key)
+        line.value, line.value_base64 = _text_of(item.value)
+    if details := encode_details(item.details):
+        line.details = Raw(details)
+    return line
+
+
+def _text_of(content: bytes) -> tuple[_Text, _Text]:
+    try:
+        return content.decode(), UNSET
+    except UnicodeDecodeError:
+        return UNSET, base64.b64encode(content).decode()
+
+
+def _row(line: _Line) -> list[str]:
+    return [
+        *_cells(line.key, line.key_base64),
+        *_cells(line.value, line.value_base64),
+        *_cells(line.folder, line.folder_base64),
+        bytes(line.details or b"").decode(),
+    ]
+
+
+def _cells(text: _Text, encoded: _Text) -> list[str]:
+    if text and _FRAGILE.search(text):
+        text, encoded = "", base64.b64encode(text.encode()).decode()
+    return [f"'{each}" if _FORMULA.match(each) else each for each in (text or "", encoded or "")]
+
+
+class ExportReader:
+    """Reads one export in either format, or a file of Consul or etcd. Methods raise InvalidDocument."""
+
+    def __init__(self, lines: Iterable[str], consul_prefix: Callable[[], bytes]) -> None:
+        """`lines`: with their `\\n`. `consul_prefix`: is only called for a file of Consul."""
+        self._lines = iter(lines)
+        self._consul_prefix = consul_prefix
+        self._total: int | None = None
+        self.coverage = Coverage()
+        self.keys = 0
+        self.is_csv = False
+        self.ends_in_row = False
+        """Whether CSV ends without a line break. It may be cut, but editors save whole files so, too."""
+        self.number = 0
+        """Of the line at which the last item begins, or the document that has it."""
+
+    def items(self) -> Iterator[Item | None]:
+        """Yields the items, and None for other lines, so that the caller can pause."""
+        try:
+            for item in self._read():
+                if item is not None:
+                    self.keys += not item.is_folder
+                    self.coverage.note(item)
+                yield item
+        except InvalidDocument:
+            raise
+        except (ValueError, csv.Error, msgspec.DecodeError, RecursionError) as error:
+            reason = str(error)
+            if type(error) in (msgspec.DecodeError, RecursionError):
+                reason = f"the body: is not valid JSON: {reason}"
+            elif "unknown field" in reason:
+                reason += "; a file of `consul kv export` or `etcdctl get -w json` must be as that tool wrote it"
+            raise InvalidDocument(reason, self.number) from None
+
+    def check_total(self, *, required: bool) -> None:
+        """To be called after the last item. `required`: an export must have its last line."""
+        required = required and not self.coverage.is_foreign
+        if self._total != self.keys and (required or self._total is not None):
+            raise InvalidDocument(
+                f'the last line: should be {{"total": {self.keys}}}: is this a part of an export, or CSV?'
+            )
+
+    def _read(self) -> Iterator[Item | None]:
+        first, numbered = True, enumerate(self._lines, 1)
+        for self.number, text in numbered:
+            bare = text.strip()
+            if not bare or (first and _SEPARATOR.fullmatch(text)):
+                yield None
+            elif first and (header := _HEADER.match(text)):
+                self.is_csv = True
+                yield from self._read_csv(chain([text], self._lines), header[1])
+            elif first and _CONSUL.match(text):
+                parts = [text]
+                for more in self._lines:
+                    parts.append(more)
+                    yield None
+                self.coverage.is_foreign = True
+                yield from foreign.of_consul("".join(parts), self._consul_prefix())
+            elif bare[0] != "{":
+                raise ValueError(f"it is neither an object of JSON nor a header: {_TITLE}")
+            else:
+                parts = [text]
+                if bare == "{":
+                    # An indented document ends with the bracket that is not indented.
+                    for _, more in numbered:
+                        parts.append(more)
+                        yield None
+                        if more[0] == "}":
+                            break
+                yield from self._read_json("".join(parts).lstrip(), first=first)
+                first = False
+
+    def _read_json(self, text: str, *, first: bool) -> Iterable[Item | None]:
+        if first and _ETCD.match(text):
+            self.coverage.is_foreign = True
+            return foreign.of_etcd(text)
+        if self.coverage.is_foreign:
+            raise ValueError(foreign.SECOND_DOCUMENT)
+        line = _decoder.decode(text)
+        if self._total is not None:
+            raise ValueError("total: must be in the last line")
+        end = _Line(total=line.total, prefix=line.prefix, prefix_base64=line.prefix_base64)
+        if end == _EMPTY:
+            return [_item_of(line)]
+        if line != end or isinstance(line.total, UnsetType):
+            raise ValueError("total: must have a line of its own, which alone may have a prefix")
+        self._total = line.total
+        if (line.prefix, line.prefix_base64) != (UNSET, UNSET):
+            self.coverage.stated = _bytes_of("prefix", line.prefix, line.prefix_base64)
+        return [None]
+
+    def _read_csv(self, lines: Iterable[str], delimiter: str) -> Iterator[Item | None]:
+        # The limit is one of the process, and by default less than a value may have.
+        csv.field_size_limit(max(csv.field_size_limit(), CELL_LENGTH_MAX))
+        rows = csv.reader(map(self._note_end, lines), delimiter=delimiter, strict=True)
+        first = self.number
+        names = [name.strip().lower() for name in next(rows)]
+        while not names[-1]:
+            names.pop()
+        if len(set(names) & set(COLUMNS)) < len(names) or "value" not in names:
+            raise csv.Error(f"the columns are not {', '.join(COLUMNS)}: {_TITLE}")
+        self.number = first + rows.line_num
+        for row in rows:
+            blank = not "".join(row).strip()
+            if not blank and (len(row) < len(names) or any(row[len(names) :])):
+                raise csv.Error(f"there are {len(row)} cells, not {len(names)}")
+            if self.ends_in_row and names[-1].endswith("_base64") and row[-1]:
+                raise csv.Error("the last row is cut short: if it is whole, add a line break")
+            yield None if blank else _item_of(_line_of_row(dict(zip(names, row, strict=False))))
+            self.number = first + rows.line_num
+
+    def _note_end(self, line: str) -> str:
+        self.ends_in_row = not line.endswith("\n") and bool(line.strip())
+        return line
+
+
+def _line_of_row(cells: dict[str, str]) -> _Line:
+    line = _Line()
+    if details := cells.pop("details", ""):
+        line.details = Raw(details.encode())
+    for name, cell in cells.items():
+        if cell:
+            setattr(line, name, cell.removeprefix("'") if _FORMULA.match(cell) else cell)
+    if line.key or line.key_base64:
+        if not (line.value or line.value_base64):
+            line.value = ""
+    elif details and not (line.folder or line.folder_base64):
+        line.folder = ""  # That of keys without a slash.
+    return line
+
+
+def _item_of(line: _Line) -> Item:
+    try:
+        details = decode_details(bytes(line.details or b""))
+    except ValueError as error:
+        raise ValueError(f"details: {error}") from None
+    if line.folder is UNSET and line.folder_base64 is UNSET:
+        key = _bytes_of("key", line.key, line.key_base64)
+        if not key:
+            raise ValueError("key: is empty")
+        return Item(key, _bytes_of("value", line.value, line.value_base64), details)
+    folder = _bytes_of("folder", line.folder, line.folder_base64)
+    others = line.key, line.key_base64, line.value, line.value_base64
+    if folder[-1:] not in b"/" or any(each is not UNSET for each in others):
+        raise ValueError("folder: must end with a slash, and excludes key and value")
+    return Item(folder, None, details)
+
+
+def _bytes_of(field: str, text: _Text, encoded: _Text) -> bytes:
+    if isinstance(encoded, UnsetType):
+        if isinstance(text, UnsetType):
+            raise ValueError(f"{field}: is missing")
+        return text.encode()
+    if not isinstance(text, UnsetType):
+        raise ValueError(f"{field}: excludes {field}_base64")
+    try:
+        return base64.b64decode(encoded, validate=True)
+    except ValueError:
+        raise ValueError(f"{field}_base64: is not valid base64") from None

@@ -1,0 +1,165 @@
+"""The kinds of keys, and what the tools that copy, move and restore keys do with each.
+
+The server refuses what a row forbids. A tool reads the row to leave a key out, instead of being refused.
+"""
+
+from __future__ import annotations
+
+import enum
+import re
+from typing import NamedTuple
+
+from coordinator_common.subtrees.items import Item
+from coordinator_common.validation import json_object
+
+
+class Kind(enum.Enum):
+    """The values name the kinds in messages and in the manual."""
+
+    DATA = "plain data"
+    OWNED = "a definition that acts for its owner"
+    SESSION = "a key of a session"
+    INSTANCE = "a key of a live instance"
+    LOCK = "a part of a lock"
+    LOCKED = "a value that is locked through Consul's API"
+    RECORD = "one of the cluster's own records"
+    ACL_TEXT = "the text of a policy, role or auth method of Consul"
+    REVOCATION = "the revocation of a certificate"
+
+
+class Row(NamedTuple):
+    """What may happen to a key of one kind."""
+
+    copied: bool
+    """`export`, `import`, `cp` and `diff` take it, without its session. Otherwise they leave it out."""
+    replaced: bool
+    """`import`, `cp` and `mv` write over it. Otherwise they refuse."""
+    pruned: bool
+    """`import --delete` deletes it if the file lacks it. Otherwise it stays."""
+    removed: bool
+    """`mv` takes it away, and so does the `undo` of its creation. Otherwise they refuse."""
+    returns: bool
+    """`undo` brings it back after its deletion. Otherwise that leaves it out."""
+
+
+TABLE = {
+    Kind.DATA: Row(copied=True, replaced=True, pruned=True, removed=True, returns=True),
+    Kind.OWNED: Row(copied=True, replaced=True, pruned=True, removed=True, returns=True),
+    Kind.SESSION: Row(copied=False, replaced=False, pruned=False, removed=True, returns=True),
+    Kind.INSTANCE: Row(copied=False, replaced=False, pruned=False, removed=False, returns=True),
+    Kind.LOCK: Row(copied=False, replaced=False, pruned=False, removed=False, returns=False),
+    Kind.LOCKED: Row(copied=True, replaced=False, pruned=False, removed=False, returns=True),
+    Kind.RECORD: Row(copied=False, replaced=False, pruned=False, removed=False, returns=True),
+    Kind.ACL_TEXT: Row(copied=True, replaced=False, pruned=False, removed=False, returns=True),
+    Kind.REVOCATION: Row(copied=True, replaced=True, pruned=False, removed=False, returns=True),
+}
+
+SCHEMAS = b"/system/schemas"
+WEBHOOKS = b"/system/webhooks/"
+RESERVED = {
+    b"/services/consul-nodes/instances/": Kind.OWNED,
+    b"/system/agents/": Kind.DATA,
+    b"/system/checks/": Kind.RECORD,
+    b"/system/config/faults/": Kind.RECORD,
+    b"/system/config/programs/": Kind.RECORD,
+    b"/system/consul/acl/": Kind.ACL_TEXT,
+    b"/system/consul/autopilot": Kind.DATA,
+    b"/system/consul/coordinates/": Kind.DATA,
+    b"/system/consul/events/": Kind.RECORD,
+    b"/system/consul/lock-delays/": Kind.RECORD,
+    b"/system/consul/queries/": Kind.DATA,
+    b"/system/consul/rights/": Kind.DATA,
+    b"/system/consul/rules/": Kind.DATA,
+    b"/system/consul/sessions/": Kind.RECORD,
+    b"/system/dead/": Kind.RECORD,
+    b"/system/deliveries/": Kind.RECORD,
+    b"/system/machines/": Kind.DATA,
+    b"/system/quotas/": Kind.DATA,
+    b"/system/registries/": Kind.DATA,
+    b"/system/revoked/": Kind.REVOCATION,
+    SCHEMAS: Kind.DATA,
+    WEBHOOKS + b"progress/": Kind.RECORD,
+    WEBHOOKS: Kind.OWNED,
+}
+"""The kinds of keys without a session, by the first prefix that matches."""
+
+_PREFIXES = tuple(RESERVED)
+_INSTANCE = re.compile(rb"/services/[^/]+/instances/")
+_OF_INSTANCE = re.compile(rb"/services/[^/]+/(instances|state|checks)/")
+_RECIPE = re.compile(
+    rb"/(locks|elections|semaphores|double-barriers|(priority-)?queues/[^/]+/claims)/"
+)
+_ROUND = re.compile(rb"/double-barriers/[^/]+/open")
+_ZNODE_CONTENDER = re.compile(rb".*[0-9]{10}|[0-9a-f]{32}")
+"""The name of a sequential znode, or of a lease of kazoo's semaphore."""
+_CONSUL_SEMAPHORE = 0xE0F69A2BAA414DE0
+"""The flags of the keys of a semaphore. One of them lists the holders, and has no session."""
+
+
+def kind_of(item: Item) -> Kind:
+    """Returns the kind of a key. A folder is plain data."""
+    key, details = item.key, item.details
+    if item.value is None:
+        return Kind.DATA
+    if details.flags == _CONSUL_SEMAPHORE or _ROUND.fullmatch(key):
+        return Kind.LOCK
+    reserved = _reserved(key)
+    if not item.session:
+        return Kind.OWNED if acts_for_author(key, item.value) else reserved
+    if details.outlives_session:
+        return Kind.LOCKED
+    name = key.rpartition(b"/")[2]
+    contends = (
+        details.lock_index
+        or reserved in (Kind.RECORD, Kind.ACL_TEXT)
+        or _RECIPE.match(key)
+        or (name == b"%x" % item.session and not key.startswith(b"/services/"))  # As in etcd.
+        or (details.znode is not None and _ZNODE_CONTENDER.fullmatch(name))
+    )
+    if contends:
+        return Kind.LOCK
+    return Kind.INSTANCE if _OF_INSTANCE.match(key) else Kind.SESSION
+
+
+def row_of(item: Item) -> Row:
+    """Returns what may happen to a key."""
+    return TABLE[kind_of(item)]
+
+
+def copy_of(item: Item) -> Item | None:
+    """Returns what an export or a copy has of an item; None: it is left out."""
+    return item.without_session() if row_of(item).copied else None
+
+
+def _reserved(key: bytes) -> Kind:
+    if not key.startswith(_PREFIXES):
+        return Kind.DATA
+    return next(kind for prefix, kind in RESERVED.items() if key.startswith(prefix))
+
+
+def acts_for_author(key: bytes, value: bytes, curator: bytes = b"/zk/services/") -> bool:
+    """Returns whether the rights of a key's author decide what it does, so that a copy by another user could do more.
+
+    These are webhooks, the records of machines, and instances with alias checks or Eureka's further names. So is an
+    instance that can't be decoded here, as another decoder may find more in it.
+
+    `curator`: the prefix of the znodes that become instances if their authors may register them.
+    """
+    if _reserved(key) is Kind.OWNED:
+        return True
+    if key.startswith(curator) and key.count(b"/", len(curator)) == 1:
+        return "address" in (json_object(value) or ())
+    if not _INSTANCE.match(key):
+        return False
+    if (fields := json_object(value)) is None or fields.get("interface") == "eureka":
+        return True
+    checks = fields.get("checks")
+    return isinstance(checks, dict) and any(
+        isinstance(check, dict) and check.get("kind") == "alias" for check in checks.values()
+    )
+
+
+def named_owner(key: bytes, value: bytes) -> str:
+    """Returns the owner in the value of a webhook, or nothing. It counts only if the cluster itself wrote the key."""
+    owner = (json_object(value) or {}).get("owner") if key.startswith(WEBHOOKS) else None
+    return owner if isinstance(owner, str) else ""

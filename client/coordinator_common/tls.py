@@ -1,0 +1,249 @@
+"""Encrypted connections to a cluster: their options, and the meaning of their errors."""
+
+from __future__ import annotations
+
+import codecs
+import importlib.util
+import os
+import re
+import ssl
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Self
+
+from coordinator_client.errors import InvalidArgument
+from coordinator_common import validation
+from coordinator_common.grpc_options import CHANNEL_OPTIONS
+from coordinator_common.logs import log as _log
+
+if TYPE_CHECKING:
+    import grpc
+
+__all__ = ["VARIABLES", "Secured", "Tls", "explain", "is_distrust", "is_unclear", "secured"]
+
+
+File = str | os.PathLike[str]
+VARIABLES = {
+    "ca_file": "COORDINATOR_CACERT",
+    "cert_file": "COORDINATOR_CERT",
+    "key_file": "COORDINATOR_KEY",
+    "server_name": "COORDINATOR_SERVER_NAME",
+}
+"""The environment variables for the fields of `Tls`."""
+
+
+@dataclass(frozen=True)
+class Tls:
+    """How connections to the nodes are encrypted; for `connect`, which reads the files (PEM)."""
+
+    ca_file: File | None = None
+    """The authorities that signed the nodes' certificates; None: the public ones that gRPC contains."""
+    cert_file: File | None = None
+    """The certificate (or chain) of this program, if the nodes require one."""
+    key_file: File | None = None
+    """Its private key, without a password."""
+    server_name: str | None = None
+    """The name in the nodes' certificates, if it is not the host in the endpoints."""
+
+    @classmethod
+    def from_environment(cls, environment: Mapping[str, str] = os.environ) -> Self | None:
+        """Reads the variables of `coordctl`: COORDINATOR_CACERT, _CERT, _KEY, _SERVER_NAME; None: none is set."""
+        found = {
+            name: environment.get(variable, "").strip() or None
+            for name, variable in VARIABLES.items()
+        }
+        return cls(**found) if any(found.values()) else None
+
+
+class CurrentContext:
+    """An `SSLContext` that follows the files: after one has changed, new connections use the new content."""
+
+    def __init__(self, tls: Tls) -> None:
+        """Raises InvalidArgument if a file can't be used."""
+        self._tls = tls
+        self._versions = _versions(tls)
+        self._context = _make_context(tls)
+
+    def get(self) -> ssl.SSLContext:
+        """Returns the context for a new connection."""
+        versions = _versions(self._tls)
+        if versions != self._versions:
+            try:
+                self._context = _make_context(self._tls)
+            except InvalidArgument as error:
+                # Probably one file was replaced and the other was not yet, so look again next time.
+                _log.warning("the changed files of certificates can't be used yet: %s", error)
+            else:
+                self._versions = versions
+        return self._context
+
+
+@dataclass(frozen=True)
+class Secured:
+    """What the transports need: the first two are for gRPC, the others for our own."""
+
+    files: tuple[bytes | None, ...]
+    """The authorities, the key and the certificate."""
+    options: tuple[tuple[str, int | str], ...]
+    context: CurrentContext
+    server_name: str | None
+    """The name in the nodes' certificates; None: the host in their endpoints."""
+
+    @property
+    def credentials(self) -> grpc.ChannelCredentials:
+        """The files, for a channel of grpcio."""
+        import grpc
+
+        return grpc.ssl_channel_credentials(*self.files)
+
+
+def secured(tls: Tls) -> Secured:
+    """Reads the files; raises InvalidArgument if one can't be used."""
+    if not isinstance(tls, Tls):
+        raise InvalidArgument(f"tls is {validation.shown(tls)}, not a Tls")
+    if (tls.cert_file is None) != (tls.key_file is None):
+        raise InvalidArgument("give both cert_file and key_file, or neither")
+    context = CurrentContext(tls)
+    options: tuple[tuple[str, int | str], ...] = CHANNEL_OPTIONS
+    name = None
+    if tls.server_name is not None:
+        name = validation.text(tls.server_name, "server_name")
+        options = (*options, ("grpc.ssl_target_name_override", name))
+    files = tuple(
+        None if file is None else _read(file) for file in (tls.ca_file, tls.key_file, tls.cert_file)
+    )
+    return Secured(files, options, context, name)
+
+
+def _make_context(tls: Tls) -> ssl.SSLContext:
+    # gRPC accepts invalid files, and then every connection fails without a reason. So they are checked here.
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.set_alpn_protocols(["h2"])
+    # As gRPC does: a file may contain only the authority in the middle of a chain.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    if tls.ca_file is None:
+        _trust_public_authorities(context)
+    else:
+        _read(tls.ca_file)
+        try:
+            context.load_verify_locations(tls.ca_file)
+        except (ssl.SSLError, OSError):
+            raise InvalidArgument(
+                f"there is no certificate in PEM in {_name(tls.ca_file)}"
+            ) from None
+    if tls.cert_file is not None and tls.key_file is not None:
+        _read(tls.cert_file)
+        _read(tls.key_file)
+        try:
+            # Without a password argument, OpenSSL would ask for one on the terminal if the key is encrypted.
+            context.load_cert_chain(tls.cert_file, tls.key_file, password="")
+        except (ssl.SSLError, OSError):
+            raise InvalidArgument(
+                f"{_name(tls.cert_file)} and {_name(tls.key_file)} are not a certificate and its key, "
+                "in PEM and without a password"
+            ) from None
+    return context
+
+
+def _trust_public_authorities(context: ssl.SSLContext) -> None:
+    """Trusts the authorities that gRPC trusts by default."""
+    chosen = os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH")
+    package = importlib.util.find_spec("grpc")
+    included = (
+        Path((package and package.origin) or "").parent / "_cython" / "_credentials" / "roots.pem"
+    )
+    try:
+        context.load_verify_locations(chosen or included)
+    except (ssl.SSLError, OSError):
+        context.load_default_certs()
+
+
+def _versions(tls: Tls) -> tuple[tuple[int, int, int] | None, ...]:
+    """Returns what changes whenever a file is replaced or written."""
+    found: list[tuple[int, int, int] | None] = []
+    for file in (tls.ca_file, tls.cert_file, tls.key_file):
+        try:
+            status = None if file is None else os.stat(file)
+        except (OSError, ValueError, TypeError):
+            status = None
+        found.append(status and (status.st_mtime_ns, status.st_size, status.st_ino))
+    return tuple(found)
+
+
+def _name(file: File) -> str:
+    return os.fspath(file)
+
+
+def _read(file: File) -> bytes:
+    if not isinstance(file, str | os.PathLike):
+        raise InvalidArgument(f"{validation.shown(file)} is not the name of a file")
+    try:
+        with open(file, "rb") as opened:
+            # OpenSSL skips a byte-order mark, but gRPC does not.
+            return opened.read().removeprefix(codecs.BOM_UTF8)
+    except (OSError, ValueError) as error:
+        reason = getattr(error, "strerror", None) or str(error)
+        raise InvalidArgument(f"can't read {_name(file)}: {reason}") from None
+
+
+# --- failures -------------------------------------------------------------------------------------
+
+NOT_CONNECTED = re.compile(
+    r"failed to connect to all addresses; last error: \w+: (?:ipv[46]:)?(?P<address>\S+): (?P<why>.*)",
+    re.DOTALL,
+)
+"""The message of gRPC when it could not connect; the reason is at the end."""
+
+DISTRUST = re.compile(r"CERTIFICATE_VERIFY_FAILED|Hostname Verification Check failed")
+CUT_OFF = re.compile(
+    r"WRONG_VERSION_NUMBER|Handshake read failed|Socket closed|Connection reset by peer"
+)
+REASONS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
+    (re.compile(pattern), meaning)
+    for pattern, meaning in (
+        (
+            r"CERTIFICATE_VERIFY_FAILED: (?P<detail>[^:]*)",
+            "its certificate can't be trusted",
+        ),
+        (
+            r"Hostname Verification Check failed",
+            "its certificate has other names than the endpoint; `server_name` says which one to expect",
+        ),
+        (r"WRONG_VERSION_NUMBER", "it does not speak TLS"),
+        (r"Handshake read failed", "it closed the connection during the TLS handshake"),
+        (
+            r"Socket closed|Connection reset by peer",
+            "it closed the connection at once, without a reason; check that this is the client port of a Coordinator "
+            "node, and the TLS settings",
+        ),
+        (
+            r"Failed parsing HTTP/2",
+            "its answer is not HTTP/2; check that this is the client port of a Coordinator node",
+        ),
+    )
+)
+
+
+def is_distrust(message: str) -> bool:
+    """Whether a node's certificate was not the expected one, so that trying again is useless."""
+    return NOT_CONNECTED.match(message) is not None and DISTRUST.search(message) is not None
+
+
+def is_unclear(message: str) -> bool:
+    """Whether a node closed a connection before a call could be sent, so that the reason is not clear."""
+    found = NOT_CONNECTED.match(message)
+    return found is not None and CUT_OFF.search(found["why"]) is not None
+
+
+def explain(message: str) -> str:
+    """Returns an understandable message if gRPC could not connect; other messages unchanged."""
+    found = NOT_CONNECTED.match(message)
+    if found is None:
+        return message
+    for pattern, meaning in REASONS:
+        if reason := pattern.search(found["why"]):
+            detail = reason.groupdict().get("detail")
+            more = f": {detail}" if detail else ""
+            return f"can't connect to {found['address']}: {meaning}{more}"
+    return message

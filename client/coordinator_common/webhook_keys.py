@@ -1,0 +1,55 @@
+"""The keys that define webhooks. The nodes read them, and `coordctl edit` checks them."""
+
+from __future__ import annotations
+
+import base64
+from typing import Annotated
+
+import msgspec
+
+from coordinator_common.check_definitions import HttpTarget, InvalidCheck, parse_check
+from coordinator_common.subtrees.kinds import WEBHOOKS
+
+DEFINITIONS = WEBHOOKS + b"definitions/"
+SECRET_PREFIX = "whsec_"
+SECRET_BYTES = 32
+
+Count = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
+
+
+class Definition(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The value of the key that defines a webhook. Bytes are in base64."""
+
+    url: str
+    secret: str
+    owner: str = ""
+    """The user whose rights determine what it delivers; only valid in keys that a member wrote."""
+    prefix: bytes | None = None
+    key: bytes | None = None
+    service: str | None = None
+    start: Count | None = None
+    """The first revision to deliver; None: the one after its creation."""
+    paused: bool = False
+    gone: bool = False
+    """Whether it was paused because its target answered 410."""
+
+    def signing_key(self) -> bytes:
+        """Returns the bytes of the secret. Raises ValueError."""
+        key = base64.b64decode(self.secret.removeprefix(SECRET_PREFIX), validate=True)
+        if len(key) != SECRET_BYTES:
+            raise ValueError(f"the secret does not have {SECRET_BYTES} bytes")
+        return key
+
+
+def definition_key(id: str) -> bytes:
+    """Returns the key that defines a webhook."""
+    return DEFINITIONS + id.encode()
+
+
+def parse_url(url: str) -> HttpTarget:
+    """Returns the target of a URL. Raises InvalidCheck."""
+    if not url.startswith(("http://", "https://")):
+        raise InvalidCheck("url is neither http://… nor https://…")
+    target = parse_check({"kind": "http", "url": url}, "", 0, 1).target
+    assert isinstance(target, HttpTarget)
+    return target

@@ -1,0 +1,61 @@
+from __future__ import annotations
+
+import time
+
+import pytest
+
+from coordinator_common.configuration.placeholders import Resolver, text_of
+from coordinator_common.configuration.text import InvalidDocument
+
+
+def resolve(properties, outside=lambda name: None):
+    resolver = Resolver(properties, outside)
+    return {
+        name: resolver.fill(value, name) if isinstance(value, str) else value
+        for name, value in properties.items()
+    }
+
+
+def test_placeholders_are_replaced() -> None:
+    properties = {
+        "port": 80,
+        "url": "http://${host:localhost}:${port}/",
+        "name": "port",
+        "nested": "${${name}}",
+        "default": "${x:${y:${url}}}",
+        "unknown": "${x} ${x:}",
+        "escaped": r"\${port} ${port",
+        "outside": "${HOME}",
+    }
+    found = resolve(properties, {"HOME": "/h"}.get)
+    assert found == properties | {
+        "url": "http://localhost:80/",
+        "nested": "80",
+        "default": "http://localhost:80/",
+        "unknown": "${x} ",
+        "escaped": "${port} ${port",
+        "outside": "/h",
+    }
+
+
+def test_circles_are_refused() -> None:
+    with pytest.raises(InvalidDocument, match="refer to each other: b → a → b"):
+        resolve({"a": "${b}", "b": "x${a}"})
+    assert resolve({"a": "${b:${a}}", "b": 1}) == {"a": "1", "b": 1}
+
+
+@pytest.mark.ci
+def test_work_is_limited() -> None:
+    began = time.process_time()
+    with pytest.raises(InvalidDocument, match="more than"):
+        resolve({f"a{i}": f"${{a{i + 1}}}" * 10 for i in range(15)} | {"a15": "x" * 100})
+    with pytest.raises(InvalidDocument, match="nest"):
+        resolve({f"a{i}": f"${{a{i + 1}}}" for i in range(1000)})
+    resolve({"a": "${" * 50_000, "b": "${" + "${c:d}" * 10_000 + "}"})
+    assert time.process_time() - began < 3
+
+
+def test_numbers_are_written_as_in_java() -> None:
+    values = [True, None, [], 1, 1.5, 1e10, 1.25e-7, 100.0, 0.001, float("inf")]
+    texts = ["true", "", "", "1", "1.5", "1.0E10", "1.25E-7", "100.0", "0.001", "Infinity"]
+    assert [text_of(value) for value in values] == texts
