@@ -27,7 +27,7 @@ from benchmarks.comparison.options import StudyParser
 from benchmarks.comparison.usage import resident_mib, used_s
 from coordinator.tools.localcluster.layout import plan_next_node
 from coordinator_client import aio
-from coordinator_client._transport import crowd
+from coordinator_client._transport import reconnect_advice
 from tests.cluster.harness import Cluster
 from tests.support.waiting import until
 
@@ -127,7 +127,7 @@ def main() -> None:
     parser.add_argument("--instances", type=int, default=1, help="of each program")
     parser.add_argument("--seconds", type=float, default=20.0, help="length of each rest")
     options = parser.parse_args()
-    crowd.SETTLE_S = MOVE_S
+    reconnect_advice.SETTLE_S = MOVE_S
     logging.disable(logging.WARNING)
     gc.disable()  # Real programs don't share a heap, so they don't share its pauses.
     with tempfile.TemporaryDirectory() as folder:

@@ -49,7 +49,7 @@ STALE_ELECTIONS = 3
 BEHIND_ELECTIONS = 1
 """A stale member is behind once it has known for so long of entries that it lacks. After each break, it lacks some for
 a moment."""
-PATIENCE_S = 7.0
+STALE_WAIT_S = 7.0
 """For so long, a stale member that is not behind keeps the clients to whom an error would do harm, as Consul does with
 its `rpc_hold_timeout`."""
 PROMISE_SHARE = 2 / 3

@@ -16,7 +16,7 @@ from coordinator.gateways.eureka.details import DURATION_S
 from coordinator.gateways.rest.instances import Registration
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import all_settings
-from coordinator.thresholds import PATIENCE_S, STALE_ELECTIONS
+from coordinator.thresholds import STALE_ELECTIONS, STALE_WAIT_S
 from coordinator.tools.certs.folder import AUTHORITY_DAYS, CERTIFICATE_DAYS
 from coordinator_client import Client, HttpCheck, connect
 from scripts.environment import ROOT
@@ -166,4 +166,4 @@ def test_the_timeline_of_a_stale_node_has_the_real_times() -> None:
     stale_s = STALE_ELECTIONS * settings("election_timeout_ms_max")[0]
     assert f"{stale_s:g} s by default" in page
     assert f"| {stale_s:g} s | is stale" in page
-    assert f"| {stale_s + PATIENCE_S:g} s | has used up its patience" in page
+    assert f"| {stale_s + STALE_WAIT_S:g} s | has used up its patience" in page

@@ -57,12 +57,12 @@ class AccessControl:
         self,
         build: Callable[[UserNode], Sequence[Service]],
         translate: Translate = lambda error, call: error,
-        patient: Callable[[Call], bool] = lambda call: False,
+        waits_while_stale: Callable[[Call], bool] = lambda call: False,
     ) -> tuple[Service, ...]:
         """Returns services for a server, which pass each call to those that `build` makes for its user.
 
         `translate`: for the refusals that are made here, if the interface has errors of its own.
-        `patient`: see `Host.grpc`.
+        `waits_while_stale`: see `Host.grpc`.
         """
         found = UserServices(
             self.identify,
@@ -70,6 +70,6 @@ class AccessControl:
             self.streams,
             self._node.freshness,
             translate,
-            patient,
+            waits_while_stale,
         )
         return found.services()

@@ -88,10 +88,10 @@ class LoginQueue:
         sources = Counter(each.source for each in self._waiting)
         names = Counter(each.name for each in self._waiting)
 
-        def crowd(attempt: _Attempt) -> list[int]:
+        def competitors(attempt: _Attempt) -> list[int]:
             return sorted((sources[attempt.source], names[attempt.name]), reverse=True)
 
-        refused = max(reversed(self._waiting), key=crowd)
+        refused = max(reversed(self._waiting), key=competitors)
         del self._waiting[refused]
         most = self._limits.logins_max
         error = RequestError(

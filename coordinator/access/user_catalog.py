@@ -22,7 +22,7 @@ from coordinator.state.accounts import Concerned, Need
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import SYSTEM, Access
 from coordinator.state.view import bounds, with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.diagnosis.facts import ForeignKeys
 from coordinator_common.service_rules import SERVICE_PATTERN
 
@@ -294,4 +294,4 @@ class UserCatalog:
         if not catalog.ready or catalog.seen < revision:
             await catalog.reach(revision, deadline)
             # All who have waited for the same update continue in the same turn of the loop.
-            await Pace(self._user.user).step()
+            await TimeSlicer(self._user.user).step()

@@ -418,8 +418,8 @@ class UserNode:
             await self._require_sessions(ids, deadline)
         return await self._node.keep_alive(ids, deadline, attachments, periodic=periodic)
 
-    def patience_s(self, *ids: int) -> float:
-        return self._node.patience_s(*ids)
+    def stale_wait_s(self, *ids: int) -> float:
+        return self._node.stale_wait_s(*ids)
 
     async def _require_sessions(self, ids: Sequence[int], deadline: float) -> None:
         """Raises RequestError if the user may not keep all these sessions alive."""

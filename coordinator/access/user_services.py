@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from typing import Any, Generic, TypeVar
 
-from coordinator.access.doubts import asks_this_member, judged
+from coordinator.access.stale_refusals import asks_this_member, retryable_if_stale
 from coordinator.access.user_streams import EndingStream, UserStreams
 from coordinator.errors import RequestError
 from coordinator.net.rpc import (
@@ -110,15 +110,15 @@ class UserServices:
         streams: UserStreams,
         freshness: Freshness,
         translate: Translate,
-        patient: Callable[[Call], bool],
+        waits_while_stale: Callable[[Call], bool],
     ) -> None:
         """`identify` returns the user of a call, or raises RequestError. `build` makes the services for a user.
 
-        `translate`: for refusals, and the error of a stale member. `patient`: see `Host.grpc`.
+        `translate`: for refusals, and the error of a stale member. `waits_while_stale`: see `Host.grpc`.
         """
         self._freshness = freshness
         self._translate = translate
-        self._patient = patient
+        self._waits_while_stale = waits_while_stale
         self._identify = identify
         self._streams = streams
         self._anonymous = tuple(build(""))
@@ -140,12 +140,14 @@ class UserServices:
         )
 
     def _required(self, call: Call) -> AbstractContextManager[None]:
-        return self._freshness.required(self._freshness.patience_s if self._patient(call) else None)
+        return self._freshness.required(
+            self._freshness.stale_wait_s if self._waits_while_stale(call) else None
+        )
 
     def _judged(self, error: RequestError, call: Call, *, final: bool = False) -> RequestError:
-        return self._translate(error if final else judged(error, self._freshness), call)
+        return self._translate(error if final else retryable_if_stale(error, self._freshness), call)
 
-    def _doubting(self, name: _Name, caller: Call) -> SplitMethod:
+    def _with_stale_refusals(self, name: _Name, caller: Call) -> SplitMethod:
         """Returns the method for one call, whose refusal is judged by what its request asks for."""
         method: SplitMethod | None = None
         asked = None
@@ -173,7 +175,7 @@ class UserServices:
             async def log_in(call: Call, request: Any) -> Any:
                 caller = _WithoutToken(call.peer, call.peer_certificate, call.deadline)
                 CLIENT.set(call.peer)
-                return await self._doubting(name, caller)(call, request)
+                return await self._with_stale_refusals(name, caller)(call, request)
 
             async def wait(call: Call, request: Any) -> Any:
                 CLIENT.set(call.peer)
@@ -185,7 +187,7 @@ class UserServices:
 
             def for_caller(call: Call) -> SplitMethod:
                 if not self._freshness.known_current:
-                    return self._doubting(name, call)
+                    return self._with_stale_refusals(name, call)
                 try:
                     return self._find(call).unary[name]
                 except RequestError as error:
@@ -210,7 +212,7 @@ class UserServices:
                     await self._find(stream).streams[name](stream)
             except RequestError as error:
                 # Such streams, like etcd's snapshots, are meant to work without a majority.
-                final = method.checks_staleness and self._patient(stream)
+                final = method.checks_staleness and self._waits_while_stale(stream)
                 raise self._judged(error, stream, final=final) from None
 
         return replace(method, call=run)

@@ -26,7 +26,7 @@ from coordinator.catalog.subscriptions import EVERY
 from coordinator.errors import invalid
 from coordinator.node.messages import SubscriberRow
 from coordinator.state.model import Access, author_and_time
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 ItemT = TypeVar("ItemT")
 
@@ -130,7 +130,7 @@ class UserSubscribers:
     def __init__(self, user: UserNode, catalog: UserCatalog) -> None:
         self._user = user
         self._catalog = catalog
-        self._pace = Pace(user.user)
+        self._slicer = TimeSlicer(user.user)
         self._missing: dict[str, str] = {}
         self._at_address: dict[str, dict[str | None, dict[str, None]]] = {}
         """The services by the user who registered them; None: by any."""
@@ -178,7 +178,7 @@ class UserSubscribers:
         for name in () if operator else self._catalog.services():
             if operator := operates(name):
                 break
-            await self._pace.step()
+            await self._slicer.step()
 
         def wanted(row: SubscriberRow) -> bool:
             if self._may_know(row):
@@ -238,7 +238,7 @@ class UserSubscribers:
                     self._missing[member.name] = "sent an invalid answer"
                     break
                 for row in rows:
-                    await self._pace.step()
+                    await self._slicer.step()
                     if wanted(row):
                         yield row, await self._own(row)
 
@@ -250,7 +250,7 @@ class UserSubscribers:
                 for parts in filter(None, map(split_key, state.session_keys(session))):
                     if parts[1] == DEFINITIONS and self._catalog.instance(parts[0], parts[2]):
                         names.add(parts[0])
-                await self._pace.step()
+                await self._slicer.step()
         if names := names - {NODES}:
             return _Own(tuple(sorted(names)[:SERVICES_MAX]), guessed=False)
         there = await self._registered_at(row.address)
@@ -267,7 +267,7 @@ class UserSubscribers:
                     for user in (None, author_and_time(kv.stamp)[0]):
                         if len(names := found.setdefault(user, {})) < SERVICES_MAX:
                             names[instance.service] = None
-                await self._pace.step()
+                await self._slicer.step()
         return found
 
     async def _first(
@@ -277,10 +277,10 @@ class UserSubscribers:
         remaining, runs, first = iter(items), [], []
         while run := sorted(islice(remaining, SORTED_AT_ONCE), key=key):
             runs.append(run)
-            await self._pace.step()
+            await self._slicer.step()
         for item in islice(merge(*runs, key=key), limit):
             first.append(item)
-            await self._pace.step()
+            await self._slicer.step()
         return first
 
 

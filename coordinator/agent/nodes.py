@@ -29,7 +29,7 @@ from coordinator_common.tls import CurrentContext, Tls
 
 ANONYMOUS = "anonymous"
 """The token of callers without one. It stands for the anonymous token, and keeps them from acting as the agent."""
-PATIENCE_S = 7.0
+RETRY_S = 7.0
 """How long a request waits for a node that can serve it, as with Consul's `rpc_hold_timeout`."""
 ATTEMPT_S = 15.0
 SERVED_S = 2.5
@@ -133,14 +133,14 @@ class Nodes:
         headers: Mapping[str, str] = {},
         wait_s: float = 0.0,
         attempt_s: float = ATTEMPT_S,
-        patience_s: float = PATIENCE_S,
+        retry_s: float = RETRY_S,
         sink: Sink | None = None,
     ) -> Reply:
         """Returns the reply of the first node that can serve a request. Raises Unavailable, or ConsulError.
 
         `target`: the encoded path below `/v1/`, with its query. `token` empty: as the user in the certificate.
         `repeatable`: whether it may be sent again after a node may have applied it. `wait_s`: of a blocking query,
-        which continues at the next node. Each node is tried once, and again until `patience_s` has passed.
+        which continues at the next node. Each node is tried once, and again until `retry_s` has passed.
         `sink`: takes a response with status 200, whose body is then not in the reply, and has no time limit.
 
         The refusal of a stale node stands unless a current node answers.
@@ -178,7 +178,7 @@ class Nodes:
                 # A blocking query that a node has served in between has met another outage.
                 served_s = SERVED_S if answered else attempt_s
                 if not failures or (wait_s and clock() - began > served_s):
-                    failures, ends_at = 0, clock() + patience_s
+                    failures, ends_at = 0, clock() + retry_s
                 failures += 1
                 rounds, rest = divmod(failures, len(self._urls))
                 if rounds and refusal:

@@ -12,7 +12,7 @@ from aiohttp import hdrs, web
 from coordinator.access.browsers import HEADERS
 from coordinator.agent.host import AgentHost
 from coordinator.agent.memory import LastAnswers
-from coordinator.agent.nodes import PATIENCE_S, Reply, Unavailable
+from coordinator.agent.nodes import RETRY_S, Reply, Unavailable
 from coordinator.agent.outage import KnownTokens, ages_s_max, staleness
 from coordinator.agent.watches import INDEX
 from coordinator.gateways.consul.calls import wait_s_of
@@ -150,7 +150,7 @@ class Relay:
                         token=question[0],
                         repeatable=True,
                         wait_s=wait_s and max(ends_at - clock(), 0.001),
-                        patience_s=0 if last else PATIENCE_S,
+                        retry_s=0 if last else RETRY_S,
                     )
                 except Unavailable:
                     if (last := self._last(question, kept_s)) is None:

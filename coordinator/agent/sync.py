@@ -139,7 +139,7 @@ class Sync:
             token=token,
             repeatable=True,
             attempt_s=identity.ttl_s / 5 + hold_s,
-            patience_s=hold_s,
+            retry_s=hold_s,
         )
         if reply.status == 404:
             raise Unavailable(

@@ -11,7 +11,7 @@ from coordinator.net.rpc import Bidi, Call, Message, Service, SplitMethod, Strea
 from coordinator.node.channels.listing import list_channels
 from coordinator.node.channels.subscriber import STREAM_COST, Delivery, Subscriber
 from coordinator.node.interface import Node
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_client.pb import channel_pb2
 
 SubscribeStream = Stream[channel_pb2.SubscribeRequest, Message]
@@ -130,7 +130,7 @@ class _Subscription:
         """Changes the subscriptions as the client requests it. Raises RequestError."""
         subscriber = self.subscriber
         while (request := await self._stream.receive()) is not None:
-            pace, self._earlier_bytes = Pace(subscriber.user), subscriber.queued_bytes
+            slicer, self._earlier_bytes = TimeSlicer(subscriber.user), subscriber.queued_bytes
             for change, names, pattern in (
                 (subscriber.subscribe, request.channels, False),
                 (subscriber.subscribe, request.patterns, True),
@@ -138,7 +138,7 @@ class _Subscription:
                 (subscriber.unsubscribe, request.end_patterns, True),
             ):
                 for name in names:
-                    await pace.step()
+                    await slicer.step()
                     change(name, pattern=pattern)
             self._earlier_bytes = None
             self._unconfirmed += 1

@@ -44,7 +44,7 @@ from coordinator.state.results import (
     TxnResult,
 )
 from coordinator.work.scheduler import current_scheduler
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_client.pb import kv_pb2
 from coordinator_client.pb.common_pb2 import ResponseHeader, Selector
 
@@ -263,9 +263,9 @@ async def _encode_large(
     page: int,
 ) -> Message:
     """Returns the message of a large range. Yields to other tasks between pages."""
-    parts, pace = list[bytes](), Pace(user)
+    parts, slicer = list[bytes](), TimeSlicer(user)
     for start in range(0, len(result.kvs), page):
-        await pace.step()
+        await slicer.step()
         parts += encode(result.kvs[start : start + page])
     return _range_message(result, header, parts)
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import structlog
 
-from coordinator.access.doubts import asks_this_member, judged
+from coordinator.access.stale_refusals import asks_this_member, retryable_if_stale
 from coordinator.errors import INTERNAL_MESSAGE, RequestError, Status
 from coordinator.net.protobuf import (
     EncodedMessage,
@@ -282,7 +282,7 @@ class _Pipeline:
         if not isinstance(error, RequestError):
             log.error("a handler failed", method=CALLS[kind], exc_info=error)
             error = RequestError(Status.INTERNAL, "", INTERNAL_MESSAGE)
-        self._refuse(number, error if final else judged(error, self._node.freshness))
+        self._refuse(number, error if final else retryable_if_stale(error, self._node.freshness))
 
     # --- replies --------------------------------------------------------------------------------
 

@@ -9,7 +9,7 @@ from coordinator.state.commands import Selector
 from coordinator.state.model import Access
 from coordinator.state.results import KeySize
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_client.pb import kv_pb2
 
 PAGE_KEYS_MAX = 10_000
@@ -43,10 +43,10 @@ async def measure(node: Node, request: kv_pb2.SizesRequest) -> kv_pb2.SizesRespo
     """Returns a page without its header. Yields to other tasks meanwhile. Raises RequestError."""
     whole, page = with_prefix(request.prefix), kv_pb2.SizesResponse()
     page.next.CopyFrom(request.start)
-    keys_left, size_left, pace = PAGE_KEYS_MAX, PAGE_SIZE_BYTES, Pace(node.user)
+    keys_left, size_left, slicer = PAGE_KEYS_MAX, PAGE_SIZE_BYTES, TimeSlicer(node.user)
     total = None
     while keys_left and size_left > 0:
-        await pace.step()
+        await slicer.step()
         for size in _sizes(node, whole, page.next):
             if size.size_bytes or size.history_size_bytes:
                 prefix = prefix_of(size.key, len(request.prefix), request.depth or 1)
@@ -57,7 +57,7 @@ async def measure(node: Node, request: kv_pb2.SizesRequest) -> kv_pb2.SizesRespo
                 total.size_bytes += size.size_bytes
                 total.history_size_bytes += size.history_size_bytes
             keys_left -= 1
-            if size.until_revision or not keys_left or size_left <= 0 or pace.due:
+            if size.until_revision or not keys_left or size_left <= 0 or slicer.due:
                 page.next.key = size.key if size.until_revision else size.key + b"\0"
                 page.next.after_revision = size.until_revision
                 break

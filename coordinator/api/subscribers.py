@@ -12,7 +12,7 @@ from coordinator.access.user_node import UserNode
 from coordinator.access.user_subscribers import ITEMS_MAX, UserSubscribers
 from coordinator.api import render
 from coordinator.net.rpc import Call, Service, Unary, deadline_of
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_client.pb import subscribers_pb2 as pb
 
 
@@ -59,7 +59,7 @@ class SubscriberService:
         return response
 
     async def _fill(self, add: Callable[..., object], items: Iterable[Struct]) -> None:
-        pace = Pace(self._node.user)
+        slicer = TimeSlicer(self._node.user)
         for item in items:
             add(**asdict(item))
-            await pace.step()
+            await slicer.step()

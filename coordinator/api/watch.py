@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, NamedTuple
 
-from coordinator.access.doubts import judged
+from coordinator.access.stale_refusals import retryable_if_stale
 from coordinator.api import render
 from coordinator.api.convert import INT64_MAX, Converter
 from coordinator.api.watch_messages import EventGroup, grouped, shared_message, snapshot_message
@@ -266,7 +266,7 @@ class _StreamHandler:
             if error.reason == "CLUSTER_MISMATCH" and not self._grouped:
                 raise
             if create.allow_stale or options.requires_current:
-                error = judged(error, self._node.freshness)
+                error = retryable_if_stale(error, self._node.freshness)
             await self._refuse(watch_id, options, error)
 
     async def _refuse(

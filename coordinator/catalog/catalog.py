@@ -30,7 +30,7 @@ from coordinator.node.serving.feed import Follower, Reload, catch_up, follow_pre
 from coordinator.state.commands import Selector
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import Failure
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.diagnosis.facts import ForeignKeys
 from coordinator_common.printing import spell_key
 
@@ -127,15 +127,15 @@ class Catalog:
 
         `shows`: whether `user` may read all keys of a service.
         """
-        index, pace = self._index, Pace(user)
+        index, slicer = self._index, TimeSlicer(user)
         existing: list[str] = []
         others: list[str] = []
         for name in list(index.foreign):
             names = existing if index.revision_of(name) else others
             if len(names) < FOREIGN_SERVICES_MAX and (shows or self.shows)(name):
                 names.append(name)
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
         return tuple(
             ForeignKeys(
                 service=name,
@@ -288,15 +288,15 @@ class Catalog:
 
     @staticmethod
     async def _read(index: Index, snapshot: Snapshot) -> None:
-        pace = Pace(SYSTEM)
+        slicer = TimeSlicer(SYSTEM)
         for kv in snapshot.kvs:
             index.put(kv, kv.mod_revision)
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
 
     async def _recall(self, index: Index, until: int) -> int:
         """Reads history up to the revision of a snapshot, which does not show deletes. Returns the last change."""
-        pace, read, last = Pace(SYSTEM), 0, 0
+        slicer, read, last = TimeSlicer(SYSTEM), 0, 0
         while read < until:
             state = self._node.state
             if (lost := max(state.compacted_revision, state.restored_revision)) > read:
@@ -311,17 +311,17 @@ class Catalog:
                     if event.key.startswith(ROOT):
                         index.recall(event, read)
                         last = read
-                    if pace.due:
-                        await pace.pause()
+                    if slicer.due:
+                        await slicer.pause()
                 if last == read:
                     index.departures.note(read, batch.stamp, batch.events)
         return last
 
     async def _apply(self, batches: list[MatchedBatch]) -> None:
-        pace = Pace(SYSTEM)
+        slicer = TimeSlicer(SYSTEM)
         for count, batch in enumerate(batches):
-            if count and pace.due:
-                await pace.pause()
+            if count and slicer.due:
+                await slicer.pause()
             before = self._subscriptions.begin(batch.events, self._index)
             for event in batch.events:
                 if event.kv is not None:

@@ -27,7 +27,7 @@ from coordinator.catalog.subscriptions import revoked
 from coordinator.errors import RequestError, Status
 from coordinator.work.lock import TurnLock
 from coordinator.work.scheduler import Kind, current_scheduler
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import usable as usable
 
 HEARTBEAT_S = 1.5
@@ -111,12 +111,12 @@ class EndpointList:
         async with self._lock.held(user):
             known = self.rendered.get(encode)
             if not isinstance(known, bytes):
-                old, new, pace = self._pieces.get(encode, {}), {}, Pace(user)
+                old, new, slicer = self._pieces.get(encode, {}), {}, TimeSlicer(user)
                 for each in self.endpoints:
                     piece = old.get(each.id)
                     new[each.id] = piece if piece and piece[0] is each else (each, encode(each))
-                    if pace.due:
-                        await pace.pause()
+                    if slicer.due:
+                        await slicer.pause()
                 self._pieces[encode] = new
                 known = self.rendered[encode] = separator.join(p for _, p in new.values())
             return known

@@ -41,7 +41,7 @@ class Fitness(enum.IntEnum):
 
     UNFIT = 0
     """It did not serve."""
-    DOUBTFUL = 1
+    UNCERTAIN = 1
     """A check failed less than a TTL before the last contact. A network may fail in one direction first."""
     SERVED = 2
 
@@ -106,7 +106,7 @@ def _by_reports(
     last = _versions(state, key, 2)
     if len(last) < 2:
         forgotten = state.compacted_revision > definition.create_revision
-        return Fitness.DOUBTFUL if forgotten else Fitness.UNFIT
+        return Fitness.UNCERTAIN if forgotten else Fitness.UNFIT
     deletion, report = last
     # A run that replaces another one deletes its reports in the write of the definition.
     registrations = (kv.mod_revision for kv in _versions(state, definition.key, VERSIONS_MAX))
@@ -125,8 +125,8 @@ def _versions(state: StateMachine, key: bytes, count: int) -> list[KeyValue]:
 def _by_time_of(failure: KeyValue, silence: Silence) -> Fitness:
     """Judges by the change with which a check began to fail."""
     if failure.stamp is None:
-        return Fitness.DOUBTFUL
+        return Fitness.UNCERTAIN
     earlier_ms = silence.contact_ms - failure.stamp.time_ms
     if earlier_ms <= 0:
         return Fitness.SERVED
-    return Fitness.DOUBTFUL if earlier_ms < silence.ttl_ms else Fitness.UNFIT
+    return Fitness.UNCERTAIN if earlier_ms < silence.ttl_ms else Fitness.UNFIT

@@ -38,7 +38,7 @@ from coordinator.catalog.instances import (
 )
 from coordinator.node.sessions.expiry import Inheritance, Overdue
 from coordinator.settings.core import Limits, Timing
-from coordinator.state.commands import Heir, Keep, Range, Selector
+from coordinator.state.commands import Keep, Range, Selector, SuccessorSession
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM_PREFIX, Cause, KeyValue, Session, is_system
 from coordinator.state.results import RangeResult
@@ -64,7 +64,7 @@ SAMPLE_LENGTH_MAX = 500
 OUTLOOK_S_PER_INSTANCE = 0.001
 """How long the result of looking ahead is used, so that not each expiry in a series reads the whole service."""
 
-_HEIR_OF = f"{SYSTEM_PREFIX}guard"
+_SUCCESSOR_OF = f"{SYSTEM_PREFIX}guard"
 """In the metadata of a session of the guard: the name of the service."""
 _CAUSES = {
     Cause.CONNECTION_LOST: "its connection was lost",
@@ -356,7 +356,7 @@ class Guard:
 
     def keep(self, state: StateMachine, ids: Sequence[int], cause: Cause) -> Inheritance:
         """Returns the instances of guarded services, to be kept under new sessions."""
-        heirs: dict[str, Heir] = {}
+        successor_sessions: dict[str, SuccessorSession] = {}
         kept: list[Keep] = []
         size = 0
         for session_id, name, id in self._kept_instances(ids):
@@ -365,18 +365,22 @@ class Guard:
                 continue
             if size > KEPT_SIZE_BYTES_MAX:
                 break
-            heir = heirs.get(name)
-            if heir is None:
-                metadata = ((_HEIR_OF, name),)
+            successor = successor_sessions.get(name)
+            if successor is None:
+                metadata = ((_SUCCESSOR_OF, name),)
                 window_ms = self._services[name].window_ms
-                heir = heirs[name] = Heir(self._draw(), window_ms, metadata)
+                successor = successor_sessions[name] = SuccessorSession(
+                    self._draw(), window_ms, metadata
+                )
             state_key = f"{name}/{STATES}/{id}"
             before = _get(state, state_key)
             value, revision = guarded_state(before, cause), before.mod_revision if before else 0
             key = ROOT + state_key.encode()
-            kept.append(Keep(definition.session, definition.key, heir.id, key, value, revision))
+            kept.append(
+                Keep(definition.session, definition.key, successor.id, key, value, revision)
+            )
             size += 2 * len(key) + len(value) + KEEP_OVERHEAD_BYTES
-        return Inheritance(tuple(heirs.values()), tuple(kept))
+        return Inheritance(tuple(successor_sessions.values()), tuple(kept))
 
     def _kept_instances(self, ids: Sequence[int]) -> Iterator[tuple[int, str, str]]:
         """Yields (session, service, id) of the instances that are to be kept."""
@@ -393,7 +397,7 @@ def _choose(
     state: StateMachine, loss: _Loss, drains: bool, overdue: Overdue, kept: set[tuple[str, str]]
 ) -> Job:
     """Adds the instances that a guarded service keeps to `kept`. `drains`: whether it keeps draining ones."""
-    name, service, doubtful = loss.name, loss.service, []
+    name, service, uncertain = loss.name, loss.service, []
     for session_id, id in loss.instances:
         work = 0
         if (status := status_of(state, name, id)) in OPERATORS_STATUSES:
@@ -404,12 +408,12 @@ def _choose(
             if fitness is Fitness.SERVED:
                 kept.add((name, id))
                 service.served_at = loss.at_s
-            elif fitness is Fitness.DOUBTFUL:
-                doubtful.append((name, id))
+            elif fitness is Fitness.UNCERTAIN:
+                uncertain.append((name, id))
         yield 2 + work
     # If the checks of all instances failed just before, that was probably the same fault.
     if not service.outlook.any_served and service.served_at < loss.at_s - service.window_ms / 1000:
-        kept.update(doubtful)
+        kept.update(uncertain)
 
 
 def guarded_state(before: KeyValue | None, cause: Cause) -> bytes:
@@ -478,7 +482,7 @@ def _definitions(service: str) -> Selector:
 
 def is_guards(session: Session | None) -> bool:
     """Whether a session is one of the guard's. Those that a restore has made belong to the cluster, too."""
-    return session is not None and is_system(session) and _HEIR_OF in dict(session.metadata)
+    return session is not None and is_system(session) and _SUCCESSOR_OF in dict(session.metadata)
 
 
 def _is_kept(state: StateMachine, service: str, id: str) -> bool:

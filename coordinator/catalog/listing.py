@@ -17,7 +17,7 @@ from coordinator.errors import invalid
 from coordinator.node.interface import Node
 from coordinator.node.serving.requests import ITEM_OVERHEAD_BYTES, fit
 from coordinator.state.model import Cause
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 PAGE_LENGTH_MAX = 1_000
 """Services or instances in one reply."""
@@ -158,25 +158,25 @@ async def list_services(catalog: Services, node: Node, token: str, limit: int) -
     wanted = wanted[: fit(sizes, node.limits.range_reply_size_bytes_max)]
     # Collected without yielding to other tasks, so that all is of one revision. Counting may take longer.
     found = [(name, catalog.service(name)) for name in wanted]
-    summaries, pace = [], Pace(node.user)
+    summaries, slicer = [], TimeSlicer(node.user)
     for name, instances in found:
         healthy = warning = 0
         for part in slices(instances):
             healthy += sum(instance.healthy for instance in part)
             warning += sum(instance.state.status == "warning" for instance in part)
-            await pace.step()
+            await slicer.step()
         summaries.append(Summary(name, len(instances), healthy, warning))
     return Page(revision, summaries, wanted[-1] if start + len(wanted) < len(names) else "")
 
 
 async def display_names(catalog: Services, user: str, names: Iterable[str]) -> dict[str, str]:
     """Returns the names for people by the portable ones, for those services where the two differ."""
-    found, pace = {}, Pace(user)
+    found, slicer = {}, TimeSlicer(user)
     for name in names:
         if (registered := catalog.display_name(name)) != name:
             found[name] = registered
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
     return found
 
 
@@ -199,7 +199,7 @@ async def list_instances(
     matches = matches.among(instances)
     items, size, last, limit = list[ItemT](), 0, "", _page_length(limit)
     start = bisect_right(instances, after, key=lambda instance: instance.place)
-    pace = Pace(node.user)
+    slicer = TimeSlicer(node.user)
     for part in slices(instances, start):
         for instance in filter(matches, part):
             item = convert(instance)
@@ -208,7 +208,7 @@ async def list_instances(
                 return Page(revision, items, last)
             items.append(item)
             last = f"{instance.create_revision}/{instance.id}"
-        await pace.step()
+        await slicer.step()
     return Page(revision, items, "")
 
 

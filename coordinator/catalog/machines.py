@@ -33,7 +33,7 @@ from coordinator.catalog.subscriptions import EVERY
 from coordinator.errors import OutcomeUnknown, RequestError, Status, invalid, too_large
 from coordinator.node.interface import Node
 from coordinator.state.commands import Txn
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common import service_rules as rules
 
 INSTANCES_MAX = 10_000
@@ -105,11 +105,11 @@ def order_of(address: str) -> tuple[int, bytes, str]:
 
 
 async def _placed(catalog: Services, user: str) -> AsyncIterator[tuple[Instance, str, str]]:
-    pace = Pace(user)
+    slicer = TimeSlicer(user)
     for service in catalog.services():
         for instance in () if service == NODES else catalog.service(service):
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
             yield instance, *place_of(instance)
 
 
@@ -222,9 +222,9 @@ async def drain(
     if len(reason) > REASON_LENGTH_MAX:
         raise invalid("reason", f"is longer than {REASON_LENGTH_MAX} characters")
     change = _returned if off else partial(_drained, reason)
-    results, pace = list[Result](), Pace(node.user)
+    results, slicer = list[Result](), TimeSlicer(node.user)
     for start in range(0, len(machine.instances), TOGETHER):
-        await pace.pause()
+        await slicer.pause()
         some = machine.instances[start : start + TOGETHER]
         results += await asyncio.gather(*(_change(node, each, change, deadline) for each in some))
     done, faults = "undrained" if off else "drained", []
@@ -274,6 +274,6 @@ async def _change(
     except _NoWrite as skipped:
         return skipped.result
     except RequestError as error:
-        doubt = "it may have been changed: " if isinstance(error, OutcomeUnknown) else ""
-        return Result(instance, "failed", instance.own_state.status, doubt + error.message)
+        caveat = "it may have been changed: " if isinstance(error, OutcomeUnknown) else ""
+        return Result(instance, "failed", instance.own_state.status, caveat + error.message)
     return gone if written is None else Result(instance, "changed", wanted.status)

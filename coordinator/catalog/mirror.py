@@ -34,7 +34,7 @@ from coordinator.node.serving.feed import Reload, follow_prefix
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 from coordinator.state.model import SYSTEM, Cause, KeyValue
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common import runs
 
 TOGETHER = 64
@@ -110,7 +110,7 @@ class Mirror:
 
     async def _find_copies(self) -> None:
         """Takes note of the copies in the catalog, whose sources may be gone."""
-        catalog, pace = self._catalog, Pace(self._node.user)
+        catalog, slicer = self._catalog, TimeSlicer(self._node.user)
         while True:
             try:
                 await self._node.read(local=False, min_revision=0, deadline=self._deadline())
@@ -125,8 +125,8 @@ class Mirror:
                     with suppress(ValueError, msgspec.DecodeError):
                         source = self._root + msgspec.json.decode(each.own, type=str).encode()
                         self._track(source, _keys_of(service, each.id))
-                    await pace.step()
-            await pace.step()
+                    await slicer.step()
+            await slicer.step()
 
     async def _follow_sources(self, prefix: bytes) -> None:
         with follow_prefix(self._node, with_prefix(prefix), snapshot=True) as follower:
@@ -185,7 +185,7 @@ class Mirror:
 
     async def _update(self, key: bytes) -> bool:
         """Makes the catalog show what a source says now; returns False if that has to be tried again at once."""
-        await Pace(self._node.user).pause()
+        await TimeSlicer(self._node.user).pause()
         try:
             while write := self._next_write(key):
                 node, txn = write

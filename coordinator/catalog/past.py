@@ -28,7 +28,7 @@ from coordinator.state.model import Cause, KeyValue, author_and_time
 from coordinator.state.past import Change
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common import runs
 
 VERSIONS_MAX = 1_000
@@ -111,12 +111,12 @@ async def removals(
     node: Node, service: str, limit: int, user: str
 ) -> AsyncIterator[tuple[str, Instance | None, Change]]:
     """Yields the instances that were removed and have not come back, the newest first: id, definition and delete."""
-    prefix, pace = definitions_prefix(service), Pace(user)
+    prefix, slicer = definitions_prefix(service), TimeSlicer(user)
     for change in node.state.deletions(with_prefix(prefix), limit) if limit else ():
         id = change[0].key[len(prefix) :].decode(errors="replace")
         yield id, last_definition(node, service, id), change
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
 
 
 async def changes_of(node: Node, instance: Instance, limit: int, user: str) -> list[InstanceChange]:
@@ -129,7 +129,7 @@ async def changes_of(node: Node, instance: Instance, limit: int, user: str) -> l
         _with_previous(_versions(node, key)) for key in (*checks, state_key(*names), definition)
     )
     newest = merge(*steps, key=lambda step: step[0][0].mod_revision, reverse=True)
-    found, pace = list[InstanceChange](), Pace(user)
+    found, slicer = list[InstanceChange](), TimeSlicer(user)
     # The next change of the definition tells whether the instance existed before it.
     exists = node.state.get(definition) is not None
     for (kv, cause), before in list(islice(newest, VERSIONS_MAX)):
@@ -143,8 +143,8 @@ async def changes_of(node: Node, instance: Instance, limit: int, user: str) -> l
             found.append(change)
         if len(found) == limit:
             break
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
     return found
 
 

@@ -25,7 +25,7 @@ from coordinator.node.messages import SubscriberQuestion, SubscriberReport, Subs
 from coordinator.state.commands import Selector
 from coordinator.state.view import bounds, prefix_end
 from coordinator.work.scheduler import overloaded
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import SERVICE_PATTERN
 
 RECENT_S = 600
@@ -156,10 +156,10 @@ class Subscribers:
                 del self._sessions[peer]
 
     async def _report(self, question: SubscriberQuestion) -> SubscriberReport:
-        pace, parts = Pace(question.user), list[bytes]()
+        slicer, parts = TimeSlicer(question.user), list[bytes]()
         room = min(REPORT_SIZE_BYTES_MAX, self._node.limits.peer_frame_size_bytes_max // 2)
         rows = self._rows(question.service)
-        await pace.pause()
+        await slicer.pause()
         # A step that finds no row counts, too.
         while steps := list(islice(rows, PART_ROWS)):
             if found := list(filter(None, steps)):
@@ -167,7 +167,7 @@ class Subscribers:
                 if (room := room - len(part)) < 0:
                     return SubscriberReport(tuple(parts), more=True)
                 parts.append(part)
-            await pace.step()
+            await slicer.step()
         return SubscriberReport(tuple(parts), more=self._now() < self._complete_at)
 
     def _rows(self, wanted: str) -> Iterator[SubscriberRow | None]:

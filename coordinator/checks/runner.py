@@ -34,7 +34,7 @@ from coordinator.settings.core import Settings
 from coordinator.state.commands import Txn, Write
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import TxnResult
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 STARTS_MAX = 32
 """Runs that begin in one iteration of the event loop."""
@@ -175,10 +175,10 @@ class CheckRunner:
                 self._all_changed = False
                 previous = itertools.chain.from_iterable(self._slots)
                 changed = dict.fromkeys([*self._catalog.checked(), *previous])
-            pace = Pace(SYSTEM)
+            slicer = TimeSlicer(SYSTEM)
             for pair in changed:
                 self._update(pair)
-                await pace.step()
+                await slicer.step()
             self._assignment.set_needed(any(self._slots))
             self._set_timer()
 

@@ -34,7 +34,7 @@ import msgspec
 
 from coordinator.consensus.disk import Disk
 from coordinator.consensus.journal_end import EndFile, JournalEnd
-from coordinator.consensus.landmarks import Landmarks
+from coordinator.consensus.log_checksums import LogChecksums
 from coordinator.consensus.segments import (
     FORMAT_VERSIONS,
     PREFIX,
@@ -158,7 +158,7 @@ class Journal:
         """Records where the journal ends."""
         self.recovered_frame = 0
         """The number of the last frame that recovery has found; 0: none."""
-        self.landmarks = Landmarks()
+        self.log_checksums = LogChecksums()
         self.entries: list[Entry] = []
         """The log in memory. The files may begin earlier."""
         self.memory_size_bytes = 0
@@ -250,7 +250,7 @@ class Journal:
         self.entries.append(Entry(content, index, term))
         self.memory_size_bytes += len(content)
         self._note_kind(content)
-        self.landmarks.note(index, term, content)
+        self.log_checksums.note(index, term, content)
         self._record(ENTRY, index, term, content)
 
     def _note_kind(self, content: bytes) -> None:
@@ -261,7 +261,7 @@ class Journal:
         if index > self.last_index:
             return
         self._forget(max(0, index - self.first_index), len(self.entries))
-        self.landmarks.cut(index)
+        self.log_checksums.cut(index)
         self.synced_index = min(self.synced_index, index - 1)
         self._running_last = min(self._running_last, index - 1)
         self._record(CUT, index)
@@ -269,7 +269,7 @@ class Journal:
     def clear(self) -> None:
         """Drops all entries."""
         self.entries.clear()
-        self.landmarks.cut(0)
+        self.log_checksums.cut(0)
         self.memory_size_bytes = 0
         self.synced_index = self._running_last = 0
         self._record(CLEAR)
@@ -477,9 +477,9 @@ class Journal:
                 raise damage(name, offset, f"entry {index} follows entry {self.last_index}")
             entries.append(Entry(content, index, term))
             self._note_kind(content)
-            self.landmarks.note(index, term, content)
+            self.log_checksums.note(index, term, content)
         elif kind == CUT:
-            self.landmarks.cut(index)
+            self.log_checksums.cut(index)
             if entries:
                 del entries[max(0, index - self.first_index) :]
         elif kind == BASE:
@@ -487,7 +487,7 @@ class Journal:
                 del entries[: index - self.first_index]
         elif kind == CLEAR:
             entries.clear()
-            self.landmarks.cut(0)
+            self.log_checksums.cut(0)
         elif kind == STATE:
             self.term, self.vote = term, index
         elif kind == COMMIT:

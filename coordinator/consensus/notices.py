@@ -11,7 +11,7 @@ from typing import Annotated, Final
 import msgspec
 
 from coordinator.consensus.codec import Count, Payload
-from coordinator.consensus.landmarks import Fingerprint
+from coordinator.consensus.log_checksums import Fingerprint
 
 
 class Greeting(msgspec.Struct, frozen=True, array_like=True, tag=1):

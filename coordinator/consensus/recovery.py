@@ -53,7 +53,7 @@ class Recovery:
         if not owned and (self.journal.last_index > 1 or self.journal.term or self.newest):
             raise DamageError(f"{IDENTITY} is missing", IDENTITY)
         self.journal.end_file = self._end_file
-        self.journal.landmarks.load(disk, folder_id)
+        self.journal.log_checksums.load(disk, folder_id)
         self.lost = self._lost_file.read()
         """Where the journal ended before it was shortened; None: it was not, or the member has caught up since."""
         if end is not None:

@@ -21,7 +21,7 @@ import zstandard
 from coordinator.consensus.codec import Count
 from coordinator.consensus.disk import Disk
 from coordinator.consensus.interface import Rewrite
-from coordinator.consensus.landmarks import Fingerprint, decode_landmarks
+from coordinator.consensus.log_checksums import Fingerprint, decode_log_checksums
 from coordinator.consensus.member_set import MemberSet
 from coordinator.errors import DamageError, NewerFormat
 from coordinator.settings.core import KIB, MIB
@@ -66,7 +66,7 @@ class Snapshot(msgspec.Struct, frozen=True):
     description: Description
     size: int
     """In bytes."""
-    landmarks: tuple[Fingerprint, ...]
+    log_checksums: tuple[Fingerprint, ...]
     """Those of the log up to the snapshot. Files of earlier releases have none."""
 
     @property
@@ -105,19 +105,19 @@ class SnapshotStore:
         return sorted(name for name in self._disk.names() if name.startswith(_PREFIX))
 
     def begin(
-        self, description: Description, landmarks: Sequence[Fingerprint] = ()
+        self, description: Description, log_checksums: Sequence[Fingerprint] = ()
     ) -> SnapshotWriter:
         """Starts to write a snapshot, which exists once `finish` of the result has returned. Raises OSError."""
-        return SnapshotWriter(self._disk, description, landmarks)
+        return SnapshotWriter(self._disk, description, log_checksums)
 
     def write(
         self,
         description: Description,
         slices: Iterable[bytes],
-        landmarks: Sequence[Fingerprint] = (),
+        log_checksums: Sequence[Fingerprint] = (),
     ) -> Snapshot:
         """Writes a whole snapshot. Raises OSError."""
-        writer = self.begin(description, landmarks)
+        writer = self.begin(description, log_checksums)
         for piece in slices:
             writer.add(piece)
         return writer.finish()
@@ -146,7 +146,7 @@ class SnapshotStore:
         """Yields the content of a file like this one, with changed slices. Raises DamageError or OSError."""
         # The new checksum would hide damage.
         self.check(snapshot.name)
-        encoder = _Encoder(snapshot.description, snapshot.landmarks)
+        encoder = _Encoder(snapshot.description, snapshot.log_checksums)
         yield encoder.header
         yield from map(encoder.add, change(self.slices(snapshot)))
         yield encoder.end()
@@ -217,28 +217,28 @@ class SnapshotStore:
             description = msgspec.msgpack.decode(about, type=Description)
         except (ValueError, RecursionError) as error:
             raise _damage(name, str(error)) from None
-        return Snapshot(name, description, size, self._landmarks(name, size))
+        return Snapshot(name, description, size, self._log_checksums(name, size))
 
-    def _landmarks(self, name: str, file_size: int) -> tuple[Fingerprint, ...]:
+    def _log_checksums(self, name: str, file_size: int) -> tuple[Fingerprint, ...]:
         reader = _FileReader(self._disk, name, file_size)
         magic, size = _SKIPPABLE.unpack(
             (reader.read(_SKIPPABLE.size) or b"").ljust(_SKIPPABLE.size)
         )
         if magic != _SKIPPABLE_MAGIC or size > _DESCRIPTION_SIZE_BYTES_MAX:
             return ()
-        return tuple(decode_landmarks(reader.read(size) or b""))
+        return tuple(decode_log_checksums(reader.read(size) or b""))
 
 
 class _Encoder:
     """Returns the parts of a file: the header, the slices, and the end."""
 
-    def __init__(self, description: Description, landmarks: Sequence[Fingerprint] = ()) -> None:
+    def __init__(self, description: Description, log_checksums: Sequence[Fingerprint] = ()) -> None:
         self._digest = new_digest()
         self._compressor = zstandard.ZstdCompressor(level=1).compressobj()
         about = msgspec.msgpack.encode(description)
         self.header = self._hashed(HEADER.pack(FILE_MAGIC, FORMAT_VERSION, len(about)) + about)
-        if landmarks:
-            marks = msgspec.msgpack.encode(landmarks)
+        if log_checksums:
+            marks = msgspec.msgpack.encode(log_checksums)
             self.header += self._hashed(_SKIPPABLE.pack(_SKIPPABLE_MAGIC, len(marks)) + marks)
 
     def add(self, piece: bytes) -> bytes:
@@ -257,12 +257,12 @@ class SnapshotWriter:
     """Writes one snapshot under a temporary name. Not thread-safe; all methods may raise OSError."""
 
     def __init__(
-        self, disk: Disk, description: Description, landmarks: Sequence[Fingerprint]
+        self, disk: Disk, description: Description, log_checksums: Sequence[Fingerprint]
     ) -> None:
         self._disk = disk
         self._description = description
-        self._landmarks = tuple(landmarks)
-        self._encoder = _Encoder(description, landmarks)
+        self._log_checksums = tuple(log_checksums)
+        self._encoder = _Encoder(description, log_checksums)
         self._pending = bytearray()
         self._size = 0
         self._unsynced = 0
@@ -279,7 +279,7 @@ class SnapshotWriter:
         self._flush()
         self._disk.sync(_UNFINISHED)
         return _put(
-            self._disk, Snapshot(_UNFINISHED, self._description, self._size, self._landmarks)
+            self._disk, Snapshot(_UNFINISHED, self._description, self._size, self._log_checksums)
         )
 
     def cancel(self) -> None:

@@ -8,8 +8,9 @@ which checks the rights of one user.
 The host also sends clients away while the member is *stale* (`node/health/freshness.py`). If it is *behind*, which
 means that it knows that the others go on, waits, streams and connections end at once. Otherwise they end with its
 *patience*, and single requests may still get the last state, marked. Writes and linearizable reads fail on a stale
-member, unless their deadline is `Patient`. Over HTTP and gRPC, the host also replaces the refusals that other members
-might not give (`access/doubts.py`). A gateway with a protocol of its own passes its errors to `judged` itself.
+member, unless their deadline is `StaleWaitDeadline`. Over HTTP and gRPC, the host also
+replaces the refusals that other members might not give (`access/stale_refusals.py`). A gateway with a protocol of its
+own passes its errors to `retryable_if_stale` itself.
 
 `coordinator serve --help` needs this module, so it imports the rest only for type checks.
 """
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
     from coordinator.errors import RequestError
     from coordinator.metrics.measures import Measures
     from coordinator.net.rpc import Call, Service
-    from coordinator.node.health.freshness import Patience
+    from coordinator.node.health.freshness import StaleWait
     from coordinator.settings.core import Settings
     from coordinator.state import model
     from coordinator.work.workers import Workers
@@ -200,14 +201,14 @@ class Site(Protocol):
         ...
 
     def waiting(
-        self, caller: Caller, *, for_state: bool = True, patience: Patience | None = None
+        self, caller: Caller, *, for_state: bool = True, stale_wait: StaleWait | None = None
     ) -> AbstractContextManager[None]:
         """Returns a context for a long poll or a stream. Their number is limited, so that connections are left.
 
         Raises RequestError in the block when the caller's credentials become invalid; includes `until_stopped`.
         If it waits `for_state`, it also raises NotCurrent once the member is out of patience. For a caller who asked
         for stale data, that happens as soon as the member becomes stale, and it may begin to wait again.
-        `patience`: for a protocol that promises to end the wait earlier.
+        `stale_wait`: for a protocol that promises to end the wait earlier.
         """
         ...
 
@@ -349,12 +350,12 @@ class Host(Background, Protocol):
         self,
         build: Callable[[User], Sequence[Service]],
         errors: Callable[[RequestError, Call], RequestError],
-        patient: Callable[[Call], bool] = lambda call: False,
+        waits_while_stale: Callable[[Call], bool] = lambda call: False,
     ) -> Sequence[Service]:
         """Adds services to the client port; `build` makes them for each user, and `errors` translates refusals.
 
         Returns the services as clients reach them, which identify the user of each call, and end streams and waiting
-        calls on a stale member: at once, or, where `patient` returns True, once it is out of patience.
+        calls on a stale member: at once, or, where `waits_while_stale` returns True, once it is out of patience.
         """
         ...
 

@@ -350,10 +350,10 @@ class Node(Protocol):
         """
         ...
 
-    def patience_s(self, *ids: int) -> float:
+    def stale_wait_s(self, *ids: int) -> float:
         """Returns the staleness up to which the clients of these sessions may be kept waiting.
 
-        That leaves them a third of the TTL to renew elsewhere, or to stop. See `freshness.Patience`.
+        That leaves them a third of the TTL to renew elsewhere, or to stop. See `freshness.StaleWait`.
         """
         ...
 

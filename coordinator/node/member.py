@@ -31,7 +31,7 @@ from coordinator.node.health.ages import Ages
 from coordinator.node.health.clock import ClusterClock
 from coordinator.node.health.disk_watch import DiskWatch
 from coordinator.node.health.examination import examine, vitals_of
-from coordinator.node.health.freshness import Freshness, NotCurrent, Patient
+from coordinator.node.health.freshness import Freshness, NotCurrent, StaleWaitDeadline
 from coordinator.node.health.integrity import Integrity
 from coordinator.node.health.load import Load
 from coordinator.node.health.polls import MemberPolls
@@ -82,7 +82,7 @@ from coordinator.node.sessions.expirer import SessionExpirer
 from coordinator.node.sessions.expiry import ExpiryPolicy, KeepNothing
 from coordinator.node.sessions.explanations import Explanations
 from coordinator.node.sessions.keepalives import KeepAlives
-from coordinator.node.sessions.roll_call import RollCall
+from coordinator.node.sessions.overload_poll import OverloadPoll
 from coordinator.node.sessions.silences import SilenceLedger
 from coordinator.node.upkeep import restored_start
 from coordinator.node.upkeep.compaction import LEAST_SHARE, Compaction
@@ -91,7 +91,7 @@ from coordinator.node.upkeep.state_version import StateVersion
 from coordinator.node.upkeep.time_correction import TimeCorrection
 from coordinator.node.upkeep.unused_counters import UnusedCounters
 from coordinator.node.upkeep.znode_sweeps import ZnodeSweeps
-from coordinator.node.writes.gate import WriteGate
+from coordinator.node.writes.admission import WriteAdmission
 from coordinator.node.writes.proposals import Proposals
 from coordinator.node.writes.raised_alarms import RaisedAlarms
 from coordinator.node.writes.space import Space
@@ -201,7 +201,7 @@ class MemberNode:
         self._disk = disk
         self._policy = expiry_policy
         self._raised_alarms = RaisedAlarms(self.state)
-        self._gate = WriteGate(
+        self._write_admission = WriteAdmission(
             self.state, limits, self._raised_alarms, self._refuses_growth, self._admission
         )
         self._scrubbing = Scrubbing(self.state, limits, timing, self._fail)
@@ -219,7 +219,7 @@ class MemberNode:
         self._barriers: Barriers
         self._proposals: Proposals
         self._explanations = Explanations()
-        self._roll_call: RollCall
+        self._overload_poll: OverloadPoll
         self._expirer: SessionExpirer
         self._keep_alives: KeepAlives
         self._attachments: Attachments
@@ -257,18 +257,18 @@ class MemberNode:
             if (prove := self._prove) is None
             else lambda write: prove(write, state.get, state.accounts.rights(write.author)),
             self.shares,
-            self._gate.needs_space,
+            self._write_admission.needs_space,
             clock.now_s,
             lambda: clock.awaits_answers() or clock_wait.lasts(),
         )
-        self._roll_call = RollCall(consensus, me, self.load)
+        self._overload_poll = OverloadPoll(consensus, me, self.load)
         self._expirer = SessionExpirer(
             consensus,
             state,
             timing,
             self._offer_own,
             self._policy,
-            self._roll_call,
+            self._overload_poll,
             me,
             self.load,
             self._session_jobs,
@@ -342,7 +342,7 @@ class MemberNode:
 
     def _progress_reported(self, member: int, message: Progress) -> None:
         self._progress.answered(member, message)
-        self._roll_call.answered(member, message)
+        self._overload_poll.answered(member, message)
         self.clock.answered(member, message)
         self._proposals.ready()  # A new leader may have waited for this clock.
         if message.ages is not None:
@@ -368,7 +368,9 @@ class MemberNode:
         if not self.freshness.stale.is_set():
             return None
         leaderless = self._consensus.status.leader is None and self.state.cluster_id != 0
-        if self.freshness.is_behind() or (leaderless and not isinstance(deadline, Patient)):
+        if self.freshness.is_behind() or (
+            leaderless and not isinstance(deadline, StaleWaitDeadline)
+        ):
             return self.freshness.error()
         return None
 
@@ -391,7 +393,7 @@ class MemberNode:
         """Recovers from disk and joins the cluster. Raises what `Consensus.start` raises."""
         await self._consensus.start()
         if self._consensus.term:
-            self._roll_call.restarted()
+            self._overload_poll.restarted()
         self._recovered_index = self._consensus.status.last_index
         self.ages.start()
         self.freshness.start(self._consensus)
@@ -583,14 +585,14 @@ class MemberNode:
         try:
             if (refusal := self._refusal(deadline)) is not None:
                 raise refusal
-            return self._gate.offer(self._proposals, command, deadline, denied)
+            return self._write_admission.offer(self._proposals, command, deadline, denied)
         except RequestError as error:
             self.measures.proposals_failed[error.reason] += 1
             raise
 
     async def rehearse(self, write: Write) -> None:
         state = self.state
-        self._gate.rehearse(write)
+        self._write_admission.rehearse(write)
         while self._prove and not schemas.would_be_proven(write, state.get, state.revision + 1):
             write = await self._prove(write, state.get, state.accounts.rights(write.author))
 
@@ -648,10 +650,12 @@ class MemberNode:
         if self.load.just_stalled(self._loop.time()):
             # The client may have moved on meanwhile, and its old stream must not take the session back.
             sent = [NOT_ATTACHED if number > 0 else number for number in attachments]
-        patient = isinstance(deadline, Patient)
+        waits_while_stale = isinstance(deadline, StaleWaitDeadline)
         try:
             # A stale member could not tell the owners what happens to their locks.
-            with self.freshness.required(partial(self.patience_s, *ids) if patient else None):
+            with self.freshness.required(
+                partial(self.stale_wait_s, *ids) if waits_while_stale else None
+            ):
                 renewals = await self._keep_alives.keep_alive(ids, sent, deadline, periodic)
         except (asyncio.CancelledError, NotCurrent):
             # A live client may have given up on this member for lack of a leader: the next one must not hear of it.
@@ -669,9 +673,9 @@ class MemberNode:
         )
         return renewals
 
-    def patience_s(self, *ids: int) -> float:
+    def stale_wait_s(self, *ids: int) -> float:
         age_s = self.freshness.age_s_min
-        return min((self._attachments.patience_s(id, age_s) for id in ids), default=0.0)
+        return min((self._attachments.stale_wait_s(id, age_s) for id in ids), default=0.0)
 
     def explain_expiry(self, revision: int) -> str | None:
         return self._explanations.of(revision, self._consensus.members)
@@ -944,5 +948,5 @@ class MemberNode:
             self._state_version.ask_soon()
         else:
             self._administration.peer_lost(member)
-            self._roll_call.peer_lost(member)
+            self._overload_poll.peer_lost(member)
             self._channels.exchange.peer_lost(member)

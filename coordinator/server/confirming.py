@@ -30,7 +30,7 @@ class Confirming(asyncio.Protocol):
         self._protocol.connection_made(transport)
 
     def data_received(self, data: bytes) -> None:
-        deadline = self._node.freshness.patient(self._node.timing.deadline())
+        deadline = self._node.freshness.stale_wait_deadline(self._node.timing.deadline())
         try:
             self._held.append(self._node.readable(data, local=False, deadline=deadline))
         except RequestError:

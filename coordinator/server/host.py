@@ -191,9 +191,11 @@ class NodeHost:
         self,
         build: Callable[[User], Sequence[Service]],
         errors: Callable[[RequestError, Call], RequestError],
-        patient: Callable[[Call], bool] = lambda call: False,
+        waits_while_stale: Callable[[Call], bool] = lambda call: False,
     ) -> Sequence[Service]:
-        services = self._access.services(lambda node: build(self._user(node)), errors, patient)
+        services = self._access.services(
+            lambda node: build(self._user(node)), errors, waits_while_stale
+        )
         self.services += services
         return services
 
@@ -331,7 +333,7 @@ class NodeHost:
     def _freshness_changed(self) -> None:
         freshness = self.node.freshness
         for each in self._closing:
-            closes = freshness.behind if each.last_state else freshness.out_of_patience
+            closes = freshness.behind if each.last_state else freshness.stale_wait_over
             closed_before, each.closed = each.closed, closes
             if closes and not closed_before:
                 for transport in each.port.transports():

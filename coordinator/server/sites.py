@@ -13,20 +13,20 @@ from aiohttp import BasicAuth, hdrs, web
 
 from coordinator.access.browsers import HEADERS, check_name, check_page
 from coordinator.access.control import AccessControl
-from coordinator.access.doubts import judged
 from coordinator.access.identity import invalid_token
+from coordinator.access.stale_refusals import retryable_if_stale
 from coordinator.errors import RequestError, Status, invalid, too_many_bytes
 from coordinator.gateways.interface import ANONYMOUS_SIZE_BYTES_MAX, STALE, Caller
 from coordinator.net.http.listener import REFUSAL, HttpListener, Route, Stopping
 from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.net.rpc import CLIENT, stopping
-from coordinator.node.health.freshness import Patience
+from coordinator.node.health.freshness import StaleWait
 from coordinator.server.callers import Client
 from coordinator.server.ports import TcpEndpoint
 from coordinator.settings.core import Settings
 from coordinator.shares.fairness import STREAMS
 from coordinator.work.scheduler import Kind, current_scheduler
-from coordinator.work.steps import Pace, before_parsing
+from coordinator.work.steps import TimeSlicer, before_parsing
 
 if TYPE_CHECKING:
     from coordinator.gateways.interface import ErrorFormat
@@ -146,7 +146,7 @@ class HttpSite:
                 return _protected(self._errors(stopping(), request))
             except RequestError as error:
                 if (client := _IDENTIFIED.get()) is not None and not client.accepts_stale:
-                    error = judged(error, self._freshness)
+                    error = retryable_if_stale(error, self._freshness)
                 response = _protected(self._errors(error, request))
             if self._freshness.stale.is_set() and not response.prepared:
                 if response.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
@@ -178,7 +178,7 @@ class HttpSite:
         try:
             client = await self._identify(request, user)
         except RequestError as error:
-            raise (error if stale else judged(error, self._freshness)) from None
+            raise (error if stale else retryable_if_stale(error, self._freshness)) from None
         reads = reads or request.method == hdrs.METH_GET
         if self._scheduler.queues:
             await self._scheduler.refuse_slowly(client.node.user, reads=reads)
@@ -187,7 +187,7 @@ class HttpSite:
         client.accepts_stale = stale
         if request.body_exists and not client.known:
             # No share limits these, so a burst of log-ins would run in one iteration of the loop.
-            await Pace("").pause()
+            await TimeSlicer("").pause()
         _IDENTIFIED.set(client)
         if request.body_exists and not public:
             client.node.require_user()
@@ -264,7 +264,7 @@ class HttpSite:
 
     @contextmanager
     def waiting(
-        self, caller: Caller, *, for_state: bool = True, patience: Patience | None = None
+        self, caller: Caller, *, for_state: bool = True, stale_wait: StaleWait | None = None
     ) -> Iterator[None]:
         assert isinstance(caller, Client)
         server = self._server
@@ -279,13 +279,13 @@ class HttpSite:
             )
         user = caller.node.user if caller.known else ""
         # Who accepts stale data gets it at once, as only a new response can be marked.
-        patience = None if caller.accepts_stale else patience or self._freshness.patience_s
+        stale_wait = None if caller.accepts_stale else stale_wait or self._freshness.stale_wait_s
         server.waiting.take(user)
         try:
             with (
                 self.until_stopped(),
                 server.access.streams.checked(caller, caller.user_of),
-                self._freshness.required(patience, may_begin_stale=caller.accepts_stale)
+                self._freshness.required(stale_wait, may_begin_stale=caller.accepts_stale)
                 if for_state
                 else nullcontext(),
             ):

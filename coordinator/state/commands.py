@@ -329,7 +329,7 @@ class SessionClose(msgspec.Struct, frozen=True, array_like=True, tag="sc"):
     """As in `Write`."""
 
 
-class Heir(msgspec.Struct, frozen=True, gc=False, array_like=True):
+class SuccessorSession(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """A session that takes over keys of sessions that end. It is opened with the first key that it takes over."""
 
     id: int
@@ -348,7 +348,7 @@ class Keep(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
     session: int
     key: bytes
-    heir: int
+    successor: int
     mark: bytes
     mark_value: bytes
     mark_revision: int
@@ -383,9 +383,9 @@ class Explanation(msgspec.Struct, frozen=True, gc=False, array_like=True):
     grace_ms: int
     outage: bool
     """Whether its TTL began again after an outage."""
-    crowd: bool
+    storm: bool
     """Whether many streams broke together with its own."""
-    excused_ms: int
+    extension_ms: int
     """The overload that did not count against its grace, if that is running, or else against its TTL."""
     overloaded: int
     """The member that contributed most to that."""
@@ -398,13 +398,13 @@ class SessionExpire(msgspec.Struct, frozen=True, array_like=True, tag="se"):
 
     Ignored unless `term` is that of the newest applied `LeaderElected`: a deposed leader can't end sessions.
     Ids of sessions that are not open are ignored. The keys of the sessions are deleted, except for those in `kept`,
-    which move to one of the `heirs` in the same revision.
+    which move to one of the `successors` in the same revision.
     """
 
     term: int
     ids: tuple[int, ...]
     cause: Cause = Cause.SESSION_EXPIRED
-    heirs: tuple[Heir, ...] = ()
+    successors: tuple[SuccessorSession, ...] = ()
     kept: tuple[Keep, ...] = ()
     silences: Silences | None = None
     """Does not change the state, so members of earlier releases, which ignore it, can apply it."""

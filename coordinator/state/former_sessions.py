@@ -23,22 +23,22 @@ FORMER_ID = f"{SYSTEM_PREFIX}restored"
 _ID_MASK = (1 << 62) - 1
 
 
-def replace_by_heirs(keyspace: Keyspace, sessions: Sessions) -> None:
+def replace_by_successors(keyspace: Keyspace, sessions: Sessions) -> None:
     """Replaces the sessions of clients. Keys keep their revisions, so history must be dropped afterwards."""
     events: list[Event] = []
     former = [session for session in sessions.above(0) if not is_system(session)]
     for session in former:
         results = sessions.results_of(session.id)
         stored = {} if results is None else results.by_number
-        heir = 0
+        successor = 0
         if stored or keyspace.key_count_of(session.id):
-            heir = _heir_id(session.id)
-            while heir in sessions:
-                heir = _heir_id(heir)
-            sessions.open(_heir_of(session, heir))
+            successor = _successor_id(session.id)
+            while successor in sessions:
+                successor = _successor_id(successor)
+            sessions.open(_successor_of(session, successor))
             for sequence, each in sorted(stored.items()):
-                sessions.keep(heir, sequence, each.revision, each.result, each.nonce)
-        events += _moves(keyspace, session.id, heir)
+                sessions.keep(successor, sequence, each.revision, each.result, each.nonce)
+        events += _moves(keyspace, session.id, successor)
     for session in former:
         sessions.end(session.id)
     if events:
@@ -46,15 +46,15 @@ def replace_by_heirs(keyspace: Keyspace, sessions: Sessions) -> None:
         keyspace.commit(tuple(events), adopted=True)
 
 
-def as_request_of_heir(sessions: Sessions, request: RequestId) -> RequestId | None:
+def as_request_of_successor(sessions: Sessions, request: RequestId) -> RequestId | None:
     """Returns the number under which an heir may have the result of a request; None: its session has no heir."""
-    heir = sessions.get(_heir_id(request.session))
-    if heir is None or _mark(request.session) not in heir.metadata:
+    successor = sessions.get(_successor_id(request.session))
+    if successor is None or _mark(request.session) not in successor.metadata:
         return None
-    return RequestId(heir.id, request.sequence, nonce=request.nonce)
+    return RequestId(successor.id, request.sequence, nonce=request.nonce)
 
 
-def _heir_id(session: int) -> int:
+def _successor_id(session: int) -> int:
     return (hash_of((FORMER_ID, session)) & _ID_MASK) + 1
 
 
@@ -62,23 +62,23 @@ def _mark(session: int) -> tuple[str, str]:
     return FORMER_ID, str(signed_id(session))
 
 
-def _heir_of(session: Session, id: int) -> Session:
+def _successor_of(session: Session, id: int) -> Session:
     # One without a TTL is left to the first leader, so that its lock delay runs in the new cluster.
     ttl_ms = 1 if session.ttl_ms == WITHOUT_TTL_MS else session.ttl_ms
     metadata = tuple(sorted((*session.metadata, _mark(session.id))))
     return replace(session, id=id, ttl_ms=ttl_ms, disconnect_grace_ms=None, metadata=metadata)
 
 
-def _moves(keyspace: Keyspace, session: int, heir: int) -> Iterator[Event]:
-    """Yields the changes that give an heir the keys of a session, and its record for Consul. `heir` 0: none."""
+def _moves(keyspace: Keyspace, session: int, successor: int) -> Iterator[Event]:
+    """Yields the changes that give an heir the keys of a session, and its record for Consul. `successor` 0: none."""
     record = keyspace.get(record_key(session))
     for key in keyspace.keys_of(session):
         kv = keyspace.get(key)
         assert kv is not None
         if kv is not record:
-            yield Event(key, replace(kv, session=heir), kv)
+            yield Event(key, replace(kv, session=successor), kv)
     if record is not None:
         yield Event(record.key, None, record, Cause.SESSION_EXPIRED)
-        if heir:
-            key = record_key(heir)
+        if successor:
+            key = record_key(successor)
             yield Event(key, replace(record, key=key, session=0), keyspace.get(key))

@@ -472,9 +472,9 @@ class StateMachine:
         self._authorisation = Authorisation(self.accounts, self._sessions, self._keyspace)
         self.znodes = Znodes(self._keyspace)
 
-    def replace_sessions_by_heirs(self) -> None:
-        """Only for a state that begins a new cluster; see `former_sessions.replace_by_heirs`."""
-        former_sessions.replace_by_heirs(self._keyspace, self._sessions)
+    def replace_sessions_by_successors(self) -> None:
+        """Only for a state that begins a new cluster; see `former_sessions.replace_by_successors`."""
+        former_sessions.replace_by_successors(self._keyspace, self._sessions)
 
     def digest(self) -> str:
         """Returns a hash of the state, equal for equal states: 128 bits, in hexadecimal. Takes some microseconds."""
@@ -602,7 +602,7 @@ class StateMachine:
 
     def _result_without_session(self, author: str | None, request: RequestId) -> tuple[int, Result]:
         """Returns the result of a request that the cluster before a restore has applied, or else a Failure."""
-        moved = former_sessions.as_request_of_heir(self._sessions, request)
+        moved = former_sessions.as_request_of_successor(self._sessions, request)
         if moved is not None and self._authorisation.may_number(author, moved.session):
             results = self._sessions.results_of(moved.session)
             if results is not None and (stored := results.by_number.get(moved.sequence)):
@@ -834,10 +834,12 @@ class StateMachine:
             end = consul_sessions.plan_end(self._keyspace, id, cause, stamp)
         if end is None:
             end = plan_session_end(self._keyspace, id, cause, transfers, stamp)
-        for heir in end.heirs:
-            self._authorisation.forget(heir.id)
-            if heir.id not in self._sessions:
-                self._open(SessionOpen(heir.id, heir.ttl_ms, None, heir.metadata, SYSTEM))
+        for successor in end.successors:
+            self._authorisation.forget(successor.id)
+            if successor.id not in self._sessions:
+                self._open(
+                    SessionOpen(successor.id, successor.ttl_ms, None, successor.metadata, SYSTEM)
+                )
         if end.events:
             batch = self._keyspace.commit(end.events, stamp)
             self._applied.batches.append(batch)

@@ -28,7 +28,7 @@ def as_new_cluster(machine: StateMachine, revision_bump: int) -> Iterator[bytes]
     """
     before = machine.revision
     revision = bumped(before, revision_bump)
-    machine.replace_sessions_by_heirs()
+    machine.replace_sessions_by_successors()
     compact = encode_command(Compact(machine.revision))
     machine.apply(encode_bundle([encode_proposal(0, 0, compact)]))
     if machine.version >= ARCHIVE_VERSION:

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from coordinator.state.commands import Heir, Keep, SessionExpire
+from coordinator.state.commands import Keep, SessionExpire, SuccessorSession
 from coordinator.state.keyspace import Keyspace
 from coordinator.state.model import Cause, Event, KeyValue, Stamp, with_details
 
-Transfers = Mapping[bytes, tuple[Keep, Heir]]
+Transfers = Mapping[bytes, tuple[Keep, SuccessorSession]]
 """The keys of one session that are kept."""
 
 
@@ -23,26 +23,28 @@ class SessionEnd:
 
     events: tuple[Event, ...]
     """Ascending by key."""
-    heirs: tuple[Heir, ...]
+    successors: tuple[SuccessorSession, ...]
     """The sessions that take over a key, in the order in which they do."""
     deleted: int
     """The number of deleted keys."""
 
 
-def transfers_by_session(command: SessionExpire) -> dict[int, dict[bytes, tuple[Keep, Heir]]]:
+def transfers_by_session(
+    command: SessionExpire,
+) -> dict[int, dict[bytes, tuple[Keep, SuccessorSession]]]:
     """Returns the keys that a command keeps, by session.
 
     A key is not kept if the command does not define its heir, or ends the heir too.
     """
-    heirs: dict[int, Heir] = {}
+    successors: dict[int, SuccessorSession] = {}
     ending = set(command.ids) if command.kept else set()
-    for heir in command.heirs:
-        if heir.id > 0 and heir.id not in ending:
-            heirs.setdefault(heir.id, heir)
-    transfers: dict[int, dict[bytes, tuple[Keep, Heir]]] = {}
+    for successor in command.successors:
+        if successor.id > 0 and successor.id not in ending:
+            successors.setdefault(successor.id, successor)
+    transfers: dict[int, dict[bytes, tuple[Keep, SuccessorSession]]] = {}
     for keep in command.kept:
-        if keep.heir in heirs:
-            transfers.setdefault(keep.session, {})[keep.key] = (keep, heirs[keep.heir])
+        if keep.successor in successors:
+            transfers.setdefault(keep.session, {})[keep.key] = (keep, successors[keep.successor])
     return transfers
 
 
@@ -70,31 +72,33 @@ def _plan_with_transfers(
     stamp: Stamp | None,
 ) -> SessionEnd:
     revision = keyspace.revision + 1
-    heirs: dict[int, Heir] = {}
+    successors: dict[int, SuccessorSession] = {}
     puts: dict[bytes, Event] = {}
     for key in owned:
         if key in transfers:
-            keep, heir = transfers[key]
-            heirs.setdefault(heir.id, heir)
+            keep, successor = transfers[key]
+            successors.setdefault(successor.id, successor)
             prev = keyspace.get(key)
             assert prev is not None
-            puts[key] = _moved(prev, prev.value, heir, revision, stamp)
+            puts[key] = _moved(prev, prev.value, successor, revision, stamp)
             if keep.mark not in transfers:
-                _put_mark(keyspace, id, keep, heir, revision, stamp, puts)
+                _put_mark(keyspace, id, keep, successor, revision, stamp, puts)
     events = dict(puts)
     deleted = 0
     for key in owned:
         if key not in puts:
             events[key] = Event(key, None, keyspace.get(key), cause)
             deleted += 1
-    return SessionEnd(tuple(events[key] for key in sorted(events)), tuple(heirs.values()), deleted)
+    return SessionEnd(
+        tuple(events[key] for key in sorted(events)), tuple(successors.values()), deleted
+    )
 
 
 def _put_mark(
     keyspace: Keyspace,
     id: int,
     keep: Keep,
-    heir: Heir,
+    successor: SuccessorSession,
     revision: int,
     stamp: Stamp | None,
     puts: dict[bytes, Event],
@@ -103,14 +107,18 @@ def _put_mark(
     mark = keyspace.get(keep.mark)
     if (0 if mark is None else mark.mod_revision) == keep.mark_revision:
         if mark is None:
-            kv = KeyValue(keep.mark, keep.mark_value, revision, revision, 1, heir.id, stamp)
+            kv = KeyValue(keep.mark, keep.mark_value, revision, revision, 1, successor.id, stamp)
             puts.setdefault(keep.mark, Event(keep.mark, kv, None))
         elif mark.session in (0, id):
-            puts.setdefault(keep.mark, _moved(mark, keep.mark_value, heir, revision, stamp))
+            puts.setdefault(keep.mark, _moved(mark, keep.mark_value, successor, revision, stamp))
     elif mark is not None and mark.session == id:
-        puts.setdefault(keep.mark, _moved(mark, mark.value, heir, revision, stamp))
+        puts.setdefault(keep.mark, _moved(mark, mark.value, successor, revision, stamp))
 
 
-def _moved(prev: KeyValue, value: bytes, heir: Heir, revision: int, stamp: Stamp | None) -> Event:
-    kv = KeyValue(prev.key, value, prev.create_revision, revision, prev.version + 1, heir.id, stamp)
+def _moved(
+    prev: KeyValue, value: bytes, successor: SuccessorSession, revision: int, stamp: Stamp | None
+) -> Event:
+    kv = KeyValue(
+        prev.key, value, prev.create_revision, revision, prev.version + 1, successor.id, stamp
+    )
     return Event(prev.key, with_details(kv, prev.flags, prev.lock_index, None), prev)

@@ -7,7 +7,7 @@ too long is told to try again later.
     if not scheduler.has_time():
         await scheduler.turn(user, Kind.REQUESTS)
 
-Long work uses this through `steps.Pace`.
+Long work uses this through `steps.TimeSlicer`.
 """
 
 from __future__ import annotations

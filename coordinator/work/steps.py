@@ -19,7 +19,7 @@ SMALL_BYTES_MAX = 1024
 """So much input is parsed at once, even if the turn of the loop has no time left. A keep-alive fits into it."""
 
 
-class Pace:
+class TimeSlicer:
     """The slices of one piece of work. The first one begins at once, if this turn of the loop has time left."""
 
     __slots__ = ("_ends_at", "_scheduler", "_user")
@@ -49,4 +49,4 @@ class Pace:
 async def before_parsing(user: str, content: bytes) -> None:
     """Waits for a slice, unless the body of a request is small."""
     if len(content) > SMALL_BYTES_MAX:
-        await Pace(user).pause()
+        await TimeSlicer(user).pause()

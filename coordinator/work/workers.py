@@ -28,7 +28,7 @@ MEMORY_BYTES_MAX = 1 << 30
 """The address space of a process."""
 IDLE_S = 300.0
 """A process without work ends after this time."""
-PATIENCE = 20
+WALL_TIME_FACTOR = 20
 """A job is also ended when it has taken this many times its processor time, and a minute, by the clock."""
 TOO_MUCH_WORK = "TOO_MUCH_WORK"
 """The reason of the error for a job that was ended."""
@@ -127,7 +127,7 @@ class Workers:
             self._end_turn(user)
         else:
             worker = self._idle.pop()
-            worker.after(60 + PATIENCE * limit_s, worker.kill)
+            worker.after(60 + WALL_TIME_FACTOR * limit_s, worker.kill)
             running = asyncio.wrap_future(self._threads.submit(worker.exchange, job))
             running.add_done_callback(partial(self._finished, user, worker))
             # If the caller gives up, the job still uses its turn: starting processes anew would cost more.

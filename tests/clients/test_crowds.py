@@ -26,7 +26,7 @@ KIB = 1024
 FILES_MIN = 8_192
 
 
-class Crowd:
+class ReconnectAdvice:
     """The program `crowd.py`, which reports its progress."""
 
     def __init__(self, kind: str, address: str, count: int) -> None:
@@ -73,8 +73,8 @@ def fresh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
 
 
 @contextmanager
-def crowd(kind: str, node: Node, count: int) -> Iterator[Crowd]:
-    one = Crowd(kind, node.client, count)
+def crowd(kind: str, node: Node, count: int) -> Iterator[ReconnectAdvice]:
+    one = ReconnectAdvice(kind, node.client, count)
     try:
         yield one
     finally:

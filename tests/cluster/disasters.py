@@ -19,7 +19,7 @@ from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.folder import Storage
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.journal import MEMBERS, NO_OP, REGULAR, Entry
-from coordinator.consensus.landmarks import Landmarks
+from coordinator.consensus.log_checksums import LogChecksums
 from coordinator.consensus.member_set import encode_member_set, member_set_of, read_members
 from coordinator.consensus.settings import EngineSettings
 from coordinator.consensus.snapshots import Description, SnapshotStore
@@ -123,7 +123,7 @@ class Disaster:
         journal.append(NO_OP, 1, 0)
         storage.folder_ids.own = peer.id
         storage.recovery._end_file._folder_id = peer.id
-        journal.landmarks.load(LocalDisk(path), peer.id)
+        journal.log_checksums.load(LocalDisk(path), peer.id)
         storage.folder_ids.members = {each.id: each.id for each in self.peers if each != peer}
         storage.finish_recovery()
         for entry in log:
@@ -139,7 +139,7 @@ class Disaster:
         if snapshot_of:
             committed = [each for each in log if b"/stale/" not in each.content]
             self._snapshots[self._snapshot(path, committed, snapshot_of)] = snapshot_of
-            journal.landmarks.storing(snapshot_of)()
+            journal.log_checksums.storing(snapshot_of)()
             journal.drop_before(snapshot_of)
             journal.sync()
         storage.release()
@@ -149,12 +149,12 @@ class Disaster:
         log = log[: index - 1]
         state = state_after([each.content[1:] for each in log if each.content[:1] == REGULAR])
         members = [read_members(each.content) for each in log if each.content[:1] == MEMBERS]
-        landmarks = Landmarks()
+        log_checksums = LogChecksums()
         for each in () if released else log:
-            landmarks.note(each.index, each.term, each.content)
+            log_checksums.note(each.index, each.term, each.content)
         description = Description(index, log[-1].term, members[-1])
         store = SnapshotStore(LocalDisk(folder))
-        return folder / store.write(description, state.capture().encode(), list(landmarks)).name
+        return folder / store.write(description, state.capture().encode(), list(log_checksums)).name
 
     def _backup(self, name: str, log: list[Entry], released: bool = False) -> Path:
         index = self._chance.randrange(5, log[-1].index + 1)

@@ -50,7 +50,7 @@ SERVERS = {
     "uvicorn": "sh start-uvicorn.sh",
     "lifespan": "uvicorn --port 8000 payments_lifespan:app",
 }
-PATIENCE_S = 60
+WAIT_S_MAX = 60
 
 
 @contextlib.contextmanager
@@ -83,11 +83,11 @@ def load(view):
     def call_plainly():
         while not stop.wait(0.005):
             with balancer.pick() as call:
-                urlopen(f"http://{call.endpoint}/pay", b"9.99", PATIENCE_S).close()
+                urlopen(f"http://{call.endpoint}/pay", b"9.99", WAIT_S_MAX).close()
             answered[call.endpoint] += 1
 
     def call_with_httpx():
-        with httpx.Client(transport=http_transport(view), timeout=PATIENCE_S) as http:
+        with httpx.Client(transport=http_transport(view), timeout=WAIT_S_MAX) as http:
             while not stop.wait(0.005):
                 http.post("http://payments/pay", content=b"9.99").raise_for_status()
 
@@ -111,20 +111,20 @@ def load(view):
 )
 def test_no_post_fails_and_no_exit_is_a_crash(shared_cluster, tmp_path, kind):
     with (
-        connect(shared_cluster.endpoints, timeout_s=PATIENCE_S) as client,
+        connect(shared_cluster.endpoints, timeout_s=WAIT_S_MAX) as client,
         client.discover("payments") as view,
         client.watch(service_prefix("payments"), prefix=True) as watch,
         running(SERVERS[kind], tmp_path / "old", shared_cluster) as old,
         contextlib.ExitStack() as later,
     ):
-        wait_until(lambda: [each for each in view.instances() if each.healthy], PATIENCE_S)
+        wait_until(lambda: [each for each in view.instances() if each.healthy], WAIT_S_MAX)
         with load(view) as answered:
             new = later.enter_context(running(SERVERS[kind], tmp_path / "new", shared_cluster))
-            wait_until(lambda: len(answered) == 2, PATIENCE_S)
+            wait_until(lambda: len(answered) == 2, WAIT_S_MAX)
             old.terminate()
             # uvicorn ends by raising the signal again, which systemd counts as success too.
             clean = (0, -signal.SIGTERM) if kind in ("uvicorn", "lifespan") else (0,)
-            assert old.wait(PATIENCE_S) in clean
+            assert old.wait(WAIT_S_MAX) in clean
         new.terminate()
-        assert new.wait(PATIENCE_S) in clean
+        assert new.wait(WAIT_S_MAX) in clean
         assert removals(watch, 2) == [ORDERLY] * 2

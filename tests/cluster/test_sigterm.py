@@ -18,7 +18,7 @@ from coordinator_client import connect, drain_on_sigterm, errors
 from coordinator_client._services.instances import service_prefix
 from tests.support.waiting import wait_until
 
-PATIENCE_S = 30
+WAIT_S_MAX = 30
 ORDERLY = ("draining", "session-closed")
 START = """
 import asyncio, os, signal, sys, threading, time
@@ -76,12 +76,12 @@ class Program:
 
     def wait_for(self, *states):
         wait_until(
-            lambda: tuple(each.state.status for each in self.view.instances()) == states, PATIENCE_S
+            lambda: tuple(each.state.status for each in self.view.instances()) == states, WAIT_S_MAX
         )
 
     def end(self):
         """Returns the exit status, the rest of the output, and the errors."""
-        status = self.process.wait(PATIENCE_S)
+        status = self.process.wait(WAIT_S_MAX)
         return status, self.process.stdout.read().strip(), self.process.stderr.read()
 
 
@@ -89,7 +89,7 @@ def removals(watch, count):
     """Returns the last state and the cause of the next removals that a watch of a service's keys reports."""
     states, found = {}, []
     while len(found) < count:
-        for event in watch.next(timeout_s=PATIENCE_S).events:
+        for event in watch.next(timeout_s=WAIT_S_MAX).events:
             kind, id = event.kv.name.split("/")[-2:]
             if kind == "state" and event.is_put:
                 states[id] = json.loads(event.kv.value)["state"]

@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 
 PROGRAMS = Path(__file__).parent / "programs"
 EXAMPLE = Path(__file__).parents[2] / "examples" / "eureka"
-PATIENCE_S = 120.0
+WAIT_S_MAX = 120.0
 
 
 class Program(NamedTuple):
@@ -98,13 +98,13 @@ def test_client_survives_killed_nodes(make, cluster: Cluster, tmp_path: Path) ->
             for node, count in ((1, 3), (2, 2), (3, 4)):
                 cluster.kill(node)
                 set_stock(client, 10 * node, count)
-                wait_until(lambda n=count: program.stock() == n, PATIENCE_S, poll_s=0.3)
+                wait_until(lambda n=count: program.stock() == n, WAIT_S_MAX, poll_s=0.3)
                 cluster.restart(node)
                 cluster.wait_ready()
             assert client.get(registered.key).create_revision == registered.create_revision
             assert client.instances("orders")[0].state.status == "passing"
             process.terminate()
-            process.wait(PATIENCE_S)
+            process.wait(WAIT_S_MAX)
             assert not client.instances("orders"), "it cancels its lease"
     assert "Reconcile hashcodes do not match" not in log.read_text()
 

@@ -159,7 +159,7 @@ def find_faults(history: History) -> list[str]:
     return faults
 
 
-class Crowd:
+class ReconnectAdvice:
     """The programs of a run, and the faults that they are subjected to."""
 
     def __init__(self, fleet: Fleet, plan: Plan, client: aio.Client) -> None:
@@ -252,7 +252,7 @@ class Crowd:
                 launch.send(program.running.pid, signal.SIGKILL)
 
 
-def judge(crowd: Crowd) -> list[str]:
+def judge(crowd: ReconnectAdvice) -> list[str]:
     faults = find_faults(crowd.history)
     counts = Counter(line.split()[0] for program in crowd.programs for line in program.output)
     if counts["accepted"]:
@@ -269,7 +269,7 @@ def judge(crowd: Crowd) -> list[str]:
     return faults + crowd.fleet.ended
 
 
-def figures(crowd: Crowd, gathered_s: float, took_s: float) -> dict[str, object]:
+def figures(crowd: ReconnectAdvice, gathered_s: float, took_s: float) -> dict[str, object]:
     counts = Counter(line.split()[0] for program in crowd.programs for line in program.output)
     losses = Counter(
         line.split(None, 2)[2]
@@ -307,7 +307,7 @@ async def run(folder: Path, plan: Plan) -> tuple[dict[str, object], list[str]]:
         aio.connect(fleet.endpoints, timeout_s=30) as client,
         asyncio.timeout(WAIT_S),
     ):
-        crowd = Crowd(fleet, plan, client)
+        crowd = ReconnectAdvice(fleet, plan, client)
         history = crowd.history
         began = (await client.range(KEYS, prefix=True)).revision + 1
         async with (

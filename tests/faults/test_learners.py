@@ -12,7 +12,7 @@ import pytest
 
 from coordinator_client import aio
 from coordinator_client._async import connection
-from coordinator_client._transport import crowd
+from coordinator_client._transport import reconnect_advice
 from tests.faults.fleet import Fleet, running
 from tests.support.waiting import until
 
@@ -57,7 +57,7 @@ async def knows_all_addresses(endpoint: str) -> bool:
 @pytest.mark.parametrize("fault", [killed, paused, stale])
 async def test_clients_prefer_learners_and_outlive_them(tmp_path: Path, monkeypatch, fault) -> None:
     monkeypatch.setattr(connection, "REST_S", 0.2)
-    monkeypatch.setattr(crowd, "SETTLE_S", (0.0, 0.5))
+    monkeypatch.setattr(reconnect_advice, "SETTLE_S", (0.0, 0.5))
     async with (
         running(tmp_path, 3, proxied=False) as fleet,
         contextlib.AsyncExitStack() as stack,

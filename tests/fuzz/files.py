@@ -16,7 +16,7 @@ import msgspec
 from coordinator.api.audit import entry_message
 from coordinator.audit.entries import DENIED, Event, decode_entry, encode_entry
 from coordinator.audit.entries import Entry as AuditEntry
-from coordinator.consensus import landmarks
+from coordinator.consensus import log_checksums
 from coordinator.consensus.codec import Payload
 from coordinator.consensus.folder import FORMAT_VERSION, IDENTITY, Identity, read_identity
 from coordinator.consensus.folder_ids import FOLDERS, FolderIds
@@ -255,9 +255,9 @@ def folder_ids_seeds() -> list[bytes]:
 def check_history(content: bytes) -> None:
     """The record of the journal's end, stored landmarks, and notices: what is not valid is ignored."""
     disk = FaultDisk()
-    for name in (END, landmarks.FILE):
+    for name in (END, log_checksums.FILE):
         disk.append(name, content)
-    file, marks = EndFile(disk, END, 7), landmarks.Landmarks()
+    file, marks = EndFile(disk, END, 7), log_checksums.LogChecksums()
     if (end := file.read()) is not None:
         assert content.startswith(file.encode(end))
     marks.load(disk, 7)
@@ -267,7 +267,7 @@ def check_history(content: bytes) -> None:
 
 
 def history_seeds() -> list[bytes]:
-    disk, marks = FaultDisk(), landmarks.Landmarks()
+    disk, marks = FaultDisk(), log_checksums.LogChecksums()
     marks.load(disk, 7)
     marks.note(2, 1, b"entry")
     store = marks.storing(2)
@@ -275,7 +275,7 @@ def history_seeds() -> list[bytes]:
     store()
     return [
         EndFile(disk, END, 7).encode(JournalEnd(9, 2, 1, 2, 30, 29)),
-        disk.read(landmarks.FILE),
+        disk.read(log_checksums.FILE),
         encode_notice(LogCheck(2, 30, tuple(marks), False)).content,
     ]
 

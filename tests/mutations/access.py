@@ -41,15 +41,15 @@ MUTATIONS = [
         LOGINS,
     ),
     Mutation(
-        "a-full-queue-refuses-the-crowd",
+        "a-full-queue-refuses-the-storm",
         "coordinator/access/login_queue.py",
-        "max(reversed(self._waiting), key=crowd)",
+        "max(reversed(self._waiting), key=competitors)",
         "next(reversed(self._waiting))",
         LOGINS,
     ),
     Mutation(
         "rights-are-checked-before-the-body",
-        "coordinator/gateways/kit/json_api.py",
+        "coordinator/gateways/http_framework/json_api.py",
         "if endpoint.authorise is not None:",
         "if False:",
         ORDER,
@@ -140,10 +140,10 @@ MUTATIONS = [
     ),
     Mutation(
         "the-gate-checks-sizes",
-        "coordinator/node/writes/gate.py",
+        "coordinator/node/writes/admission.py",
         "            check_put(self._limits, put)",
         "            pass",
-        "tests/unit/node/test_gate.py",
+        "tests/unit/node/test_admission.py",
     ),
     Mutation(
         "gateways-read-linearizably",

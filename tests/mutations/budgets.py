@@ -149,7 +149,7 @@ MUTATIONS = [
         "tests/unit/client/model/test_keepalive_schedule.py",
     ),
     Mutation(
-        "waiting-input-excuses-keep-alives",
+        "waiting-input-extensions-keep-alives",
         "coordinator/node/health/load.py",
         " or self._scheduler.delays_requests",
         "",

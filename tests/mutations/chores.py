@@ -10,7 +10,7 @@ MUTATIONS = [
     Mutation(
         "du-gives-way",
         "coordinator/api/sizes.py",
-        "        await pace.step()\n",
+        "        await slicer.step()\n",
         "",
         "tests/unit/api/test_sizes.py",
     ),

@@ -166,7 +166,7 @@ MUTATIONS = [
     of_client(
         "only-an-old-stream-ends-the-doubt",
         "_async/keepalive",
-        "        if in_doubt:",
+        "        if unconfirmed:",
         "        if False:",
         COPIES,
     ),
@@ -180,7 +180,7 @@ MUTATIONS = [
     of_client(
         "sessions-in-doubt-wait-for-a-slow-node",
         "_async/keepalive",
-        "if late and self.in_doubt():",
+        "if late and self.unconfirmed():",
         "if False:",
         COPIES,
     ),
@@ -287,17 +287,17 @@ MUTATIONS = [
     ),
     of_transport(
         "after-a-learner-comes-a-voter",
-        "crowd",
+        "reconnect_advice",
         "zip_longest(learners, others)",
         "(learners, others)",
-        "tests/unit/client/connection/test_crowd.py",
+        "tests/unit/client/connection/test_reconnect_advice.py",
     ),
     of_client(
         "streams-move-only-to-a-node-that-serves",
         "_async/connection",
         "if cluster_id and self.cluster.id in (0, cluster_id):",
         "if True:",
-        "tests/unit/client/connection/test_crowd.py",
+        "tests/unit/client/connection/test_reconnect_advice.py",
     ),
     of_client(
         "a-node-in-back-off-is-asked-for-its-cluster",

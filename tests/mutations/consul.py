@@ -93,7 +93,7 @@ MUTATIONS = [
     of(
         "a-lock-delay-ends",
         "state/consul/sessions",
-        "until, heir.id, stamp)",
+        "until, successor.id, stamp)",
         "until, 0, stamp)",
         "kv expiry_releases_and_the_delay_leaves_nothing_behind",
     ),

@@ -39,7 +39,7 @@ MUTATIONS = [
     of_flags(
         "a-lowered-rollout-takes-no-step",
         "rollouts",
-        "await self._overruled(stored, pace)",
+        "await self._overruled(stored, slicer)",
         "None",
         "lowering",
     ),
@@ -88,7 +88,7 @@ MUTATIONS = [
     of_flags(
         "the-last-good-definition-counts",
         "reader",
-        "await self._earlier(kv, pace)",
+        "await self._earlier(kv, slicer)",
         "None",
         "endpoints",
     ),

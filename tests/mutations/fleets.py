@@ -21,7 +21,7 @@ MUTATIONS = [
     ),
     Mutation(
         "fleet-a-delayed-client-may-have-moved",
-        "coordinator/node/sessions/excuses.py",
+        "coordinator/node/sessions/extensions.py",
         "self.of(route, False).certain.since(heard_at - ANSWER_S) >= PAUSE_S",
         "False",
         f"{PAUSED}::test_a_late_keep_alive_does_not_hide_that_its_client_waits_at_another_node",
@@ -45,14 +45,14 @@ MUTATIONS = [
         "client/coordinator_client/_async/watch_stream.py",
         " and self._heard_s <= since_s",
         "",
-        "tests/unit/client/connection/test_crowd.py::test_watches_follow_the_keep_alives_from_a_silent_node",
+        "tests/unit/client/connection/test_reconnect_advice.py::test_watches_follow_the_keep_alives_from_a_silent_node",
     ),
     Mutation(
         "fleet-views-keep-their-pings",
         "client/coordinator_client/_async/watch_stream.py",
         "if not background:",
         "if False:",
-        "tests/unit/client/connection/test_crowd.py::test_a_view_needs_pings_and_a_registration_does_not",
+        "tests/unit/client/connection/test_reconnect_advice.py::test_a_view_needs_pings_and_a_registration_does_not",
     ),
     Mutation(
         "fleet-a-resumed-session-ignores-old-answers",

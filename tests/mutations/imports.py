@@ -23,7 +23,7 @@ MUTATIONS = [
     of(
         "deletes-only-after-reading-all",
         "transfer",
-        "        if doubts:\n",
+        "        if omissions:\n",
         "        if False:\n",
         "transfer nothing_is_deleted_unless_everything_can_be_read",
     ),

@@ -100,7 +100,7 @@ MUTATIONS = [
     ),
     of_consensus(
         "entries-are-compared-by-checksum",
-        "landmarks",
+        "log_checksums",
         " or (known and self.checksum != other.checksum)",
         "",
         "history_check",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutations.mutation import Mutation
 
-HEIRS = "coordinator/state/former_sessions.py"
+SUCCESSORS = "coordinator/state/former_sessions.py"
 MACHINE = "coordinator/state/machine.py"
 SESSIONS = "tests/unit/state/test_former_sessions.py"
 REVISIONS = "tests/unit/state/test_revision_jump.py"
@@ -14,21 +14,23 @@ MUTATIONS = [
     Mutation(
         "a-restore-ends-sessions",
         "coordinator/state/new_cluster.py",
-        "    machine.replace_sessions_by_heirs()\n",
+        "    machine.replace_sessions_by_successors()\n",
         "",
         SESSIONS,
     ),
-    Mutation("an-heir-cannot-be-renewed", HEIRS, ", _mark(session.id))))", ",)))", SESSIONS),
+    Mutation(
+        "an-successor-cannot-be-renewed", SUCCESSORS, ", _mark(session.id))))", ",)))", SESSIONS
+    ),
     Mutation(
         "a-restore-ends-locks-without-a-ttl",
-        HEIRS,
+        SUCCESSORS,
         "1 if session.ttl_ms == WITHOUT_TTL_MS else ",
         "",
         SESSIONS,
     ),
-    Mutation("an-heir-keeps-results", HEIRS, "sorted(stored.items())", "()", SESSIONS),
+    Mutation("an-successor-keeps-results", SUCCESSORS, "sorted(stored.items())", "()", SESSIONS),
     Mutation(
-        "an-heir-keeps-results-from-others",
+        "an-successor-keeps-results-from-others",
         "coordinator/state/machine.py",
         "self._authorisation.may_number(author, moved.session)",
         "True",

@@ -557,7 +557,7 @@ MUTATIONS = [
     of_services(
         "xds-leaves-a-placeholder",
         "gateways/xds/streams",
-        "await new.vacating(old, Pace(self._node.user))",
+        "await new.vacating(old, TimeSlicer(self._node.user))",
         "new",
         "streams",
     ),
@@ -619,7 +619,7 @@ MUTATIONS = [
     ),
     Mutation(
         "a-new-hold-without-a-leader-gets-a-status",
-        "coordinator/gateways/kit/server_sent_events.py",
+        "coordinator/gateways/http_framework/server_sent_events.py",
         "if not begun:",
         "if False:",
         "tests/unit/gateways/rest/test_holds.py::test_a_node_without_a_leader_sends_programs_on",

@@ -40,7 +40,7 @@ MUTATIONS = [
     ),
     Mutation(
         "writes-in-progress-count",
-        "coordinator/node/writes/gate.py",
+        "coordinator/node/writes/admission.py",
         "if reservation:",
         "if False:",
         "tests/unit/shares/test_quotas.py",

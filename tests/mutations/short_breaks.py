@@ -14,9 +14,9 @@ def of(name: str, module: str, old: str, new: str, tests: str) -> Mutation:
 
 MUTATIONS = [
     of(
-        "patient-calls-outlast-a-break",
+        "waits_while_stale-calls-outlast-a-break",
         "node/member",
-        " and not isinstance(deadline, Patient)",
+        " and not isinstance(deadline, StaleWaitDeadline)",
         "",
         SIMULATED,
     ),
@@ -28,9 +28,9 @@ MUTATIONS = [
         SIMULATED,
     ),
     of(
-        "a-member-that-is-behind-has-no-patience",
+        "a-member-that-is-behind-has-no-stale_wait",
         "node/health/freshness",
-        " or self.out_of_patience or (age_s",
+        " or self.stale_wait_over or (age_s",
         " or (age_s",
         SIMULATED,
     ),

@@ -6,7 +6,7 @@ from tests.mutations.host import of_host
 from tests.mutations.mutation import Mutation, of_consensus, of_node
 
 STALE = "tests/unit/server/test_stale.py"
-DOUBTS = "tests/unit/access/test_doubts.py"
+STALE_REFUSALS = "tests/unit/access/test_stale_refusals.py"
 OVERRULED = (
     "tests/unit/agent/test_nodes.py::test_only_a_current_node_overrules_the_refusal_of_a_stale_one"
 )
@@ -26,80 +26,80 @@ SLOW_DISKS = "tests/simulation/test_slow_disks.py"
 MUTATIONS = [
     Mutation(
         "a-stale-member-doubts-refusals",
-        "coordinator/access/doubts.py",
+        "coordinator/access/stale_refusals.py",
         "and freshness.may_have_missed_changes()",
         "and False",
-        DOUBTS,
+        STALE_REFUSALS,
     ),
     Mutation(
         "status-calls-keep-their-refusal",
-        "coordinator/access/doubts.py",
+        "coordinator/access/stale_refusals.py",
         "type(request).__name__ in _ABOUT_MEMBER",
         "False",
-        DOUBTS,
+        STALE_REFUSALS,
     ),
     Mutation(
         "unary-calls-doubt-refusals",
         "coordinator/access/user_services.py",
         "not self._freshness.known_current",
         "False",
-        DOUBTS,
+        STALE_REFUSALS,
     ),
     Mutation(
         "local-calls-keep-their-refusal",
         "coordinator/access/user_services.py",
         "asks_this_member(asked)",
         "False",
-        DOUBTS,
+        STALE_REFUSALS,
     ),
     Mutation(
         "pipelines-doubt-refusals",
         "coordinator/api/pipeline.py",
         "error if final else",
         "error if True else",
-        DOUBTS,
+        STALE_REFUSALS,
     ),
     Mutation(
         "http-doubts-refusals",
         "coordinator/server/sites.py",
         "and not client.accepts_stale",
         "and False",
-        DOUBTS,
+        STALE_REFUSALS,
     ),
     Mutation(
         "stale-requests-keep-their-refusal",
         "coordinator/server/sites.py",
         "error if stale else",
         "error if False else",
-        DOUBTS,
+        STALE_REFUSALS,
     ),
     Mutation(
         "agents-keep-their-refusal",
         "coordinator/gateways/consul/errors.py",
         "NO_HOLD in request.headers",
         "False",
-        DOUBTS,
+        STALE_REFUSALS,
     ),
     Mutation(
         "watches-of-etcd-doubt-refusals",
         "coordinator/gateways/etcd/watch.py",
         "if not node.freshness.may_have_missed_changes():",
         "if True:",
-        DOUBTS,
+        STALE_REFUSALS,
     ),
     Mutation(
         "zookeeper-doubts-refusals",
         "coordinator/gateways/zookeeper/connection.py",
-        "judged(error, self._service.node.freshness)",
+        "retryable_if_stale(error, self._service.node.freshness)",
         "error",
-        DOUBTS,
+        STALE_REFUSALS,
     ),
     Mutation(
         "redis-doubts-refusals",
         "coordinator/gateways/redis/connection.py",
-        "judged(error, self._freshness) is not error",
+        "retryable_if_stale(error, self._freshness) is not error",
         "False",
-        DOUBTS,
+        STALE_REFUSALS,
     ),
     Mutation(
         "agents-in-an-outage-keep-their-refusal",
@@ -200,7 +200,7 @@ MUTATIONS = [
         "one_write_is_enough_to_find_a_disk_that_hangs",
     ),
     simulated(
-        "slow-followers-excuse-a-disk-only-for-a-while",
+        "slow-followers-extension-a-disk-only-for-a-while",
         RESIGNATION,
         "overtaken_s > DISK_HANGS_ELECTIONS * self._election_s",
         "False",
@@ -249,7 +249,7 @@ MUTATIONS = [
         "messages_that_waited_during_a_pause_do_not_make_a_member_current",
     ),
     simulated(
-        "stalls-excuse-silence-only-for-a-while",
+        "stalls-extension-silence-only-for-a-while",
         "consensus/engine/core",
         "= extensions + 1",
         "= 0",

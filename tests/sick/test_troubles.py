@@ -38,7 +38,7 @@ from tests.sick.rows import (
 )
 from tests.sick.troubles import TROUBLES, Trouble
 
-PATIENCE_S = 90.0
+WAIT_S_MAX = 90.0
 """Far more than anything takes: the simulation and `make bench` check how quick it is."""
 
 BREAK_S = 5.0
@@ -62,7 +62,7 @@ async def eventually(what: str, attempt: Callable[[], Awaitable[Any]]) -> None:
     """Repeats an attempt until its result is not False, and no node refuses it."""
     last: object = None
     try:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(WAIT_S_MAX):
             while True:
                 try:
                     if (last := await attempt()) is not False:
@@ -71,7 +71,7 @@ async def eventually(what: str, attempt: Callable[[], Awaitable[Any]]) -> None:
                     last = error
                 await asyncio.sleep(RETRY_S)
     except TimeoutError:
-        pytest.fail(f"{what}: not within {PATIENCE_S} s; the last attempt gave {last!r}")
+        pytest.fail(f"{what}: not within {WAIT_S_MAX} s; the last attempt gave {last!r}")
 
 
 async def for_all(checks: Iterable[Awaitable[None]]) -> None:
@@ -289,7 +289,7 @@ async def test_a_sick_node_is_no_worse_than_a_dead_one(
             if trouble.cause and name != "starved":
                 # Whether the others get more processor time than a starved leader depends on this machine.
                 await fleet.wait_until(
-                    lambda: leads_not(fleet, number), PATIENCE_S, "the sick node leads"
+                    lambda: leads_not(fleet, number), WAIT_S_MAX, "the sick node leads"
                 )
             if trouble.ends_sessions:
                 await for_all(each.locked(healthy) for each in clients)

@@ -51,7 +51,7 @@ def parse_seeds(text: str) -> range:
 def run_all(reports: Iterable[Report], seeds: range) -> int:
     """Prints the results; returns the number of failed seeds."""
     begun, failed, passed = time.monotonic(), 0, 0
-    entries = acknowledged = reads = reported = heirs = 0
+    entries = acknowledged = reads = reported = successors = 0
     for report in reports:
         if report.violations:
             failed += 1
@@ -60,7 +60,7 @@ def run_all(reports: Iterable[Report], seeds: range) -> int:
             passed += 1
         entries, acknowledged = entries + report.entries, acknowledged + report.acknowledged
         reads, reported = reads + report.reads, reported + report.reported
-        heirs += report.heirs
+        successors += report.successors
         if (passed + failed) % 100 == 0:
             rate = (passed + failed) / (time.monotonic() - begun)
             print(
@@ -70,7 +70,7 @@ def run_all(reports: Iterable[Report], seeds: range) -> int:
     rate = len(seeds) / (time.monotonic() - begun)
     print(
         f"seeds {seeds[0]}..{seeds[-1]}: {passed} passed, {failed} failed, {rate:.1f} seeds/s; {entries} entries, "
-        f"{acknowledged} writes acknowledged, {reads} reads, {reported} batches watched, {heirs} heirs"
+        f"{acknowledged} writes acknowledged, {reads} reads, {reported} batches watched, {successors} heirs"
     )
     return failed
 

@@ -247,8 +247,8 @@ def _due(session: SessionRecord) -> float:
     return due
 
 
-def check_heirs(
-    heirs: Mapping[int, float],
+def check_successors(
+    successors: Mapping[int, float],
     truth: Truth,
     *,
     now: float,
@@ -258,11 +258,11 @@ def check_heirs(
 ) -> list[str]:
     """Sessions that inherited keys live exactly for their TTL, as nothing extends it.
 
-    `heirs` contains their TTLs in seconds, by id. The other arguments are those of `check_sessions`.
+    `successors` contains their TTLs in seconds, by id. The other arguments are those of `check_sessions`.
     """
     violations = []
     stretch = 2 * (drift or 0.0)
-    for id, ttl_s in heirs.items():
+    for id, ttl_s in successors.items():
         story = truth.sessions[id]
         if story.earlier:
             violations.append(f"the heir {id} was opened twice")

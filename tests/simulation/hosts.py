@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from coordinator.catalog.guard import Guard
-from coordinator.consensus.engine.disk_pace import DiskPace
+from coordinator.consensus.engine.disk_speed import DiskSpeed
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import Peer, Role
 from coordinator.consensus.segments import PREFIX
@@ -69,7 +69,7 @@ class Host:
         """The members that its process is configured with."""
 
 
-class SimPace(DiskPace):
+class SimDiskSpeed(DiskSpeed):
     """Chooses at random which syncs run on the event loop. They take no time, so those of a sick disk don't."""
 
     def __init__(self, profile: Profile, member: int, sick: Callable[[], bool]) -> None:
@@ -113,7 +113,7 @@ class Hosts:
         self.violations: list[str] = []
         self.on_start: Callable[[ObservedNode], None] = lambda _: None
         """Runs in each process that has started."""
-        self._heirs = itertools.count(1 << 40)
+        self._successors = itertools.count(1 << 40)
         """Unique ids for sessions that inherit keys."""
         self.disk_slowness = profile.disk_slowness
         """Slowness of the disks of new machines."""
@@ -174,7 +174,7 @@ class Hosts:
                 f"client:{host.peer.id}",
                 self.profile.limits,
                 self.profile.timing,
-                Guard(self.profile.limits, self.profile.timing, self._heirs.__next__),
+                Guard(self.profile.limits, self.profile.timing, self._successors.__next__),
                 host.disk.free_bytes if "disk_low" in self.profile.faults else None,
                 lambda: life.processor_s,
                 measures,
@@ -186,7 +186,7 @@ class Hosts:
                 on_fatal=lambda error: self._failed(host, life, error),
                 disk=host.disk,
                 measures=measures,
-                pace=SimPace(
+                disk_speed=SimDiskSpeed(
                     self.profile, host.peer.id, lambda: host.disk.wait_s(self.loop.now) > 0
                 ),
                 make_transport=lambda config, listener: self._connect(

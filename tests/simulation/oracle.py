@@ -43,7 +43,7 @@ class Oracle:
         self.batches: list[Batch] = []
         """All revisions, from 2 on."""
         self.sessions: dict[int, SessionStory] = {}
-        self.heirs: dict[int, float] = {}
+        self.successors: dict[int, float] = {}
         """The cluster's own sessions, and their TTLs in seconds."""
         self.leaders: dict[int, int] = {}
         """The leader of each term."""
@@ -76,7 +76,7 @@ class Oracle:
         self.machine, self._revisions = machine, [machine.revision]
         for session in machine.sessions():
             self.sessions[session.id] = SessionStory(self._loop.now)
-            self.heirs[session.id] = session.ttl_ms / 1_000
+            self.successors[session.id] = session.ttl_ms / 1_000
 
     def applied(self, node: ObservedNode, index: int, term: int, entry: bytes) -> None:
         """Called when a member applied an entry; `node.previous` is the index of its previous one."""
@@ -163,7 +163,7 @@ class Oracle:
             earlier = () if known is None else (*known.earlier, known)
             self.sessions[session.id] = SessionStory(now, earlier=earlier)
             if is_system(session):
-                self.heirs[session.id] = session.ttl_ms / 1_000
+                self.successors[session.id] = session.ttl_ms / 1_000
         for session_id in +ended:
             story = self.sessions[session_id]
             story.ended_at, story.expired = now, session_id in expired

@@ -13,12 +13,12 @@ from coordinator.state.commands import Put, Write
 from tests.simulation.chance import chance_of, determined
 from tests.simulation.checkers import (
     check_counters,
-    check_heirs,
     check_keys_of_sessions,
     check_locks,
     check_order,
     check_reads,
     check_sessions,
+    check_successors,
     check_watches,
     check_writes,
 )
@@ -62,7 +62,7 @@ class Report:
     reads: int = 0
     reported: int = 0
     """Number of batches that watches received."""
-    heirs: int = 0
+    successors: int = 0
     """Number of sessions that inherited keys."""
     tenures: int = 0
     """Number of times that a lock was acquired."""
@@ -309,8 +309,8 @@ class Scenario:
                 slack_s=LINGER_S_MAX,
                 drift=None if profile.jumps else profile.drift,
             ),
-            lambda: check_heirs(
-                self.oracle.heirs,
+            lambda: check_successors(
+                self.oracle.successors,
                 truth,
                 now=self.loop.now,
                 calm_since=self._calm_since,
@@ -351,7 +351,7 @@ def run_seed(seed: int, out: TextIO | None = None) -> Report:
         acknowledged=sum(write.fate is Fate.APPLIED for write in history.writes),
         reads=len(history.reads),
         reported=sum(len(watch.reported) for watch in history.watches),
-        heirs=len(oracle.heirs),
+        successors=len(oracle.successors),
         tenures=len(history.tenures),
         steps=loop.steps,
         seconds=loop.now - 1_000,

@@ -10,11 +10,11 @@ import pytest
 from coordinator.state.model import Batch, Cause, Event, KeyValue
 from tests.simulation.checkers import (
     check_counters,
-    check_heirs,
     check_keys_of_sessions,
     check_order,
     check_reads,
     check_sessions,
+    check_successors,
     check_watches,
     check_writes,
 )
@@ -256,7 +256,7 @@ def test_a_broken_stream_shortens_a_session_to_its_grace() -> None:
 
 def test_an_heir_that_ends_too_early_or_too_late() -> None:
     def violations(story: SessionStory, now: float = 20.0, drift: float | None = 0.0) -> list[str]:
-        return check_heirs(
+        return check_successors(
             {7: 2.0}, truth(s7=story), now=now, calm_since=12.0, slack_s=1.0, drift=drift
         )
 

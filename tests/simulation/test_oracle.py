@@ -12,13 +12,13 @@ from coordinator.node.sessions.expiry import KeepNothing
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
     Command,
-    Heir,
     Keep,
     LeaderElected,
     Put,
     SessionClose,
     SessionExpire,
     SessionOpen,
+    SuccessorSession,
     Write,
     encode_bundle,
     encode_command,
@@ -158,12 +158,12 @@ def test_a_session_that_ends_and_opens_again_within_one_entry(loop: SimLoop) -> 
     assert oracle.sessions[7].expired and len(oracle.sessions[7].earlier) == 3
 
 
-def test_heirs_of_keys_are_recorded(loop: SimLoop) -> None:
+def test_successors_of_keys_are_recorded(loop: SimLoop) -> None:
     oracle = Oracle(loop)
     one, _ = make_nodes(loop, oracle)
     put = Write(Put(b"k", b"v", session=7))
     one.apply(2, 3, together(LeaderElected(3, 9), SessionOpen(7, 1_000), put))
-    heir = Heir(50, 2_000, (("coordinator.guard", "a"),))
+    successor = SuccessorSession(50, 2_000, (("coordinator.guard", "a"),))
     keep = Keep(7, b"k", 50, b"m", b"kept", 0)
-    one.apply(3, 3, together(SessionExpire(3, (7,), Cause.SESSION_EXPIRED, (heir,), (keep,))))
-    assert oracle.heirs == {50: 2.0} and oracle.sessions[50].ended_at is None
+    one.apply(3, 3, together(SessionExpire(3, (7,), Cause.SESSION_EXPIRED, (successor,), (keep,))))
+    assert oracle.successors == {50: 2.0} and oracle.sessions[50].ended_at is None

@@ -18,7 +18,7 @@ from coordinator_client._async.keepalive import KeepAlive
 from coordinator_client._model import calls
 from coordinator_client._model.keepalive_schedule import Lifetime, PresumedLifetime
 from coordinator_client._transport import io_async as io
-from coordinator_client._transport.crowd import Crowd
+from coordinator_client._transport.reconnect_advice import ReconnectAdvice
 from tests.simulation.loop import Life, SimLoop, simulated
 from tests.support.bus import Bus
 
@@ -105,7 +105,7 @@ class World:
         self.wires: list[Wire] = []
         self.lost: list[str] = []
         self.overtaken: list[tuple[str, bool]] = []
-        self.crowd = Crowd()
+        self.advice = ReconnectAdvice()
 
     @property
     def stream_endpoint(self) -> str:
@@ -221,7 +221,7 @@ def test_a_starved_program_leaves_the_node_on_which_it_lost_its_session(run) -> 
 def test_a_crowded_node_has_longer_to_answer_only_a_new_client(run, first_node) -> None:
     async def scenario(world: World) -> None:
         await asyncio.sleep(1)
-        world.crowd.spread_s = 3.0
+        world.advice.spread_s = 3.0
         if first_node == "broken":
             world.wires[0].cut()
         world.answer_delays_s[1:] = 2.2, 2.2
@@ -246,7 +246,7 @@ def test_a_session_that_ends_before_its_first_keep_alive_leaves_no_stream(run) -
 async def starve_while_reconnecting(world: World) -> None:
     """The stream of a program in a crowd breaks. Its TTL passes before it has a new connection."""
     await asyncio.sleep(1)
-    world.crowd.spread_s, world.connected = 3.0, False
+    world.advice.spread_s, world.connected = 3.0, False
     world.bus.nodes[1].load.backlog = lambda: 1_000
     world.wires[0].cut()
     await asyncio.sleep(0.1)
@@ -283,7 +283,7 @@ def test_the_watches_of_a_straggler_wait_until_it_may_have_resumed_its_session(r
     async def scenario(world: World) -> None:
         await starve_while_reconnecting(world)
         assert world.keep_alive.at_risk
-        await asyncio.sleep(world.crowd.resume_s)
+        await asyncio.sleep(world.advice.resume_s)
         assert not world.keep_alive.at_risk
 
     run(scenario)

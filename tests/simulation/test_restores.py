@@ -17,7 +17,7 @@ from coordinator.state.new_cluster import as_new_cluster
 from coordinator.state.revision_jump import REVISION_BUMP_DEFAULT
 from coordinator.tools.recovery.stored_state import load_state
 from tests.simulation.chance import chance_of, determined
-from tests.simulation.checkers import check_heirs, check_locks
+from tests.simulation.checkers import check_locks, check_successors
 from tests.simulation.client import Caller, Unanswered, Unreached
 from tests.simulation.history import Fate, WriteRecord
 from tests.simulation.loop import simulated
@@ -73,7 +73,7 @@ async def run_cluster(scenario: Scenario, old_sessions: list[int]) -> list[list[
         hosts.boot(host)
     clients = [loop.create_task(holder.run()) for holder in scenario.holders]
     clients.append(loop.create_task(go_on_with(scenario, old_sessions)))
-    inherited = dict(oracle.heirs)
+    inherited = dict(oracle.successors)
     await scenario.faults.run(FAULTS_S)
     scenario.faults.heal()
     await scenario._see_progress()
@@ -94,7 +94,7 @@ async def run_cluster(scenario: Scenario, old_sessions: list[int]) -> list[list[
         *scenario.violations,
         *scenario.history.violations,
         *check_locks(scenario.history.tenures, oracle.truth),
-        *check_heirs(
+        *check_successors(
             inherited,
             oracle.truth,
             now=loop.now,

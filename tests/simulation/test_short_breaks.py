@@ -9,9 +9,9 @@ from collections.abc import Awaitable
 import pytest
 
 from coordinator.errors import RequestError
-from coordinator.node.health.freshness import NotCurrent, Patient
+from coordinator.node.health.freshness import NotCurrent, StaleWaitDeadline
 from coordinator.state.commands import SessionOpen
-from coordinator.thresholds import PATIENCE_S
+from coordinator.thresholds import STALE_WAIT_S
 from tests.simulation.hosts import Host
 from tests.simulation.test_sick_members import (
     ELECTION_S,
@@ -26,32 +26,32 @@ from tests.simulation.test_sick_members import (
 from tests.support.waiting import forever
 
 
-def patient() -> Patient:
-    return Patient(asyncio.get_running_loop().time() + 60)
+def waits_while_stale() -> StaleWaitDeadline:
+    return StaleWaitDeadline(asyncio.get_running_loop().time() + 60)
 
 
 async def wait(host: Host) -> None:
     freshness = host.node.freshness
-    with freshness.required(freshness.patience_s):
+    with freshness.required(freshness.stale_wait_s):
         await forever()
 
 
 async def renew(host: Host) -> None:
     while True:
-        (renewal,) = await host.node.keep_alive([7], patient())
+        (renewal,) = await host.node.keep_alive([7], waits_while_stale())
         assert renewal.ttl_ms
         await asyncio.sleep(1)
 
 
 async def work(host: Host) -> None:
     while True:
-        await host.node.propose(PUT, patient())
+        await host.node.propose(PUT, waits_while_stale())
         await asyncio.sleep(0.05)
 
 
 async def read(host: Host) -> None:
     while True:
-        await host.node.read(local=False, min_revision=0, deadline=patient())
+        await host.node.read(local=False, min_revision=0, deadline=waits_while_stale())
         await asyncio.sleep(0.05)
 
 
@@ -75,7 +75,7 @@ def test_no_patient_client_notices_a_total_break(
         await asyncio.sleep(0.5)
         for host in hosts:
             freshness = host.node.freshness
-            freshness.on_change(lambda each=freshness: shed.append(each.out_of_patience))
+            freshness.on_change(lambda each=freshness: shed.append(each.stale_wait_over))
         clients = [h.life.spawn(client(h)) for h in hosts for client in (wait, renew, work, read)]
         await asyncio.sleep(0.3)
         pairs = list(itertools.permutations((host.peer.id for host in hosts), 2))
@@ -101,12 +101,12 @@ def test_a_member_that_is_cut_off_alone_ends_its_waits_in_time(role: str, ttl_s:
         waiting, renewing = (lone.life.spawn(ending(client(lone))) for client in (wait, renew))
         await asyncio.sleep(0.5)
         ward.part([lone], [host for host in ward.hosts.running() if host is not lone])
-        began, patience_s = now(), STALE_S + PATIENCE_S
+        began, stale_wait_s = now(), STALE_S + STALE_WAIT_S
         assert await renewing == "NO_LEADER"
-        assert now() - began == pytest.approx(min(ttl_s * 2 / 3, patience_s), abs=ELECTION_S)
+        assert now() - began == pytest.approx(min(ttl_s * 2 / 3, stale_wait_s), abs=ELECTION_S)
         assert ward.through.node.state.session(7) is not None
         assert await waiting == "NO_LEADER"
-        assert now() - began == pytest.approx(patience_s, abs=ELECTION_S)
+        assert now() - began == pytest.approx(stale_wait_s, abs=ELECTION_S)
         with pytest.raises(NotCurrent):
             await lone.life.spawn(wait(lone))
 

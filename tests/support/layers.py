@@ -32,8 +32,8 @@ NODE = (
 """The interface of a node, and the modules whose types it uses."""
 
 GATEWAY = (
-    "errors thresholds settings.core net.dead_peers net.naming net.rpc gateways.interface gateways.kit "
-    "net.http.statuses access.doubts access.opened access.user_node access.user_catalog work "
+    "errors thresholds settings.core net.dead_peers net.naming net.rpc gateways.interface gateways.http_framework "
+    "net.http.statuses access.stale_refusals access.opened access.user_node access.user_catalog work "
     f"catalog node.messages state.accounts state.past state.view {NODE}"
 )
 """What every gateway may import."""
@@ -143,7 +143,7 @@ PACKAGES = {
         "coordinator_common.configuration.text coordinator_common.files.json_text",
     ),
     "gateways.eureka": allow(GATEWAY, "aiohttp msgspec"),
-    "gateways.kit": allow(
+    "gateways.http_framework": allow(
         f"net.http access.browsers access.logins audit.entries {GATEWAY}",
         "aiohttp msgspec coordinator_common.configuration.text coordinator_common.files.json_text",
     ),

@@ -34,7 +34,6 @@ from coordinator_client._process.clock import Liveness
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.choice import choose
 from coordinator_client._transport.credentials import Credentials
-from coordinator_client._transport.crowd import Crowd
 from coordinator_client._transport.failures import (
     DEFECT_ATTEMPTS_MAX,
     RETRY_TIME_S_MIN,
@@ -50,6 +49,7 @@ from coordinator_client._transport.failures import (
     is_busy,
     most_helpful,
 )
+from coordinator_client._transport.reconnect_advice import ReconnectAdvice
 from coordinator_client._transport.reconnects import Reconnects
 from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
 from coordinator_client._transport.tls_probe import find_tls_fault
@@ -119,7 +119,7 @@ class Connection:
         self._current = self._order[0]
         """The endpoint in use."""
         self._choose_first()
-        self.crowd = Crowd()
+        self.advice = ReconnectAdvice()
         self._direct = False
         """Whether calls go to the leader."""
         self._call_count, self._counted_since_s = 0, io.now_s()
@@ -158,7 +158,7 @@ class Connection:
 
     def _ranked(self) -> list[str]:
         """Returns the endpoints in the order in which they are used."""
-        return self.crowd.ranked(self._order) if self._shuffle else self._order
+        return self.advice.ranked(self._order) if self._shuffle else self._order
 
     def restart_in_child(self) -> None:
         """See `forks`: the child makes its own connections."""
@@ -176,11 +176,11 @@ class Connection:
         for keep_alive in keep_alives:
             keep_alive.give_up(reason)
 
-    async def resolve_doubt(self, timeout_s: float) -> bool:
-        """Like `KeepAlive.resolve_doubt`, for all sessions."""
+    async def wait_until_confirmed(self, timeout_s: float) -> bool:
+        """Like `KeepAlive.wait_until_confirmed`, for all sessions."""
         deadline = Deadline(timeout_s)
         keep_alives = [each for each in self._keep_alives[:] if not each.ended]
-        resolved = [await each.resolve_doubt(deadline) for each in keep_alives]
+        resolved = [await each.wait_until_confirmed(deadline) for each in keep_alives]
         return all(resolved)
 
     @io.shielded
@@ -236,7 +236,7 @@ class Connection:
     @io.shielded
     def _note_silence(self, endpoint: str) -> None:
         """Called when a node does not answer: it may hang, and another one may lead by now."""
-        if endpoint != self._leader and self.crowd.tolerates_silence(io.now_s()):
+        if endpoint != self._leader and self.advice.tolerates_silence(io.now_s()):
             return
         if len(self.endpoints) == 1 or self._closed.is_set() or not self._leader_search.begin():
             return
@@ -287,7 +287,7 @@ class Connection:
         with self._mutex:
             now_s = io.now_s()
             self._failed[endpoint] = now_s + LEADER_PAUSE_S
-            self.crowd.lost_node(now_s)
+            self.advice.lost_node(now_s)
             if self._current == endpoint:
                 ranked = self._ranked()
                 self._use(ranked[(ranked.index(endpoint) + 1) % len(ranked)])
@@ -308,7 +308,7 @@ class Connection:
         """Called when a member has answered a keep-alive."""
         if (stream := self._watch_streams.get(endpoint)) is not None:
             stream.vouch_for(member_id)
-        if self.crowd.expects_delays:
+        if self.advice.expects_delays:
             self._reconnects.forget_failures()
         if self._held_back:
             self.release_held_back()
@@ -333,7 +333,7 @@ class Connection:
 
     def _sessions_at_risk(self) -> bool:
         with self._mutex:
-            return self.crowd.keep_alives_first and any(each.at_risk for each in self._keep_alives)
+            return self.advice.keep_alives_first and any(each.at_risk for each in self._keep_alives)
 
     def release_held_back(self) -> None:
         """Ends `hold_back`, unless there still are keep-alives to wait for."""
@@ -359,7 +359,7 @@ class Connection:
                 link.rest(disconnect=endpoint != self.stream_endpoint)
         first = self._ranked()[0]
         displaced = self._shuffle and bool(self._streams_beside(first))
-        due = self.crowd.settle_due(now_s, first if displaced else None)
+        due = self.advice.settle_due(now_s, first if displaced else None)
         if due and not self._sessions_at_risk() and self._settling.begin():
             io.Worker(self._settle, "coordinator-settle")
 
@@ -376,7 +376,7 @@ class Connection:
 
     async def _settle(self) -> None:
         """Moves all streams to the first learner that works, or else to the first endpoint, or to the one in use."""
-        learners = [each for each in self._order if each in self.crowd.learners]
+        learners = [each for each in self._order if each in self.advice.learners]
         try:
             for endpoint in dict.fromkeys((*learners, self._order[0], self._current)):
                 if not (streams := self._streams_beside(endpoint)):
@@ -580,7 +580,7 @@ class Connection:
                 unreachable = failure = most_helpful(unreachable, failure)
             if pause_s := backoff.next_s():
                 now_s = io.now_s()
-                pause_s = max(pause_s, min(self.crowd.wait_s(now_s), (deadline_s - now_s) / 4))
+                pause_s = max(pause_s, min(self.advice.wait_s(now_s), (deadline_s - now_s) / 4))
             too_late = io.now_s() + pause_s + RETRY_TIME_S_MIN >= deadline_s
             if too_late or await self._closed.wait(pause_s):
                 if safe and unreachable and failure.code is Code.DEADLINE_EXCEEDED:
@@ -676,7 +676,7 @@ class Connection:
 
     def _stream_link(self) -> io.Link:
         link = self._link(self.stream_endpoint)
-        if connect_s := self.crowd.connect_s:
+        if connect_s := self.advice.connect_s:
             link.allow(connect_s)
         return link
 
@@ -692,7 +692,7 @@ class Connection:
                 stream = WatchStream(
                     link.open_stream(calls.WATCH),
                     self.liveness(),
-                    self.crowd,
+                    self.advice,
                     _unless_gone(self.tidy),
                     REST_S,
                 )

@@ -19,7 +19,7 @@ from coordinator_client._async.cleanup import OnFailure
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.keepalive import CLOCK_JUMPED, CLUSTER_REPLACED
 from coordinator_client._async.keys import KeySpace
-from coordinator_client._async.session import SESSION_UNKNOWN, Session, resolve_doubt
+from coordinator_client._async.session import SESSION_UNKNOWN, Session, wait_until_confirmed
 from coordinator_client._async.watch import Watch
 from coordinator_client._model import values as model
 from coordinator_client._model.compares import Compare, Key
@@ -150,7 +150,7 @@ class BaseLock(io.LoopBound):
     ) -> model.PutResult:
         """Writes a key like `Client.put`, but only if this is still held at that revision; else raises FenceStale."""
         operation = Put(key, value, session, prev=prev)
-        await resolve_doubt(self._held_by().session, timeout_s)
+        await wait_until_confirmed(self._held_by().session, timeout_s)
         holder = self._held_by()
         # In a restored cluster, the key outlives its session.
         holds = holder.guard(), Key(holder.key).session == holder.session.id
@@ -397,7 +397,11 @@ async def still_held(lock: BaseLock) -> bool:
     if lock._is_held():
         return True
     session = lock.session
-    return session is not None and await resolve_doubt(session, session.ttl_s) and lock._is_held()
+    return (
+        session is not None
+        and await wait_until_confirmed(session, session.ttl_s)
+        and lock._is_held()
+    )
 
 
 def maybe_held(lock: BaseLock) -> bool:
@@ -517,7 +521,7 @@ class Contender:
         try:
             await self.enter(value, timeout)
             await self.wait_turn(timeout)
-            if not await resolve_doubt(self.session):
+            if not await wait_until_confirmed(self.session):
                 self.session.declare_lost(CLOCK_JUMPED)
                 self.check_alive()
         except (errors.SessionLost, errors.Unavailable):

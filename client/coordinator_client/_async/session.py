@@ -134,7 +134,12 @@ class Session(Opening):
     def remaining_s(self) -> float:
         """How long the session certainly lives if no more keep-alives reach the cluster, in seconds."""
         keep_alive = self._keep_alive  # Only while it is open and not lost.
-        if keep_alive is None or self._stop.is_set() or self._is_overdue() or keep_alive.in_doubt():
+        if (
+            keep_alive is None
+            or self._stop.is_set()
+            or self._is_overdue()
+            or keep_alive.unconfirmed()
+        ):
             return 0.0
         return self._life.remaining_s(io.now_s())
 
@@ -214,7 +219,11 @@ class Session(Opening):
         try:
             self._is_overdue()  # A closed session no longer looks at the clock.
             self._stop.set()
-            if self._id == 0 or self.lost.is_set() or not await resolve_doubt(self, timeout_s):
+            if (
+                self._id == 0
+                or self.lost.is_set()
+                or not await wait_until_confirmed(self, timeout_s)
+            ):
                 return False
             await self._connection.cleanup.run(lambda: self._end(end_s), self._end_later)
         except errors.SessionNotFound:
@@ -358,13 +367,13 @@ class Session(Opening):
             keep_alive.remove(self._id)
 
 
-async def resolve_doubt(session: Session, timeout_s: float | None = None) -> bool:
+async def wait_until_confirmed(session: Session, timeout_s: float | None = None) -> bool:
     """Waits while a session is in doubt after a jump of the clock; returns False if another process may own it."""
     keep_alive = session._keep_alive
     if keep_alive is None:
         return not session.inherited
     deadline = Deadline(session._connection.timeout_s if timeout_s is None else timeout_s)
-    return await keep_alive.resolve_doubt(deadline)
+    return await keep_alive.wait_until_confirmed(deadline)
 
 
 async def resume(lost: Session, on_lost: Callable[[Session], None]) -> Session | None:

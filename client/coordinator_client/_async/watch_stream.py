@@ -12,8 +12,8 @@ from coordinator_client._model.watch_cursor import Update, read_updates
 from coordinator_client._process import clock
 from coordinator_client._process.clock import Liveness
 from coordinator_client._transport import io_async as io
-from coordinator_client._transport.crowd import Crowd
 from coordinator_client._transport.failures import UNANSWERED, CallFailed, Failure
+from coordinator_client._transport.reconnect_advice import ReconnectAdvice
 from coordinator_client.pb import watch_pb2
 
 SUBSCRIPTIONS_MAX = 1_000
@@ -177,12 +177,12 @@ class WatchStream:
         self,
         stream: io.Stream[watch_pb2.WatchRequest, watch_pb2.WatchResponse],
         liveness: Liveness,
-        crowd: Crowd,
+        advice: ReconnectAdvice,
         tidy: Callable[[], None],
         tidy_s: float,
     ) -> None:
         """`tidy` is called after a message, at most every `tidy_s` seconds."""
-        self._crowd = crowd
+        self._advice = advice
         self._tidy, self._tidy_s = tidy, tidy_s
         self._tidy_at_s = 0.0
         self._member_id = 0
@@ -256,9 +256,12 @@ class WatchStream:
         self._stream.cancel()
 
     def overtaken(self, since_s: float, answer_s: float, *, elected: bool) -> None:
-        """Moves if the node has been silent here, too, since it got a keep-alive; see `Crowd.watches_follow`."""
+        """Moves if the node has been silent here, too, since it got a keep-alive.
+
+        See `ReconnectAdvice.watches_follow`.
+        """
         silent = self._ended is None and self._heard_s <= since_s
-        if silent and self._crowd.watches_follow(
+        if silent and self._advice.watches_follow(
             len(self._subscriptions), answer_s, elected=elected
         ):
             self.move()
@@ -352,9 +355,9 @@ class WatchStream:
         for update, watch_ids in read_updates(message):
             if update.kind in ("created", "canceled"):
                 self._member_id = message.header.member_id
-                self._crowd.advised(message.spread_ms, self._heard_s)
+                self._advice.advised(message.spread_ms, self._heard_s)
                 if message.HasField("learners"):
-                    self._crowd.learners = (*message.learners.addresses,)
+                    self._advice.learners = (*message.learners.addresses,)
             for watch_id in watch_ids:
                 subscription = self._subscriptions.get(watch_id)
                 if subscription is not None and not subscription.add(update):

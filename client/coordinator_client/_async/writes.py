@@ -11,7 +11,7 @@ from coordinator_client._process import clock
 from coordinator_client.pb import kv_pb2
 from coordinator_common import validation
 
-DOUBT_S_MAX = 0.25
+CONFIRMATION_WAIT_S_MAX = 0.25
 """How long a write that needs none of the program's sessions waits while they are in doubt."""
 
 
@@ -40,16 +40,18 @@ class Writes:
         The request must have a field `request`, and must not be used by the caller afterwards.
         """
         if self._jumps != clock.jumps():
-            await self._resolve_doubt(request, timeout_s)
+            await self._wait_until_confirmed(request, timeout_s)
         return await self._connection.call(method, request, safe=False, timeout_s=timeout_s)
 
-    async def _resolve_doubt(self, request: Message, timeout_s: float | None) -> None:
+    async def _wait_until_confirmed(self, request: Message, timeout_s: float | None) -> None:
         """After a jump of the clock, keeps a copy of this process from writing as the holder of a lock."""
         jumps, needed = clock.jumps(), needs_session(request)
         wait_s = (
             validation.timeout(self._connection.timeout_s if timeout_s is None else timeout_s) / 2
         )
-        if await self._connection.resolve_doubt(wait_s if needed else min(wait_s, DOUBT_S_MAX)):
+        if await self._connection.wait_until_confirmed(
+            wait_s if needed else min(wait_s, CONFIRMATION_WAIT_S_MAX)
+        ):
             self._jumps = jumps
         elif needed:
             raise errors.Unavailable(

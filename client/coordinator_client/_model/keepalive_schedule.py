@@ -21,12 +21,12 @@ import math
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 
-from coordinator_client._process.clock import LAST_LOOK_S, Patience, overslept
+from coordinator_client._process.clock import LAST_LOOK_S, PauseAwareTimeout, overslept
 from coordinator_client.pb import session_pb2
 
 EARLY_SHARE = 1 / 6
 """A keep-alive may be sent early, together with others, by this share of the TTL."""
-CROWDED_SHARE = 1 / 3 - 1 / 40
+MANY_CLIENTS_SHARE = 1 / 3 - 1 / 40
 """The most of the TTL between the answer of a node with many clients and the next keep-alive. Such a node answers in
 rounds, a fortieth of the TTL apart. Counted from the answer, the keep-alives of a round arrive together again, which
 costs the node less than being woken for each.
@@ -142,13 +142,13 @@ class _Entry:
 class _Request:
     """A message that was not answered yet."""
 
-    __slots__ = ("ids", "number", "patience", "sent_s")
+    __slots__ = ("ids", "number", "sent_s", "timeout")
 
     def __init__(self, number: int, ids: list[int], sent_s: float, timeout_s: float) -> None:
         self.number = number
         self.ids = ids
         self.sent_s = sent_s
-        self.patience = Patience(timeout_s, sent_s)
+        self.timeout = PauseAwareTimeout(timeout_s, sent_s)
 
 
 class KeepAliveSchedule:
@@ -302,11 +302,11 @@ class KeepAliveSchedule:
         results: Sequence[session_pb2.SessionKeepAliveResponse.Result],
         now_s: float,
         *,
-        crowded: bool = False,
+        many_clients: bool = False,
     ) -> list[int]:
         """Called with the answer to the oldest unanswered message; returns the sessions that have ended.
 
-        `crowded`: the node has many clients.
+        `many_clients`: the node has many clients.
         """
         if not self._requests:
             return []
@@ -332,8 +332,8 @@ class KeepAliveSchedule:
                 for each in (entry, *self._followers.get(session_id, {}).values()):
                     each.life.confirmed(request.sent_s, ttl_ms / 1000)
                 entry.due_s = now_s + (0 if entry.repeat else entry.life.until_next_s(now_s))
-                if crowded:
-                    entry.due_s = min(entry.due_s, now_s + entry.life.ttl_s * CROWDED_SHARE)
+                if many_clients:
+                    entry.due_s = min(entry.due_s, now_s + entry.life.ttl_s * MANY_CLIENTS_SHARE)
                 if not (entry.repeat or entry.untied) and entry.life.sent_s == request.sent_s:
                     alike.append(session_id)
             else:
@@ -350,7 +350,7 @@ class KeepAliveSchedule:
     def _answer_wait_s(self, now_s: float) -> float:
         wait_s = math.inf
         for request in self._requests:
-            wait_s = min(wait_s, request.patience.wait_s(now_s))
+            wait_s = min(wait_s, request.timeout.wait_s(now_s))
         return wait_s
 
     def tie_again(self, now_s: float) -> None:
@@ -376,7 +376,7 @@ class KeepAliveSchedule:
     def wait_longer(self, now_s: float) -> None:
         """Gives the node more time for overdue answers."""
         for request in self._requests:
-            request.patience = Patience(Lifetime.ANSWER_S_MAX, now_s)
+            request.timeout = PauseAwareTimeout(Lifetime.ANSWER_S_MAX, now_s)
 
     def failed(self, now_s: float, wait_s: float = 0.0, *, broke: bool = False) -> None:
         """Called when the stream has ended. All sessions need a keep-alive on another stream.

@@ -66,7 +66,7 @@ def overslept(due_s: float, now_s: float) -> bool:
     return now_s - due_s > LAST_LOOK_S
 
 
-class Patience:
+class PauseAwareTimeout:
     """How long a node may be silent, counted while this program runs. All times are in seconds, on one clock.
 
     The caller waits in parts, as long as `wait_s` says. A pause of any length only counts as one part.
@@ -104,7 +104,7 @@ class Liveness:
         """`silence_s`: how long it may be silent before a probe. `answer_s`: how long it may then take to answer."""
         self._silence_s, self._answer_s = silence_s, answer_s
         self._heard_s = now_s
-        self._answer: Patience | None = None
+        self._answer: PauseAwareTimeout | None = None
         """Set while a probe is not answered."""
 
     def heard(self, now_s: float) -> None:
@@ -114,13 +114,13 @@ class Liveness:
     def probe_due(self, now_s: float) -> bool:
         """Returns whether `wait_s` would send a probe now."""
         left_s = self._heard_s + self._silence_s - now_s
-        return self._answer is None and left_s < Patience.RESOLUTION_S
+        return self._answer is None and left_s < PauseAwareTimeout.RESOLUTION_S
 
     def wait_s(self, now_s: float, probe: Callable[[], None]) -> float:
         """Calls `probe` if that is due. Returns how long to wait before asking again; 0: the node does not answer."""
         if self._answer is None:
             if not self.probe_due(now_s):
                 return self._heard_s + self._silence_s - now_s
-            self._answer = Patience(self._answer_s, now_s)
+            self._answer = PauseAwareTimeout(self._answer_s, now_s)
             probe()
         return self._answer.wait_s(now_s)

@@ -12,7 +12,7 @@ from coordinator_client._sync.connection import Connection
 from coordinator_client.pb import kv_pb2
 from coordinator_common import validation
 
-DOUBT_S_MAX = 0.25
+CONFIRMATION_WAIT_S_MAX = 0.25
 """How long a write that needs none of the program's sessions waits while they are in doubt."""
 
 
@@ -41,16 +41,18 @@ class Writes:
         The request must have a field `request`, and must not be used by the caller afterwards.
         """
         if self._jumps != clock.jumps():
-            self._resolve_doubt(request, timeout_s)
+            self._wait_until_confirmed(request, timeout_s)
         return self._connection.call(method, request, safe=False, timeout_s=timeout_s)
 
-    def _resolve_doubt(self, request: Message, timeout_s: float | None) -> None:
+    def _wait_until_confirmed(self, request: Message, timeout_s: float | None) -> None:
         """After a jump of the clock, keeps a copy of this process from writing as the holder of a lock."""
         jumps, needed = clock.jumps(), needs_session(request)
         wait_s = (
             validation.timeout(self._connection.timeout_s if timeout_s is None else timeout_s) / 2
         )
-        if self._connection.resolve_doubt(wait_s if needed else min(wait_s, DOUBT_S_MAX)):
+        if self._connection.wait_until_confirmed(
+            wait_s if needed else min(wait_s, CONFIRMATION_WAIT_S_MAX)
+        ):
             self._jumps = jumps
         elif needed:
             raise errors.Unavailable(

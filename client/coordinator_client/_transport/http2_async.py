@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from typing import cast
 
 from coordinator_client._process import forks
-from coordinator_client._process.clock import LAST_LOOK_S, Patience, overslept
+from coordinator_client._process.clock import LAST_LOOK_S, PauseAwareTimeout, overslept
 from coordinator_client._transport.destination import Destination
 from coordinator_client._transport.failures import CANCELED, CallFailed, Failure
 from coordinator_client._transport.grpc_connection import (
@@ -80,7 +80,7 @@ class Wire(asyncio.Protocol):
             self._end(error.failure)
             return
         self._address = peer_of(connected)
-        self._await_settings(Patience(self._destination.connect_s, self._loop.time()))
+        self._await_settings(PauseAwareTimeout(self._destination.connect_s, self._loop.time()))
         try:
             if secured is None:
                 await self._loop.create_connection(lambda: self, sock=connected)
@@ -103,10 +103,10 @@ class Wire(asyncio.Protocol):
     def _lost(self, why: str) -> Failure:
         return self._destination.lost(why, self._address, ready=self._ready)
 
-    def _await_settings(self, patience: Patience) -> None:
+    def _await_settings(self, timeout: PauseAwareTimeout) -> None:
         """Ends the connection if the handshake of TLS and the node's SETTINGS take too long."""
-        if wait_s := patience.wait_s(self._loop.time()):
-            self._timer = self._loop.call_later(wait_s, self._await_settings, patience)
+        if wait_s := timeout.wait_s(self._loop.time()):
+            self._timer = self._loop.call_later(wait_s, self._await_settings, timeout)
         else:
             self._abort(self._lost(TIMED_OUT))
 
@@ -270,10 +270,10 @@ async def _connect(destination: Destination) -> socket.socket:
 async def _writable(connecting: socket.socket, timeout_s: float) -> bool:
     """Waits until a socket is writable; returns False after the timeout."""
     loop, ready = asyncio.get_running_loop(), Mailbox[bool]()
-    patience = Patience(timeout_s, loop.time())
+    timeout = PauseAwareTimeout(timeout_s, loop.time())
     loop.add_writer(connecting.fileno(), ready.put, True)
     try:
-        while wait_s := patience.wait_s(loop.time()):
+        while wait_s := timeout.wait_s(loop.time()):
             with contextlib.suppress(TimeoutError):
                 return await ready.next(wait_s)
         return False

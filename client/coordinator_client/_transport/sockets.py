@@ -12,7 +12,7 @@ import ssl
 import time
 from collections.abc import Mapping
 
-from coordinator_client._process.clock import Patience
+from coordinator_client._process.clock import PauseAwareTimeout
 from coordinator_client._transport.failures import Code, Failure
 
 CONNECT_TIMEOUT_S = 1.0
@@ -144,7 +144,7 @@ class _Race:
     """Attempts to connect to several addresses, of which the fastest counts."""
 
     def __init__(self, timeout_s: float) -> None:
-        self._patience = Patience(timeout_s, time.monotonic())
+        self._timeout = PauseAwareTimeout(timeout_s, time.monotonic())
         self._selector = selectors.DefaultSelector()
         self._open: list[Attempt] = []
         self._connected: socket.socket | None = None
@@ -185,7 +185,7 @@ class _Race:
         until = time.monotonic() + timeout_s
         while self._open:
             now = time.monotonic()
-            if (left_s := min(until - now, self._patience.wait_s(now))) <= 0:
+            if (left_s := min(until - now, self._timeout.wait_s(now))) <= 0:
                 break
             for key, _ in self._selector.select(left_s):
                 self._selector.unregister(key.fileobj)

@@ -12,7 +12,7 @@ from coordinator.catalog.subscriptions import EVERY
 from coordinator.net.rpc import Call, deadline_of
 from coordinator.node.interface import Node
 from coordinator.work.scheduler import current_scheduler
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_client.pb import registry_pb2 as pb
 
 
@@ -46,7 +46,7 @@ class RegistryMachines:
             if len(page) > listing.PAGE_LENGTH_MAX:
                 page.pop()
                 response.next_page_token = page[-1].address
-        pace = Pace(user)
+        slicer = TimeSlicer(user)
         for machine in page:
             message = response.machines.add(address=machine.address, names=machine.names)
             for instance in machine.instances:
@@ -55,19 +55,19 @@ class RegistryMachines:
                 message.draining += instance.state.status == "draining"
                 if request.machine:
                     response.instances.append(_message(instance, instance.state.status))
-                await pace.step()
+                await slicer.step()
         return response
 
     async def _after(self, token: str) -> list[machines.Machine]:
         """Returns the machines of a page, and the next one."""
         found = await machines.list_machines(self._catalog, self._node.user)
         page: list[machines.Machine] = []
-        start, pace = machines.order_of(token), Pace(self._node.user)
+        start, slicer = machines.order_of(token), TimeSlicer(self._node.user)
         for machine in found:
             if machines.order_of(machine.address) > start:
                 insort(page, machine, key=lambda each: machines.order_of(each.address))
                 del page[listing.PAGE_LENGTH_MAX + 1 :]
-            await pace.step()
+            await slicer.step()
         return page
 
     async def drain(self, call: Call, request: pb.DrainMachineRequest) -> pb.DrainMachineResponse:
@@ -86,12 +86,12 @@ class RegistryMachines:
         response = pb.DrainMachineResponse(
             header=render.header(node), address=machine.address, error=report.error
         )
-        pace = Pace(node.user)
+        slicer = TimeSlicer(node.user)
         for result in report.results:
             message = _message(result.instance, result.status)
             message.outcome, message.error = result.outcome, result.error
             response.instances.append(message)
-            await pace.step()
+            await slicer.step()
         return response
 
 

@@ -26,7 +26,7 @@ from coordinator.net.protobuf import PartlyEncoded, field
 from coordinator.net.rpc import CLIENT, Call, Message, Stream, deadline_of
 from coordinator.node.interface import Node
 from coordinator.work.scheduler import Kind, current_scheduler
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_client.pb import registry_pb2
 
 ListRequest = registry_pb2.RegistryListRequest
@@ -193,10 +193,10 @@ class _ChangeSender:
     async def send(self, changes: Iterable[bytes]) -> None:
         """Sends encoded changes, and skips empty ones. A snapshot is sent even if it is empty."""
         size, size_max = 0, self._node.limits.watch_message_size_bytes_max
-        part, pace = list[bytes](), Pace(self._node.user)
+        part, slicer = list[bytes](), TimeSlicer(self._node.user)
         for count, change in enumerate(changes):
-            if count and pace.due:
-                await pace.pause()
+            if count and slicer.due:
+                await slicer.pause()
             if change:
                 if part and size + len(change) > size_max:
                     await self._send_part(part, partial=True)

@@ -1,7 +1,7 @@
 """Syncs the journal, and delays the messages that depend on it.
 
 Acknowledgements, votes and requests for votes wait in an outbox until the fsync that covers them has returned. One
-fsync runs at a time, and covers everything appended before it started. It runs on a thread of its own. If `disk_pace`
+fsync runs at a time, and covers everything appended before it started. It runs on a thread of its own. If `disk_speed`
 allows that, the event loop waits for it, but never for long.
 """
 
@@ -18,7 +18,7 @@ from time import perf_counter
 from typing import Any, NamedTuple
 
 from coordinator.consensus.codec import AppendAck, Message, Send
-from coordinator.consensus.engine.disk_pace import DiskPace
+from coordinator.consensus.engine.disk_speed import DiskSpeed
 from coordinator.consensus.journal import Journal, JournalSync
 from coordinator.errors import FatalError
 from coordinator.metrics.measures import Histogram
@@ -36,7 +36,7 @@ class Durability:
         journal: Journal,
         send: Send,
         durations: Histogram,
-        pace: DiskPace,
+        disk_speed: DiskSpeed,
         *,
         now: Callable[[], float],
         synced: Callable[[], None],
@@ -49,7 +49,7 @@ class Durability:
         self._journal = journal
         self._send = send
         self._durations = durations
-        self._pace = pace
+        self._disk_speed = disk_speed
         self._now = now
         self._began_at = 0.0
         """When the last sync began."""
@@ -110,7 +110,7 @@ class Durability:
             return
         self._began_at = self._now()
         busy = sync.creates or self._removing
-        if busy or not self._pace.suits_loop(len(sync.content)):
+        if busy or not self._disk_speed.suits_loop(len(sync.content)):
             loop = asyncio.get_running_loop()
             self._await(sync, loop.run_in_executor(self._thread, self._run, sync))
             return
@@ -150,7 +150,7 @@ class Durability:
         sync.run()
         duration_s = perf_counter() - began
         self._durations.observe(duration_s)
-        self._pace.note(duration_s)
+        self._disk_speed.note(duration_s)
 
     def write_file(self, write: Callable[[], None], written: Callable[[], None]) -> None:
         """Runs a write of another file on the thread of the syncs, and then calls `written` on the loop.

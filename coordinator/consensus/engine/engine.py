@@ -12,7 +12,7 @@ from typing import TypeVar
 from coordinator.consensus.codec import Message, Payload
 from coordinator.consensus.disk import Disk
 from coordinator.consensus.engine.core import check_release
-from coordinator.consensus.engine.disk_pace import PROOF, DiskPace
+from coordinator.consensus.engine.disk_speed import PROOF, DiskSpeed
 from coordinator.consensus.engine.replica import Replica
 from coordinator.consensus.folder import Storage, unusable
 from coordinator.consensus.interface import (
@@ -50,12 +50,12 @@ class Engine:
         disk: Disk | None = None,
         make_transport: Callable[[EngineSettings, PeerListener], Transport] = TcpTransport,
         measures: Measures | None = None,
-        pace: DiskPace | None = None,
+        disk_speed: DiskSpeed | None = None,
     ) -> None:
         """`on_fatal` is called once, on the loop, if the engine stops because of an error.
 
         `disk` and `make_transport` replace the data folder and TCP, for tests. With `disk`, the loop waits for no sync
-        unless `pace` allows it.
+        unless `disk_speed` allows it.
         """
         self.settings = settings
         self.measures = measures or Measures()
@@ -66,7 +66,7 @@ class Engine:
         self._application = application
         self._on_fatal = on_fatal
         self._disk = disk
-        self._pace = pace or DiskPace(PROOF if disk is None else math.inf)
+        self._disk_speed = disk_speed or DiskSpeed(PROOF if disk is None else math.inf)
         self._transport = make_transport(settings, self)
         self._client_addresses = {settings.this.id: settings.client_address}
         self._replica: Replica | None = None
@@ -119,7 +119,7 @@ class Engine:
                 self._transport,
                 storage,
                 self.measures,
-                self._pace,
+                self._disk_speed,
                 failed=self._fail,
             )
             self._recover(replica)

@@ -18,7 +18,7 @@ from coordinator.consensus.codec import Send
 from coordinator.consensus.engine.core import Core
 from coordinator.consensus.interface import Incident, IncidentKind, Peer
 from coordinator.consensus.journal import Journal
-from coordinator.consensus.landmarks import Fingerprint, fingerprint
+from coordinator.consensus.log_checksums import Fingerprint, fingerprint
 from coordinator.consensus.notices import (
     Forked,
     Greeting,
@@ -33,7 +33,7 @@ SHRUNK_S = 900.0
 """For how long a shrunken log is reported. Its member catches up at once, but an operator must still hear of it."""
 CLONE_S = 60.0
 """For how long a clone is reported after its last sign of life."""
-LANDMARKS_SENT = 8
+LOG_CHECKSUMS_SENT = 8
 PROCESSES_MAX = 8
 """Earlier processes that are remembered of each member."""
 
@@ -110,7 +110,10 @@ class HistoryCheck:
         if self._checked == (leader, core.term):
             return
         last = core.commit_index
-        committed = (*self._fingerprint(last), *journal.landmarks.up_to(last)[-LANDMARKS_SENT:])
+        committed = (
+            *self._fingerprint(last),
+            *journal.log_checksums.up_to(last)[-LOG_CHECKSUMS_SENT:],
+        )
         check = LogCheck(core.term, core.last_index, committed, self._catching_up())
         if self._send(leader, encode_notice(check)):
             self._checked = (leader, core.term)
@@ -157,7 +160,7 @@ class HistoryCheck:
         if theirs.index > journal.last_index:
             return True
         nearest = self._fingerprint(max(theirs.index, journal.first_index))
-        return any(mine.contradicts(theirs) for mine in (*nearest, *journal.landmarks))
+        return any(mine.contradicts(theirs) for mine in (*nearest, *journal.log_checksums))
 
     def _fingerprint(self, index: int) -> list[Fingerprint]:
         """Returns that of an entry, if it is in memory."""

@@ -326,7 +326,7 @@ class LogCompaction:
             if snapshot.index >= self.newest_index:
                 self.newest = snapshot
                 self._history.snapshot_taken(snapshot.index)
-                if (store := self._journal.landmarks.storing(snapshot.index)) is not None:
+                if (store := self._journal.log_checksums.storing(snapshot.index)) is not None:
                     await self._on_thread(store)
                 share = RETAINED_SHARE_QUIET if quiet and self._all_current() else RETAINED_SHARE
                 await self._shorten_journal(snapshot.index, share)
@@ -356,9 +356,9 @@ class LogCompaction:
     async def _write_slices(self, description: Description, capture: Capture) -> Snapshot | None:
         """Reads slices on the event loop; encodes, compresses and writes them on the thread. None: it was cancelled."""
         # Only a snapshot from a leader has the landmarks of the entries that this member has never had.
-        inherited = self.newest.landmarks if self.newest is not None else ()
-        landmarks = self._journal.landmarks.up_to(description.index, inherited)
-        writer = await self._on_thread(self._store.begin, description, landmarks)
+        inherited = self.newest.log_checksums if self.newest is not None else ()
+        log_checksums = self._journal.log_checksums.up_to(description.index, inherited)
+        writer = await self._on_thread(self._store.begin, description, log_checksums)
         size = 0
         try:
             while not self._cancelled and (encode := capture.read()) is not None:

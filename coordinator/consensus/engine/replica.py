@@ -10,7 +10,7 @@ from coordinator.consensus.codec import AppendAck, Message, RemovalNotice
 from coordinator.consensus.engine.applier import Applier
 from coordinator.consensus.engine.catching_up import CatchingUp
 from coordinator.consensus.engine.core import Core
-from coordinator.consensus.engine.disk_pace import DiskPace
+from coordinator.consensus.engine.disk_speed import DiskSpeed
 from coordinator.consensus.engine.dispatch import Dispatcher
 from coordinator.consensus.engine.durability import Durability
 from coordinator.consensus.engine.elections import Elections
@@ -54,7 +54,7 @@ class Replica:
         transport: Transport,
         storage: Storage,
         measures: Measures,
-        pace: DiskPace,
+        disk_speed: DiskSpeed,
         *,
         failed: Callable[[BaseException], None],
     ) -> None:
@@ -64,7 +64,7 @@ class Replica:
         self.transport = transport
         self.storage = storage
         self.measures = measures
-        self.pace = pace
+        self.disk_speed = disk_speed
         self.failed = failed
         self.members = member_set_of(settings.peers).peers
         self.ended = False
@@ -131,7 +131,7 @@ class Replica:
             journal,
             send,
             self.measures.journal_sync,
-            self.pace,
+            self.disk_speed,
             now=core.now,
             synced=self._note_sync,
             failed=self.failed,

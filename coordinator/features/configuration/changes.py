@@ -14,16 +14,16 @@ from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.configuration.endpoints import ApplicationName, ApplicationPath
 from coordinator.features.configuration.jobs import check_document
 from coordinator.features.configuration.reading import check_size, run
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.many_keys import (
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.many_keys import (
     ATTEMPTS_MAX,
     keys_changed,
     nothing_new,
     read_all,
     run_all,
 )
-from coordinator.gateways.kit.values import Revision, signature, text_of
+from coordinator.gateways.http_framework.values import Revision, signature, text_of
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import (
@@ -36,7 +36,7 @@ from coordinator.state.model import Access, KeyValue
 from coordinator.state.past import KEYS_MAX, revision_of
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.configuration.changes import differences, loses_changes
 from coordinator_common.configuration.keys import Place, faults_of, place_of, prefix_of
 from coordinator_common.configuration.rollouts import NEXT, NextVersion, read_next
@@ -147,10 +147,10 @@ async def compare(call: HttpCall, query: DifferenceQuery) -> Differences:
     before, after = (read_all(call.node, selector, each) for each in (query.start, query.end))
     check_size(before)
     check_size(after)
-    found, pace = [], Pace(call.node.user)
+    found, slicer = [], TimeSlicer(call.node.user)
     for key, (old, new) in differences(_values(before), _values(after)).items():
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
         difference = Difference(key=key.decode(errors="backslashreplace"))
         difference.before = UNSET if old is None else text_of(old)[0]
         difference.after = UNSET if new is None else text_of(new)[0]

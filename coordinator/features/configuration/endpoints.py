@@ -16,12 +16,12 @@ from coordinator.features.configuration.reading import (
     readable_keys,
     run,
 )
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.values import Base64Value, TextValue, signature, text_of
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.values import Base64Value, TextValue, signature, text_of
 from coordinator.state.model import KeyValue
 from coordinator.state.schemas import schema_key
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.configuration.keys import (
     DEFAULT_LABEL,
     DEFAULT_PROFILE,
@@ -76,10 +76,10 @@ async def by_application(
 ) -> dict[str, list[tuple[Place, KeyValue]]]:
     """Returns the documents and single values among some keys, by the names of their applications."""
     found: dict[str, list[tuple[Place, KeyValue]]] = {}
-    pace = Pace(node.user)
+    slicer = TimeSlicer(node.user)
     for kv in kvs:
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
         if (place := place_of(kv.key)) is not None:
             found.setdefault(place.application, []).append((place, kv))
     return found
@@ -134,10 +134,10 @@ async def list_documents(call: HttpCall, query: ApplicationPath) -> Documents:
     await call.read()
     kvs = readable_keys(call.node, prefix_of(query.application))
     check_size(kvs)
-    by_key, documents, pace = {kv.key: kv for kv in kvs}, [], Pace(call.node.user)
+    by_key, documents, slicer = {kv.key: kv for kv in kvs}, [], TimeSlicer(call.node.user)
     for kv in kvs:
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
         if (place := place_of(kv.key)) is None:
             continue
         documents.append(document := _document(place, kv))

@@ -11,14 +11,14 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access.user_node import UserNode
 from coordinator.features.configuration.endpoints import by_application, fault_in
 from coordinator.features.configuration.reading import readable_keys
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.values import signature
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.values import signature
 from coordinator.state.commands import Range
 from coordinator.state.model import KeyValue
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.configuration.keys import ROOT, Place, faults_of, programs_of
 from coordinator_common.configuration.rollouts import NEXT
 
@@ -65,12 +65,12 @@ class Overview:
         node, rows = call.node, []
         kvs = readable_keys(node, ROOT)
         keys, found = {kv.key for kv in kvs}, await by_application(node, kvs)
-        until_s, pace = asyncio.get_running_loop().time() + CHECKING_S, Pace(node.user)
+        until_s, slicer = asyncio.get_running_loop().time() + CHECKING_S, TimeSlicer(node.user)
         for name, entries in sorted(found.items()):
             verdicts = Counter[bool | None]()
             for place, kv in entries:
                 verdicts[await self._is_readable(call, place, kv, until_s)] += 1
-                await pace.step()
+                await slicer.step()
             row = ApplicationRow(
                 name=name,
                 documents=len(entries),

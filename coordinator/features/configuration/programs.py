@@ -9,12 +9,12 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.features.configuration.endpoints import ApplicationPath
 from coordinator.features.configuration.reading import read_keys
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.values import signature
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.values import signature
 from coordinator.state.commands import Range
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.configuration.keys import SHARED, prefix_of, programs_of
 from coordinator_common.configuration.reports import Report, version_of
 
@@ -53,10 +53,10 @@ async def list_programs(call: HttpCall, query: ApplicationPath) -> RunningProgra
         name: version_of(kv.mod_revision for kv in read_keys(node, prefix_of(name)))
         for name in names
     }
-    found, pace = [], Pace(node.user)
+    found, slicer = [], TimeSlicer(node.user)
     for kv in read_keys(node, programs_of(query.application)):
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
         try:
             report = msgspec.json.decode(kv.value[:REPORT_BYTES_MAX], type=Report)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):

@@ -10,13 +10,13 @@ from typing import Any, TypeVar
 from coordinator.access.user_node import UserNode
 from coordinator.errors import too_large, too_many_bytes
 from coordinator.features.configuration.jobs import SIZE_BYTES_MAX, Entries
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.many_keys import read_all
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.many_keys import read_all
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import Access, KeyValue
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.budget import OverBudget, limited
 from coordinator_common.configuration.keys import prefix_of
 from coordinator_common.configuration.sources import Request
@@ -78,7 +78,7 @@ def check_size(kvs: Iterable[KeyValue]) -> None:
 
 async def run(call: HttpCall, job: Callable[..., ResultT], *arguments: Any) -> ResultT:
     """Returns the result of a job (see `jobs.py`), from a worker process unless it is small. Raises RequestError."""
-    await Pace(call.node.user).pause()
+    await TimeSlicer(call.node.user).pause()
     with suppress(OverBudget), limited(INLINE_STEPS_MAX):
         return job(*arguments)
     return await call.workers.run(call.node.user, job, *arguments, limit_s=LIMIT_S)

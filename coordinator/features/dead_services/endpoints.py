@@ -9,11 +9,11 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.audit.entries import format_time
 from coordinator.catalog.departures import Fault
 from coordinator.features.dead_services.recorder import Recorder
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.services import catch_up
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 
 class DeadService(Struct, kw_only=True):
@@ -66,7 +66,7 @@ class DeadServiceApi:
         """Returns the services that are dead or down, of those that the user may discover."""
         call.node.require_user()
         await catch_up(call)
-        catalog, pace = call.caller.catalog, Pace(call.node.user)
+        catalog, slicer = call.caller.catalog, TimeSlicer(call.node.user)
         found = DeadServiceList(dead=[], down=catalog.down())
         for name, death in catalog.dead().items():
             found.dead.append(
@@ -78,7 +78,7 @@ class DeadServiceApi:
                     may_dismiss=catalog.lacks_to_operate(name) is None,
                 )
             )
-            await pace.step()
+            await slicer.step()
         names = (*(each.name for each in found.dead), *found.down)
         found.display_names = await display_names(call, names)
         return found

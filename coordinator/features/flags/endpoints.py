@@ -30,13 +30,13 @@ from coordinator.features.flags.reader import (
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.flags.shares import Group, condition_met, groups_of
 from coordinator.features.flags.use import key_of_use
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.conditions import Conditions
-from coordinator.gateways.kit.endpoints import Endpoint, Reply
-from coordinator.gateways.kit.failures import revision_mismatch
-from coordinator.gateways.kit.many_keys import ATTEMPTS_MAX, run_all
-from coordinator.gateways.kit.selection import Local
-from coordinator.gateways.kit.values import signature
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.conditions import Conditions
+from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
+from coordinator.gateways.http_framework.failures import revision_mismatch
+from coordinator.gateways.http_framework.many_keys import ATTEMPTS_MAX, run_all
+from coordinator.gateways.http_framework.selection import Local
+from coordinator.gateways.http_framework.values import signature
 from coordinator.gateways.rest.keys import (
     Remove,
     Replace,
@@ -49,7 +49,7 @@ from coordinator.node.interface import Node
 from coordinator.state.commands import Put, Range, Selector
 from coordinator.state.model import Access
 from coordinator.state.results import RangeResult
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.flags import definitions, switch
 from coordinator_common.flags.definitions import Definition, Rollout
 from coordinator_common.flags.evaluation import (
@@ -313,11 +313,11 @@ class FlagApi:
         """Returns the feature flags that the user may read, a page at a time."""
         await call.read(local=query.local)
         call.node.require_user()
-        revision, pace = call.node.state.revision, Pace(call.node.user)
+        revision, slicer = call.node.state.revision, TimeSlicer(call.node.user)
         before_s = call.node.clock.now_s() - (query.stale_days or 0) * 86_400
         limit = query.limit + 1 if query.stale_days is None else 0
         flags, last, more = list[FlagSummary](), b"", False
-        async for stored in self._reader.all(call.node, pace, position_of(query.next), limit):
+        async for stored in self._reader.all(call.node, slicer, position_of(query.next), limit):
             if query.stale_days is None or self._is_stale(stored, before_s):
                 if more := len(flags) == query.limit:
                     break
@@ -331,7 +331,7 @@ class FlagApi:
         stored = await self._find(call, query.key)
         details = self._describe(stored, FlagDetails)
         if stored.flag is not None:
-            await Pace(call.node.user).pause()
+            await TimeSlicer(call.node.user).pause()
             details.definition = definition = stored.flag.definition
             details.groups = groups_of(stored.flag)
             details.rule = switch.own_rule(definition) or UNSET
@@ -343,7 +343,7 @@ class FlagApi:
         await call.read(only_reads=True)
         stored = await self._find(call, query.key)
         flag, user = stored.flag, user_id(body.user)
-        await Pace(call.node.user).pause()
+        await TimeSlicer(call.node.user).pause()
         with by_clock(call.node.clock.now_s):
             found = (
                 failed(PARSE_ERROR, stored.fault)
@@ -357,7 +357,7 @@ class FlagApi:
             error=found.message or UNSET,
         )
         if flag is not None and found.reason not in (ERROR, OFF):
-            await Pace(call.node.user).pause()
+            await TimeSlicer(call.node.user).pause()
             explanation.when = condition_met(flag, user, body.attributes)
         return explanation
 
@@ -367,7 +367,7 @@ class FlagApi:
             return await call.workers.run(
                 call.node.user, review_flag, query.key, body, limit_s=jobs.LIMIT_S
             )
-        await Pace(call.node.user).pause()
+        await TimeSlicer(call.node.user).pause()
         return review_flag(query.key, body)
 
     async def write_flag(
@@ -442,7 +442,7 @@ class FlagApi:
             revision = stored.kv.mod_revision
             if not conditions.allow(revision):
                 raise revision_mismatch(revision)
-            await Pace(call.node.user).pause()
+            await TimeSlicer(call.node.user).pause()
             definition = definitions.read(await _checked(call, query.key, edit(stored)))
             before = None if stored.flag is None else stored.flag.definition
             wanted = definition
@@ -481,7 +481,7 @@ class FlagApi:
         if kv is None or not has_decisions(kv.value):
             return Replacement(value)
         call.node.require(Put(kv.key, b""))
-        await Pace(call.node.user).pause()
+        await TimeSlicer(call.node.user).pause()
         try:
             kept = replacing(kv.value, value)
             if kept.value != value:
@@ -499,7 +499,7 @@ class FlagApi:
             _may_read(call.node, query)
         except RequestError:
             return ""
-        kept = await self._reader.overruled(key_of(query.key), revision, Pace(call.node.user))
+        kept = await self._reader.overruled(key_of(query.key), revision, TimeSlicer(call.node.user))
         return "" if kept is None else kept.stopped
 
     async def delete_flag(self, call: HttpCall, query: FlagPath) -> Written:
@@ -581,7 +581,7 @@ class FlagApi:
         # An export that lacks flags would look complete.
         call.node.require(Range(EVERY))
         flags, size_bytes = {}, 0
-        async for stored in self._reader.all(call.node, Pace(call.node.user)):
+        async for stored in self._reader.all(call.node, TimeSlicer(call.node.user)):
             if stored.flag is not None:
                 written = write_flagd({stored.name: stored.flag.definition})["flags"][stored.name]
                 flags[stored.name] = encoded = msgspec.Raw(msgspec.json.encode(written))
@@ -661,7 +661,7 @@ def _busy() -> RequestError:
 
 async def _checked(call: HttpCall, key: str, document: Mapping[str, Any]) -> bytes:
     """Returns the value for the key of a flag. Raises RequestError if its definition is wrong."""
-    await Pace(call.node.user).pause()
+    await TimeSlicer(call.node.user).pause()
     try:
         return new_definition(key, document)
     except Fault as fault:

@@ -23,7 +23,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from coordinator.access import tokens
 from coordinator.access.browsers import HEADERS
-from coordinator.access.doubts import judged
+from coordinator.access.stale_refusals import retryable_if_stale
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, too_many_bytes
 from coordinator.features.flags.reader import (
@@ -36,18 +36,18 @@ from coordinator.features.flags.reader import (
 )
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.flags.use import UseRecorder
+from coordinator.gateways.http_framework.calls import HttpCall, allows_stale
+from coordinator.gateways.http_framework.endpoints import read_document
+from coordinator.gateways.http_framework.failures import failure
+from coordinator.gateways.http_framework.json_api import JsonApi
+from coordinator.gateways.http_framework.server_sent_events import PING_S, event, ping, send_events
 from coordinator.gateways.interface import Host
-from coordinator.gateways.kit.calls import HttpCall, allows_stale
-from coordinator.gateways.kit.endpoints import read_document
-from coordinator.gateways.kit.failures import failure
-from coordinator.gateways.kit.json_api import JsonApi
-from coordinator.gateways.kit.server_sent_events import PING_S, event, ping, send_events
 from coordinator.net.http.listener import Route
 from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.node.serving.feed import follow
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import SYSTEM
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.flags.evaluation import (
     FLAG_NOT_FOUND,
     GENERAL,
@@ -215,7 +215,7 @@ class OfrepGateway:
             await self._catch_up(call)
             stored = await self._reader.find(call.node, name)
             if stored is not None and stored.flag is not None and not stored.flag.constant:
-                await Pace(call.node.user).pause()
+                await TimeSlicer(call.node.user).pause()
             found = self._result(stored, name, user, attributes)
         except RequestError as error:
             raise _Failed(self._judged(error, request), printable(name)) from None
@@ -229,8 +229,8 @@ class OfrepGateway:
             call.node.require_user()
             await self._catch_up(call, request.query.get("flagConfigEtag", ""))
             flags, size_bytes, digest = [], 0, hashlib.blake2b(digest_size=16)
-            await (pace := Pace(call.node.user)).pause()
-            async for each in self._reader.all(call.node, pace):
+            await (slicer := TimeSlicer(call.node.user)).pause()
+            async for each in self._reader.all(call.node, slicer):
                 encoded = msgspec.json.encode(self._result(each, each.name, user, attributes))
                 check_reply_size(size_bytes := size_bytes + len(encoded))
                 digest.update(encoded)
@@ -247,7 +247,7 @@ class OfrepGateway:
         return response
 
     def _judged(self, error: RequestError, request: web.Request) -> RequestError:
-        return error if allows_stale(request) else judged(error, self._node.freshness)
+        return error if allows_stale(request) else retryable_if_stale(error, self._node.freshness)
 
     async def _context(self, request: web.Request) -> tuple[str | None, dict[str, Any]]:
         """Returns the user and its attributes. Raises RequestError."""

@@ -16,7 +16,7 @@ from coordinator.state.commands import Range, Selector
 from coordinator.state.model import Access, KeyValue
 from coordinator.state.results import Failure, RangeResult
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.flags.definitions import Rollout, key_fault
 from coordinator_common.flags.evaluation import Flag, read_flag
 from coordinator_common.flags.faults import Fault
@@ -73,19 +73,19 @@ class FlagReader:
     async def find(self, node: UserNode, name: str) -> StoredFlag | None:
         """Returns a flag; None: it does not exist. Raises RequestError if the user may not read it."""
         kv = node.state.get(key_of(name))
-        return None if kv is None else await self.read(kv, Pace(node.user))
+        return None if kv is None else await self.read(kv, TimeSlicer(node.user))
 
     async def all(
-        self, node: UserNode, pace: Pace, start_after: bytes = b"", limit: int = 0
+        self, node: UserNode, slicer: TimeSlicer, start_after: bytes = b"", limit: int = 0
     ) -> AsyncIterator[StoredFlag]:
         """Yields the flags that a user may read, ascending by name. `limit`: at most so many; 0: all."""
-        for kv in await self._keys(node, pace, start_after, limit):
-            if pace.due:
-                await pace.pause()
-            yield await self.read(kv, pace)
+        for kv in await self._keys(node, slicer, start_after, limit):
+            if slicer.due:
+                await slicer.pause()
+            yield await self.read(kv, slicer)
 
     async def _keys(
-        self, node: UserNode, pace: Pace, start_after: bytes, limit: int
+        self, node: UserNode, slicer: TimeSlicer, start_after: bytes, limit: int
     ) -> list[KeyValue]:
         """Returns keys as of one revision, so that a transaction is seen as a whole, unless that is compacted."""
         kvs: list[KeyValue] = []
@@ -93,8 +93,8 @@ class FlagReader:
         for selector in node.rights.within(Access.READ, EVERY):
             more = True
             while more and not 0 < limit <= len(kvs):
-                if pace.due:
-                    await pace.pause()
+                if slicer.due:
+                    await slicer.pause()
                 state = self._node.state
                 found = state.range(
                     Range(
@@ -110,11 +110,11 @@ class FlagReader:
                 more = found.more
         return kvs
 
-    async def read(self, kv: KeyValue, pace: Pace) -> StoredFlag:
+    async def read(self, kv: KeyValue, slicer: TimeSlicer) -> StoredFlag:
         """Returns the flag in a version of its key."""
         known = self._known.get(kv.key)
         if len(kv.value) > QUICK_BYTES and not _is_of(known, kv):
-            await pace.pause()
+            await slicer.pause()
             known = self._known.get(kv.key)
         if known is not None and _is_of(known, kv):
             return known
@@ -127,14 +127,14 @@ class FlagReader:
             except Fault as error:
                 fault = str(error)
             if fault is not None:
-                found = StoredFlag(name, kv, await self._earlier(kv, pace), fault)
+                found = StoredFlag(name, kv, await self._earlier(kv, slicer), fault)
         if self._node.state.get(kv.key) is kv and not _is_of(self._known.get(kv.key), kv):
             self._known[kv.key] = found
             if found.fault and not (known and known.fault):
                 log.info("a feature flag is faulty", flag=printable(name)[:200], fault=found.fault)
         return found
 
-    async def _earlier(self, kv: KeyValue, pace: Pace) -> Flag | None:
+    async def _earlier(self, kv: KeyValue, slicer: TimeSlicer) -> Flag | None:
         """Returns the newest valid definition before a version. Reads only versions that were not read before."""
         known = self._known.get(kv.key)
         if (
@@ -145,16 +145,16 @@ class FlagReader:
             return known.flag
         before = kv
         while True:
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
             changes = self._node.state.changes(Selector(kv.key), before.mod_revision)
             assert not isinstance(changes, Failure)
             versions = [version for version, _ in islice(changes, PAGE_KEYS)]
             if not versions:
                 return None
             for before in versions:
-                if pace.due or len(before.value) > QUICK_BYTES:
-                    await pace.pause()
+                if slicer.due or len(before.value) > QUICK_BYTES:
+                    await slicer.pause()
                 if (known := self._known.get(kv.key)) is not None and (
                     before.mod_revision <= known.kv.mod_revision <= kv.mod_revision
                 ):
@@ -163,15 +163,15 @@ class FlagReader:
                     if before.version:
                         return read_flag(name_of(kv.key), before.value)
 
-    async def overruled(self, key: bytes, revision: int, pace: Pace) -> Rollout | None:
+    async def overruled(self, key: bytes, revision: int, slicer: TimeSlicer) -> Rollout | None:
         """Returns the stopped rollout that must replace the one of a revision; None: its steps may be taken."""
         changes = self._node.state.changes(Selector(key), revision + 1)
         if isinstance(changes, Failure):
             return None
         versions = []
         for kv, _ in list(islice(changes, VERSIONS_MAX)):
-            if pace.due or len(kv.value) > QUICK_BYTES:
-                await pace.pause()
+            if slicer.due or len(kv.value) > QUICK_BYTES:
+                await slicer.pause()
             versions += rollouts_in([kv.value])
             if kv.version <= 1 or not (versions and versions[0].steps):
                 break

@@ -26,7 +26,7 @@ from coordinator.gateways.interface import Background
 from coordinator.node.reads.watches import MatchedBatch
 from coordinator.node.serving.feed import follow_prefix
 from coordinator.state.model import SYSTEM
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.flags.definitions import Rollout
 from coordinator_common.flags.rollouts import (
     active,
@@ -91,24 +91,24 @@ class RolloutRunner:
         with follow_prefix(self._node, EVERY) as flags:
             while True:
                 update = await flags.next()
-                pace = Pace(SYSTEM)
+                slicer = TimeSlicer(SYSTEM)
                 if isinstance(update, list):
-                    await self._read(_keys_in(update), pace)
+                    await self._read(_keys_in(update), slicer)
                 else:
-                    stored = [each.kv.key async for each in self._reader.all(self._node, pace)]
-                    await self._read(dict.fromkeys(stored + self._reader.known_keys()), pace)
+                    stored = [each.kv.key async for each in self._reader.all(self._node, slicer)]
+                    await self._read(dict.fromkeys(stored + self._reader.known_keys()), slicer)
 
-    async def _read(self, keys: Iterable[bytes], pace: Pace) -> None:
+    async def _read(self, keys: Iterable[bytes], slicer: TimeSlicer) -> None:
         """Takes over the current versions of flags."""
         for key in keys:
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
             if (kv := self._node.state.get(key)) is None:
                 self._reader.forget(key)
                 self._remove(name_of(key))
                 continue
-            stored = await self._reader.read(kv, pace)
-            lowered = await self._overruled(stored, pace)
+            stored = await self._reader.read(kv, slicer)
+            lowered = await self._overruled(stored, slicer)
             self._remove(stored.name)
             if stored.flag is None:
                 continue
@@ -122,7 +122,7 @@ class RolloutRunner:
                     self._gated.setdefault(service, set()).add(stored.name)
                 self._check(stored.name)
 
-    async def _overruled(self, stored: StoredFlag, pace: Pace) -> Rollout | None:
+    async def _overruled(self, stored: StoredFlag, slicer: TimeSlicer) -> Rollout | None:
         """Returns the rollout without its steps; None: they stay. Reads no history after an ordinary change."""
         rollout = None if stored.flag is None else stored.flag.definition.rollout
         if rollout is None or not rollout.steps or stored.fault:
@@ -136,7 +136,7 @@ class RolloutRunner:
             )
             if follows and not known.fault and before.steps and before.percent <= rollout.percent:
                 return None
-        return await self._reader.overruled(kv.key, kv.mod_revision, pace)
+        return await self._reader.overruled(kv.key, kv.mod_revision, slicer)
 
     def _remove(self, name: str) -> None:
         if (found := self._active.pop(name, None)) is None:
@@ -158,7 +158,7 @@ class RolloutRunner:
         try:
             while True:
                 await subscription.wait()
-                step, pace = subscription.take(), Pace(SYSTEM)
+                step, slicer = subscription.take(), TimeSlicer(SYSTEM)
                 changed = (
                     set(self._gated)
                     if step is None
@@ -168,8 +168,8 @@ class RolloutRunner:
                     self._health.pop(service, None)
                 for service in changed:
                     self._check(*self._gated.get(service, ()))
-                    if pace.due:
-                        await pace.pause()
+                    if slicer.due:
+                        await slicer.pause()
         finally:
             self._services.unsubscribe(subscription)
 
@@ -198,11 +198,11 @@ class RolloutRunner:
             await self._wake.wait()
             await asyncio.sleep(QUIET_S)
             self._wake.clear()
-            names, self._unchecked, pace = self._unchecked, {}, Pace(SYSTEM)
+            names, self._unchecked, slicer = self._unchecked, {}, TimeSlicer(SYSTEM)
             async with asyncio.TaskGroup() as changes:
                 for name in names:
-                    if pace.due:
-                        await pace.pause()
+                    if slicer.due:
+                        await slicer.pause()
                     if (found := self._active.get(name)) is None:
                         continue
                     if (due_s := self._due_s(*found)) > 0:
@@ -259,7 +259,7 @@ class RolloutRunner:
     async def _change(self, stored: StoredFlag, rollout: Rollout) -> None:
         """Rolls a flag back, removes its steps or takes the next one, unless another node has done so."""
         if len(stored.kv.value) > QUICK_BYTES:
-            await Pace(SYSTEM).pause()
+            await TimeSlicer(SYSTEM).pause()
         assert stored.flag is not None
         name, definition = stored.name, stored.flag.definition
         fault: str | None

@@ -12,7 +12,7 @@ from coordinator.node.interface import Node
 from coordinator.state.commands import DeleteRange, Put, Range, Selector, Txn, Write
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.flags import use
 from coordinator_common.flags.table import PREFIX as FLAGS
 from coordinator_common.flags.table import encode_name
@@ -77,7 +77,7 @@ class UseRecorder:
 
     async def _orphans(self) -> list[bytes]:
         """Returns the keys of records whose flags are gone."""
-        found, pace, after = list[bytes](), Pace(self._node.user), b""
+        found, slicer, after = list[bytes](), TimeSlicer(self._node.user), b""
         while len(found) < ORPHANS_MAX:
             page = Range(with_prefix(use.PREFIX), limit=PAGE_RECORDS, start_after=after)
             records = self._node.state.range(page, counted=False)
@@ -86,5 +86,5 @@ class UseRecorder:
                 break
             found += [kv.key for kv in records.kvs if not self._has_flag(kv.key)]
             after = records.kvs[-1].key
-            await pace.step()
+            await slicer.step()
         return found[:ORPHANS_MAX]

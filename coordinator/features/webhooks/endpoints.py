@@ -10,9 +10,15 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.audit.entries import format_time
 from coordinator.features.webhooks.definitions import DELIVERIES_MAX, Sent
 from coordinator.features.webhooks.management import Client, Report, WebhookManager
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.values import Base64Key, Revision, TextKey, bytes_of, text_of
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.values import (
+    Base64Key,
+    Revision,
+    TextKey,
+    bytes_of,
+    text_of,
+)
 
 T = TypeVar("T")
 

@@ -31,8 +31,8 @@ from coordinator.features.webhooks.definitions import (
 from coordinator.features.webhooks.requests import trial_request
 from coordinator.features.webhooks.sender import Sender
 from coordinator.features.webhooks.settings import WebhookSettings
+from coordinator.gateways.http_framework.selection import select
 from coordinator.gateways.interface import Host
-from coordinator.gateways.kit.selection import select
 from coordinator.net.outbound.resolver import Outside, Resolver, Unreachable
 from coordinator.node.serving.failures import error_of
 from coordinator.node.serving.feed import compacted

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, cast
 import msgspec
 
 from coordinator.features.webhooks.definitions import ROOT
-from coordinator.gateways.kit.values import signature
+from coordinator.gateways.http_framework.values import signature
 from coordinator.gateways.rest.watch import Changes, change_of
 from coordinator.node.reads.watches import MatchedBatch
 from coordinator.state.model import Event

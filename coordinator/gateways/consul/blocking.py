@@ -19,14 +19,14 @@ from aiohttp import hdrs, web
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.account_texts import edited_at
 from coordinator.gateways.consul.holders import Holders
+from coordinator.gateways.http_framework.bodies import PART_SIZE_BYTES, Body
 from coordinator.gateways.interface import User
-from coordinator.gateways.kit.bodies import PART_SIZE_BYTES, Body
 from coordinator.node.reads.watches import Filter, Watcher
 from coordinator.state.accounts import Concerned
 from coordinator.state.commands import Selector
 from coordinator.work.lock import TurnLock
 from coordinator.work.scheduler import Kind, Turn, current_scheduler
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 IDLE_QUERIES_MAX = 1_000
 """Queries that are kept while nobody waits, until their keys change: their clients usually return at once."""
@@ -55,14 +55,14 @@ class LongList(NamedTuple):
             documents = map(self.document_of, self.items[start : start + count])
             yield encoded([each for each in documents if each is not None])[1:-1]
 
-    async def stream(self, pace: Pace) -> AsyncIterator[bytes]:
+    async def stream(self, slicer: TimeSlicer) -> AsyncIterator[bytes]:
         yield self.around[0]
         before = b""
         for part in self.parts():
             if part:
                 yield before + part
                 before = b","
-            await pace.pause()
+            await slicer.pause()
         yield self.around[1]
 
 
@@ -153,17 +153,17 @@ class Answer:
         """
         headers: dict[str, str] = {hdrs.CONTENT_TYPE: self.content_type}
         if self._streamed is not None:
-            parts = self._streamed.stream(Pace(user))
+            parts = self._streamed.stream(TimeSlicer(user))
             return web.Response(body=parts, status=self.status, headers=headers)
         if self._rest is not None:
             async with self._lock.held(user):
                 if self._rest is not None:
-                    await self._encode(self._rest, Pace(user))
+                    await self._encode(self._rest, TimeSlicer(user))
         if self._failure is not None:
             raise self._failure.with_traceback(None)
         return self._body.response(user, headers if self._body.size_bytes else {}, self.status)
 
-    async def _encode(self, pieces: Pieces, pace: Pace) -> None:
+    async def _encode(self, pieces: Pieces, slicer: TimeSlicer) -> None:
         try:
             # If this request is cancelled, the next one continues.
             for member in pieces.members:
@@ -171,9 +171,9 @@ class Answer:
                     self._body.add(self._before, member)
                     self._before = b","
                     self.size_bytes += len(member)
-                if pace.due:
+                if slicer.due:
                     self.grown(self)
-                    await pace.pause()
+                    await slicer.pause()
             self._body.add(pieces.around[1])
             self._body.end_part()
         except Exception as error:
@@ -281,9 +281,9 @@ class Queries:
             answer.index, answer.changed = max(answer.index, edited), max(answer.changed, edited)
         return answer
 
-    def patience_s(self, answer: Answer) -> float:
+    def stale_wait_s(self, answer: Answer) -> float:
         """Returns the staleness up to which a client that has this answer may wait for the next."""
-        return math.inf if answer.holders is None else answer.holders.patience_s(self._node)
+        return math.inf if answer.holders is None else answer.holders.stale_wait_s(self._node)
 
     async def run(self) -> None:
         """Evaluates the queries whose keys have changed, for ever."""
@@ -297,13 +297,13 @@ class Queries:
                     await self._catalog.reach(revision, self._node.timing.deadline())
                 except RequestError:
                     continue
-            pace = Pace(self._node.user)
+            slicer = TimeSlicer(self._node.user)
             while self._outdated:
                 user = next(iter(self._outdated))
                 queries = self._outdated[user] = self._outdated.pop(user)
                 self._evaluate(next(iter(queries)), revision)
-                if self._outdated and pace.due:
-                    await pace.pause()
+                if self._outdated and slicer.due:
+                    await slicer.pause()
                     break
 
     def close(self) -> None:

@@ -24,7 +24,7 @@ from coordinator.gateways.consul.durations import parse_duration
 from coordinator.gateways.consul.errors import NO_HOLD, ConsulError
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.interface import Caller, Site
-from coordinator.node.health.freshness import NotCurrent, Patience, Patient
+from coordinator.node.health.freshness import NotCurrent, StaleWait, StaleWaitDeadline
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import ClientCommand
 from coordinator.state.results import Failure, Outcome
@@ -112,7 +112,9 @@ class Call:
         """For a read or write that begins now. As in Consul, it is held for a while if there is no leader."""
         deadline = self.node.timing.deadline()
         return (
-            deadline if NO_HOLD in self.request.headers else self.node.freshness.patient(deadline)
+            deadline
+            if NO_HOLD in self.request.headers
+            else self.node.freshness.stale_wait_deadline(deadline)
         )
 
     # --- parameters and the body ----------------------------------------------------------------------
@@ -214,16 +216,16 @@ class Call:
         answer: Answer | None = None
         look = partial(self._frame.queries.since_last_edit, look, self.node.user, catalog)
 
-        def patience_s() -> float:
+        def stale_wait_s() -> float:
             try:
-                return self._frame.queries.patience_s(answer or look())
+                return self._frame.queries.stale_wait_s(answer or look())
             except RequestError:
                 return 0.0
 
         async def read() -> int:
             # Only a deadline that is patient lets the read go on while this member is stale.
-            held = not (local or self._stale) and isinstance(self.deadline, Patient)
-            with self.node.freshness.required(patience_s) if held else nullcontext():
+            held = not (local or self._stale) and isinstance(self.deadline, StaleWaitDeadline)
+            with self.node.freshness.required(stale_wait_s) if held else nullcontext():
                 return await self.read(catalog=catalog, local=local)
 
         revision = await read()
@@ -242,7 +244,7 @@ class Call:
         restored = self.node.state.restored_revision if index and not exact_index else 0
         if answer.hash == hash if answer.hash else max(answer.changed, restored) <= (index or 0):
             changed = await self._change(
-                identity, wait_s, (lambda: 0.0) if NO_HOLD in self.request.headers else patience_s
+                identity, wait_s, (lambda: 0.0) if NO_HOLD in self.request.headers else stale_wait_s
             )
             # A member that is still stale after a break may have applied only some of what it missed.
             if changed is None or self.node.freshness.stale.is_set():
@@ -254,10 +256,12 @@ class Call:
             answer = changed
         return await self.respond(answer, max(restored, horizon))
 
-    async def _change(self, identity: Identity, wait_s: float, patience: Patience) -> Answer | None:
+    async def _change(
+        self, identity: Identity, wait_s: float, stale_wait: StaleWait
+    ) -> Answer | None:
         """See `Queries.change`. A client that allows stale answers gets one as soon as this member becomes stale."""
         try:
-            with self._frame.site.waiting(self.caller, patience=patience):
+            with self._frame.site.waiting(self.caller, stale_wait=stale_wait):
                 return await self._frame.queries.change(identity, wait_s)
         except NotCurrent:
             if not self._stale:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from coordinator.access.doubts import Doubted
+from coordinator.access.stale_refusals import StaleRefusal
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 
 NOT_APPLIED = "X-Coordinator-Not-Applied"
@@ -56,7 +56,7 @@ def translated(error: RequestError) -> ConsulError:
 def failure(error: RequestError, request: web.Request) -> web.Response:
     """Returns the response for an error."""
     found = translated(error)
-    if isinstance(error, Doubted) and NO_HOLD in request.headers:
+    if isinstance(error, StaleRefusal) and NO_HOLD in request.headers:
         # After 500 from all nodes, an agent would answer a revoked token from its memory.
         found = ConsulError(403, translated(error.refusal).message, found.headers)
     return web.Response(

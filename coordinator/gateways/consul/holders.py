@@ -33,18 +33,18 @@ class Holders:
         self._delayed = delayed
         self._known_at, self._known_s = -math.inf, 0.0
 
-    def patience_s(self, system: UserNode) -> float:
+    def stale_wait_s(self, system: UserNode) -> float:
         """Returns the staleness up to which none of them can have lost a lock to another session."""
         if self._sessions is None:
             return 0.0
         now = asyncio.get_running_loop().time()
         if now - self._known_at > KNOWN_S:
-            each_s = (self._patience_of(system, session) for session in self._sessions)
+            each_s = (self._stale_wait_of(system, session) for session in self._sessions)
             self._known_at, self._known_s = now, min(each_s, default=math.inf)
         return self._known_s
 
-    def _patience_of(self, system: UserNode, id: int) -> float:
-        until_expiry_s = system.patience_s(id)
+    def _stale_wait_of(self, system: UserNode, id: int) -> float:
+        until_expiry_s = system.stale_wait_s(id)
         session, stored = system.state.session(id), system.state.get(record_key(id))
         if session is None or stored is None:
             return until_expiry_s

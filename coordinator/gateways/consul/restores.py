@@ -47,7 +47,7 @@ from coordinator.state.commands import (
 from coordinator.state.model import SYSTEM, Cause
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator.work.workers import TOO_MUCH_WORK
 from coordinator_common.sizes import size_text
 
@@ -81,11 +81,11 @@ class Restores:
             await call.node.read(local=False, min_revision=0, deadline=call.deadline)
             log.warning("restoring Consul's data from a snapshot", user=call.node.user)
             try:
-                pace = Pace(call.node.user)
+                slicer = TimeSlicer(call.node.user)
                 for packed in saved.pages:
-                    await pace.pause()
-                    await _restore_page(call, zlib.decompress(packed), pace)
-                refused = await self._restore_nodes(call, saved, pace)
+                    await slicer.pause()
+                    await _restore_page(call, zlib.decompress(packed), slicer)
+                refused = await self._restore_nodes(call, saved, slicer)
             except RequestError as error:
                 text = f"The snapshot is only partly restored; restore it again: {error.message}"
                 raise ConsulError(500, text) from None
@@ -122,16 +122,16 @@ class Restores:
         call.caller.check()
         return saved
 
-    async def _restore_nodes(self, call: Call, saved: Saved, pace: Pace) -> list[str]:
+    async def _restore_nodes(self, call: Call, saved: Saved, slicer: TimeSlicer) -> list[str]:
         """Restores the nodes that are external, now or in the snapshot. Returns the instances that were refused."""
         catalog, refused = call.catalog, []
         await catalog.reach(call.node.state.revision, call.deadline)
         present = []
         for record in catalog.service(NODES):
             present += [record.node] if is_external(record) else []
-            await pace.step()
+            await slicer.step()
         for node in dict.fromkeys([*saved.external, *present]):
-            await pace.step()
+            await slicer.step()
             if (found := catalog.instance(NODES, portable_id(node))) and has_agent(found):
                 continue
             there = {
@@ -142,7 +142,7 @@ class Restores:
                 now = there.pop((wanted.service, wanted.id), None)
                 if not await self._restore_instance(call, wanted, now):
                     refused.append(f"{wanted.service}/{wanted.id}")
-                await pace.step()
+                await slicer.step()
             # The record goes last, as a repeated restore finds the node by it.
             for service, id in sorted(there, key=lambda pair: pair[0] == NODES):
                 keys = [Selector(key(service, id)) for key in (definition_key, state_key)]
@@ -183,7 +183,7 @@ class Restores:
         return True
 
 
-async def _restore_page(call: Call, encoded: bytes, pace: Pace) -> None:
+async def _restore_page(call: Call, encoded: bytes, slicer: TimeSlicer) -> None:
     """Makes a range equal to a page, except for the keys that sessions hold."""
     page, after = msgspec.msgpack.decode(encoded, type=Page), b""
     while True:
@@ -195,7 +195,7 @@ async def _restore_page(call: Call, encoded: bytes, pace: Pace) -> None:
         if not found.more:
             break
         after = found.kvs[-1].key
-        await pace.step()
+        await slicer.step()
     puts = [
         _unless_held(key, DetailedPut(key, value, flags=flags))
         for key, (value, flags) in page.entries.items()

@@ -22,7 +22,7 @@ from coordinator.state.commands import SessionClose
 from coordinator.state.consul.sessions import RECORDS, Record, record_in, session_of
 from coordinator.state.model import KeyValue
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 PERIOD_S = 0.25
 """How often the leader looks for changes of the catalog, while any session depends on a check."""
@@ -151,11 +151,11 @@ def _has_failed(system: User, key: bytes, record: Record) -> bool:
 
 
 async def _check(system: User, records: dict[bytes, Record]) -> None:
-    node, catalog, pace = system.node, system.catalog, Pace(system.node.user)
+    node, catalog, slicer = system.node, system.catalog, TimeSlicer(system.node.user)
     for key, record in records.items():
         deadline = node.timing.deadline()
         await catalog.reach(node.state.revision, deadline)
         if _has_failed(system, key, record):
             await node.propose(SessionClose(session_of(key)), deadline)
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()

@@ -14,7 +14,7 @@ from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.figures import metrics_reply
 from coordinator.gateways.interface import Host
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 
 async def leader(call: Call) -> web.Response:
@@ -97,14 +97,14 @@ async def metrics(host: Host, call: Call) -> web.Response:
 async def usage(call: Call) -> web.Response:
     """Counts what the caller may see."""
     call.node.require_user()
-    index, catalog, pace = await call.read(catalog=True), call.catalog, Pace(call.node.user)
+    index, catalog, slicer = await call.read(catalog=True), call.catalog, TimeSlicer(call.node.user)
     services, instances, nodes = 0, 0, {member.peer.name.lower() for member in call.node.members()}
     for name in catalog.services():
         found = catalog.service(name)
         nodes.update(instance.node for instance in found)
         if name != NODES:
             services, instances = services + 1, instances + len(found)
-        await pace.step()
+        await slicer.step()
     counts = {"Services": services, "ServiceInstances": instances, "Nodes": len(nodes)}
     about = {"Index": index, "KnownLeader": not call.node.freshness.problem}
     document = about | {"Usage": {call.settings.consul_datacenter: counts}}

@@ -7,7 +7,7 @@ from coordinator.access.user_node import UserNode
 from coordinator.gateways.etcd.auth import AuthService
 from coordinator.gateways.etcd.cluster import ClusterService
 from coordinator.gateways.etcd.election import ElectionService
-from coordinator.gateways.etcd.interceptor import Interceptor, is_patient, translate_refusal
+from coordinator.gateways.etcd.interceptor import Interceptor, translate_refusal, waits_while_stale
 from coordinator.gateways.etcd.json_gateway import JsonGateway
 from coordinator.gateways.etcd.kv import KVService
 from coordinator.gateways.etcd.lease import LeaseService
@@ -26,7 +26,9 @@ from coordinator.state.model import SYSTEM
 def setup(host: Host) -> None:
     """Serves etcd's API: over gRPC on the client port, and as JSON over HTTP."""
     etcd = EtcdGateway(host.acting_as(SYSTEM).node, host.logins, encrypted=host.encrypted_only)
-    services = host.grpc(lambda user: etcd.services(user.node), translate_refusal, is_patient)
+    services = host.grpc(
+        lambda user: etcd.services(user.node), translate_refusal, waits_while_stale
+    )
     as_json = JsonGateway(
         host.node,
         services,

@@ -29,7 +29,7 @@ def _requires_leader(call: Call) -> bool:
     return call.metadata.get(REQUIRE_LEADER) == "true"
 
 
-def is_patient(call: Call) -> bool:
+def waits_while_stale(call: Call) -> bool:
     """Returns whether a stream or a wait goes on without a leader. In etcd it does, so many clients don't repeat it."""
     return not _requires_leader(call)
 

@@ -18,7 +18,7 @@ from coordinator.gateways.etcd import errors
 from coordinator.net.http.statuses import CLIENT_CLOSED_REQUEST, HTTP_STATUS
 from coordinator.net.rpc import NestedRequestType
 from coordinator.work.json_values import has_more_values
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.sizes import size_text
 
 BASE64 = re.compile(r"[A-Za-z0-9+/_-]*={0,2}")
@@ -201,15 +201,15 @@ class JsonStream(JsonCall):
         self._request_type, self._response_type = kinds
         self._objects = ObjectSplitter(message_size_bytes_max)
         self._waiting: Iterator[bytes] = iter(())
-        self._pace = Pace(self.peer)
+        self._slicer = TimeSlicer(self.peer)
         self._broken: RequestError | None = None
         self._response: web.StreamResponse | None = None
 
     async def receive(self) -> Any:
         """Returns the client's next message; None at the end. Raises RequestError."""
         while self._broken is None:
-            if self._pace.due:
-                await self._pace.pause()
+            if self._slicer.due:
+                await self._slicer.pause()
             try:
                 if (text := next(self._waiting, None)) is not None:
                     return read_message(text, self._request_type)

@@ -9,7 +9,7 @@ from http import HTTPStatus
 
 from aiohttp import web
 
-from coordinator.access.doubts import judged
+from coordinator.access.stale_refusals import retryable_if_stale
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.etcd import errors
 from coordinator.gateways.etcd.json_calls import (
@@ -179,7 +179,7 @@ class JsonGateway:
             try:
                 self._require_user(call)
             except RequestError as error:
-                raise errors.translate(judged(error, self._node.freshness)) from None
+                raise errors.translate(retryable_if_stale(error, self._node.freshness)) from None
 
     async def _body_of(self, request: web.Request) -> bytes:
         """Returns the body of a request. Raises HTTPRequestTimeout if the client takes too long."""

@@ -41,7 +41,7 @@ from coordinator.state.results import (
     TxnResult,
 )
 from coordinator.work.scheduler import current_scheduler
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.sizes import size_text
 
 
@@ -120,7 +120,7 @@ class KVService:
         )
 
         async def encode() -> Message:
-            return PartlyEncoded(head, await ranges.encode(result, Pace(self._node.user)))
+            return PartlyEncoded(head, await ranges.encode(result, TimeSlicer(self._node.user)))
 
         return LargeReply(encode) if ranges.is_large(result) else await encode()
 

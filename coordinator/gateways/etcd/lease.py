@@ -11,7 +11,7 @@ from coordinator.gateways.etcd import errors, render
 from coordinator.gateways.etcd.maintenance import alarm_name, etcd_alarms
 from coordinator.gateways.etcd.pb import lease_pb2 as pb
 from coordinator.net.rpc import Bidi, Call, Service, Stream, Unary, deadline_of
-from coordinator.node.health.freshness import Patient
+from coordinator.node.health.freshness import StaleWaitDeadline
 from coordinator.node.interface import PERIODIC_S, Node
 from coordinator.node.messages import ONLY_LOOK
 from coordinator.state.commands import SessionClose, SessionOpen
@@ -89,7 +89,7 @@ class LeaseService:
             header = render.header(node)
             session = session_id(request.ID)
             periodic = clock() - answered_at >= PERIODIC_S
-            deadline = Patient(self._deadline(stream))
+            deadline = StaleWaitDeadline(self._deadline(stream))
             (renewal,) = await node.keep_alive([session], deadline, periodic=periodic)
             answered_at = clock()
             response = pb.LeaseKeepAliveResponse(

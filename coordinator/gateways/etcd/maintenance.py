@@ -21,7 +21,7 @@ from coordinator.state.commands import SetAlarm
 from coordinator.state.digest import hash_of
 from coordinator.state.model import RaisedAlarm
 from coordinator.state.results import Failure
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 CHUNK_SIZE_BYTES = 256 * 1024
 BATCHES = 256
@@ -229,7 +229,7 @@ async def hash_keys(node: Node, revision: int) -> tuple[int, int]:
     if revision > state.revision:
         raise errors.future_revision()
     # Starts from the hash of the present keys, and subtracts all later changes, including those made meanwhile.
-    changed, at, pace = 0, revision, Pace(node.user)
+    changed, at, slicer = 0, revision, TimeSlicer(node.user)
     while at < state.revision:
         batches = state.batches(at + 1, BATCHES)
         if isinstance(batches, Failure):
@@ -240,7 +240,7 @@ async def hash_keys(node: Node, revision: int) -> tuple[int, int]:
                 changed -= 0 if event.prev is None else hash_of(event.prev)
         at = batches[-1].revision
         if at < state.revision:
-            await pace.step()
+            await slicer.step()
     if revision < ranges.oldest_revision(node):
         raise errors.compacted()
     hash = (state.hash_of_keys - changed) % (1 << 128)

@@ -21,7 +21,7 @@ from coordinator.state.view import (
     sorts,
     without_value,
 )
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 PAGE_SIZE_BYTES = 256 * 1024
 PAGE_KEYS = 1_000
@@ -50,14 +50,14 @@ async def read(node: Node, query: Range, size_bytes_max: int) -> tuple[RangeResu
 
     A result that would exceed the size ends early, with `more` set.
     """
-    pace = Pace(node.user)
-    await pace.step()
+    slicer = TimeSlicer(node.user)
+    await slicer.step()
     if 0 < query.revision < oldest_revision(node):
         raise errors.compacted()
     for _ in range(ATTEMPTS):
         revision = node.state.revision
         try:
-            result = await _read(node, query, query.revision or revision, size_bytes_max, pace)
+            result = await _read(node, query, query.revision or revision, size_bytes_max, slicer)
         except _Compacted:
             if query.revision:
                 break
@@ -88,7 +88,7 @@ async def stream(node: Node, query: Range) -> AsyncIterator[tuple[RangeResult, i
         count = _count(node, query, read_revision)
         left = limit = 0 if query.count_only else min(query.limit or count, count)
         kvs: tuple[KeyValue, ...] = ()
-        async for kvs in _pages(node, query, read_revision, limit, Pace(node.user)):
+        async for kvs in _pages(node, query, read_revision, limit, TimeSlicer(node.user)):
             left -= len(kvs)
             if query.keys_only:
                 kvs = tuple(map(without_value, kvs))
@@ -108,7 +108,7 @@ def _count(node: Node, query: Range, revision: int) -> int:
 
 
 async def _pages(
-    node: Node, query: Range, revision: int, limit: int, pace: Pace
+    node: Node, query: Range, revision: int, limit: int, slicer: TimeSlicer
 ) -> AsyncIterator[tuple[KeyValue, ...]]:
     """Yields at most `limit` keys within the bounds of a range, ascending. Yields to other tasks between pages."""
     start = b""
@@ -122,11 +122,11 @@ async def _pages(
         if not page.more:
             return
         start = page.kvs[-1].key
-        await pace.step()
+        await slicer.step()
 
 
 async def _read(
-    node: Node, query: Range, revision: int, size_bytes_max: int, pace: Pace
+    node: Node, query: Range, revision: int, size_bytes_max: int, slicer: TimeSlicer
 ) -> RangeResult:
     count = _count(node, query, revision)
     if query.count_only:
@@ -134,20 +134,20 @@ async def _read(
     reply = _Reply(query, size_bytes_max)
     if not selects(query):
         found = count
-        async for page in _pages(node, query, revision, min(query.limit or count, count), pace):
+        async for page in _pages(node, query, revision, min(query.limit or count, count), slicer):
             if not reply.add(page):
                 break
     else:
         # Limits apply after sorting and filtering, so all keys are read. They are not copied.
         kvs: list[KeyValue] = []
-        async for page in _pages(node, query, revision, count, pace):
+        async for page in _pages(node, query, revision, count, slicer):
             kvs += (kv for kv in page if passes(kv, query))
         found = len(kvs)
-        kvs = await _arranged(kvs, query, pace)
+        kvs = await _arranged(kvs, query, slicer)
         for start in range(0, len(kvs), PAGE_KEYS):
             if not reply.add(kvs[start : start + PAGE_KEYS]):
                 break
-            await pace.step()
+            await slicer.step()
     return RangeResult(tuple(reply.kvs), more=len(reply.kvs) < found, count=count)
 
 
@@ -169,7 +169,7 @@ class _Reply:
         return True
 
 
-async def _arranged(kvs: list[KeyValue], query: Range, pace: Pace) -> list[KeyValue]:
+async def _arranged(kvs: list[KeyValue], query: Range, slicer: TimeSlicer) -> list[KeyValue]:
     """Returns keys in the order of a range, up to its limit. Many keys are sorted in runs, which are then merged."""
     limit = query.limit or len(kvs)
     if len(kvs) <= RUN_KEYS or not sorts(query):
@@ -178,14 +178,14 @@ async def _arranged(kvs: list[KeyValue], query: Range, pace: Pace) -> list[KeyVa
     runs = [kvs[start : start + RUN_KEYS] for start in range(0, len(kvs), RUN_KEYS)]
     for run in runs:
         arrange(run, query)
-        await pace.step()
+        await slicer.step()
     merged: list[KeyValue] = []
     for kv in merge(*runs, key=PROPERTIES[query.order], reverse=query.descending):
         if len(merged) == limit:
             break
         merged.append(kv)
         if len(merged) % PAGE_KEYS == 0:
-            await pace.step()
+            await slicer.step()
     return merged
 
 
@@ -194,14 +194,14 @@ def is_large(result: RangeResult) -> bool:
     return len(result.kvs) > PAGE_KEYS or sum(map(size_of, result.kvs)) > PAGE_SIZE_BYTES
 
 
-async def encode(result: RangeResult, pace: Pace) -> list[bytes]:
+async def encode(result: RangeResult, slicer: TimeSlicer) -> list[bytes]:
     """Returns the keys of a result as encoded parts of the reply. Yields to other tasks between pages."""
     parts = []
     page: list[mvcc_pb2.KeyValue] = []
     size = 0
     for kv in result.kvs:
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
         page.append(key_value(kv))
         size += size_of(kv)
         if size >= PAGE_SIZE_BYTES or len(page) == PAGE_KEYS:

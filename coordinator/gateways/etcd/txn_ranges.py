@@ -14,7 +14,7 @@ from coordinator.errors import RequestError
 from coordinator.gateways.etcd import convert, ranges
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
 from coordinator.node.interface import Node
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 
 def _operations(
@@ -65,11 +65,11 @@ async def complete(node: Node, request: pb.TxnRequest, response: pb.TxnResponse)
             # The revision was compacted meanwhile. The transaction has run, so it must not fail.
             continue
         if len(result.kvs) > len(found.kvs):
-            pace = Pace(node.user)
+            slicer = TimeSlicer(node.user)
             del found.kvs[:]
             found.more = result.more
-            for part in await ranges.encode(result, pace):
+            for part in await ranges.encode(result, slicer):
                 left -= len(part)
                 found.MergeFromString(part)
-                await pace.step()
+                await slicer.step()
     return response

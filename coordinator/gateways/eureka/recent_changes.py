@@ -14,7 +14,7 @@ from coordinator.catalog.instances import DEFINITIONS, STATES, split_check_key, 
 from coordinator.node.interface import Node
 from coordinator.state.model import Batch, Event, KeyValue
 from coordinator.state.results import Failure
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 CHANGES_MAX = 20_000
 WHOLE_SERVICE = ""
@@ -57,7 +57,7 @@ class RecentChanges:
             self._set_back, self._read, self._lost_ms = set_back, 0, -1
             self.changes.clear()
         self._skip_old(revision, since_ms, now_ms)
-        pace = Pace(self._node.user)
+        slicer = TimeSlicer(self._node.user)
         while self._read < revision:
             batch = self._batch(self._read + 1)
             if batch is None:
@@ -66,8 +66,8 @@ class RecentChanges:
             time_ms = self._time_of(batch.revision, now_ms)
             for event in batch.events:
                 self._note(event, batch.revision, time_ms)
-                if pace.due:
-                    await pace.pause()
+                if slicer.due:
+                    await slicer.pause()
             self._read = batch.revision
         while self.changes and next(iter(self.changes.values())).time_ms < since_ms:
             self.changes.popitem(last=False)

@@ -30,11 +30,11 @@ from coordinator.catalog.subscriptions import EVERY
 from coordinator.gateways.eureka.entries import ListedInstance
 from coordinator.gateways.eureka.formats import ADDED, DELETED, MODIFIED, Around, Format
 from coordinator.gateways.eureka.recent_changes import WHOLE_SERVICE, RecentChange, RecentChanges
+from coordinator.gateways.http_framework.bodies import Body
 from coordinator.gateways.interface import User
-from coordinator.gateways.kit.bodies import Body
 from coordinator.state.model import SYSTEM
 from coordinator.work.lock import TurnLock
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 DELTA_MS = 180_000
 """How long a change stays in the delta, as in Eureka."""
@@ -104,7 +104,7 @@ class Registry:
         """Held for all work, so that nothing changes under it, and no reply is encoded twice."""
         self._locks = WeakValueDictionary[str, TurnLock]()
         """By user. Only one request of each waits for `_lock`, so users take turns."""
-        self._pace = Pace(SYSTEM)
+        self._slicer = TimeSlicer(SYSTEM)
         """Not that of a user, as others wait for the same lock and the same replies."""
 
     async def reply(
@@ -156,8 +156,8 @@ class Registry:
     async def _paced(self, items: Iterable[ItemT]) -> AsyncIterator[ItemT]:
         """Yields items, and lets other tasks run in between."""
         for item in items:
-            if self._pace.due:
-                await self._pace.pause()
+            if self._slicer.due:
+                await self._slicer.pause()
             yield item
 
     # --- following the catalog --------------------------------------------------------------------------

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from coordinator.gateways.redis.connection import Connection
 from coordinator.gateways.redis.requests import whole_number
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 DEFAULT_USER = b"default"
 """Whom a client means that sends only a password, and the user of clients that did not log in."""
@@ -39,12 +39,12 @@ def describe(client: Connection) -> bytes:
     ).encode()
 
 
-async def describe_all(clients: Iterable[Connection], pace: Pace) -> bytes:
+async def describe_all(clients: Iterable[Connection], slicer: TimeSlicer) -> bytes:
     """Returns a line for each client."""
     lines = []
     for client in clients:
         lines.append(describe(client))
-        await pace.step()
+        await slicer.step()
     return b"".join(lines)
 
 

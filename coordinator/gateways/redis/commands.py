@@ -17,7 +17,7 @@ from coordinator.gateways.redis import clients, replies
 from coordinator.gateways.redis.connection import Connection
 from coordinator.gateways.redis.requests import Request, whole_number
 from coordinator.node.messages import ChannelQuestion
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.sizes import over_limit
 
 REDIS_VERSION = "7.0.15"
@@ -387,7 +387,7 @@ class Commands:
 
         async def describe() -> bytes:
             return replies.text(
-                await clients.describe_all(listed, Pace(client.caller.node.user)), protocol
+                await clients.describe_all(listed, TimeSlicer(client.caller.node.user)), protocol
             )
 
         client.reply_after(describe(), alone=True)

@@ -9,8 +9,8 @@ from typing import Any, Protocol, cast
 
 import structlog
 
-from coordinator.access.doubts import judged
 from coordinator.access.opened import USER_CHANGED
+from coordinator.access.stale_refusals import retryable_if_stale
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Caller
@@ -19,7 +19,7 @@ from coordinator.gateways.redis.requests import ProtocolError, Request, RequestR
 from coordinator.limit_log import report_closed
 from coordinator.node.channels.subscriber import Subscriber
 from coordinator.work.scheduler import Kind, current_scheduler
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 UNANSWERED_MAX = 1_000
 """Requests without a reply so far; with more, no further ones are read."""
@@ -248,7 +248,7 @@ class Connection(asyncio.Protocol):
 
     def failure(self, error: RequestError) -> bytes:
         """Returns the reply for an error. If other members might not refuse, it closes: only then do clients move."""
-        if judged(error, self._freshness) is not error:
+        if retryable_if_stale(error, self._freshness) is not error:
             self.abort()
         return replies.failure(error)
 
@@ -304,17 +304,17 @@ class Connection(asyncio.Protocol):
         """
         made: list[bytes] = []
 
-        async def in_steps(pace: Pace) -> bytes:
+        async def in_steps(slicer: TimeSlicer) -> bytes:
             try:
                 for part in parts:
                     made.append(part)
-                    await pace.step()
+                    await slicer.step()
             except RequestError as error:
                 made.append(self.failure(error))
             return b"".join(made)
 
         if count > AT_ONCE_MAX and not self._together:
-            self.reply_after(in_steps(Pace(self.node.user)))
+            self.reply_after(in_steps(TimeSlicer(self.node.user)))
             self.answer_together()
             return
         try:

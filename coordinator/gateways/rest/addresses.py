@@ -7,9 +7,9 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import PREFIX, Endpoint
 from coordinator.gateways.interface import Host
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import PREFIX, Endpoint
 from coordinator.net.naming import reachable
 
 _PATHS = {

@@ -9,9 +9,9 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.audit import entries
 from coordinator.audit.files import Query
 from coordinator.audit.log import AuditLog
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.selection import SelectedKeys, describe_keys
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.selection import SelectedKeys, describe_keys
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 
 PARTS_MAX = 16

@@ -12,16 +12,16 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access.channels import need_of
 from coordinator.access.user_node import UserNode
 from coordinator.errors import invalid
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.server_sent_events import (
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.server_sent_events import (
     EVENT_STREAM,
     PING_S,
     event,
     ping,
     send_events,
 )
-from coordinator.gateways.kit.values import Base64Value, TextValue, text_of
+from coordinator.gateways.http_framework.values import Base64Value, TextValue, text_of
 from coordinator.node.channels import listing
 from coordinator.node.channels.subscriber import STREAM_COST, Delivery
 from coordinator.state.model import Access

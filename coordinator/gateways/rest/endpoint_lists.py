@@ -12,16 +12,16 @@ from coordinator.catalog import last_lists
 from coordinator.catalog.encoding import check_prefix_field, check_service_field
 from coordinator.catalog.endpoints import EndpointFollower, Signal, Wanted
 from coordinator.catalog.instances import Instance
-from coordinator.gateways.interface import STALE
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.server_sent_events import (
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.server_sent_events import (
     EVENT_STREAM,
     event,
     json_line,
     ping,
     send_events,
 )
+from coordinator.gateways.interface import STALE
 from coordinator.gateways.rest.services import audience_of, catch_up, ports_of
 
 _EVENT = b'event: endpoints\ndata: {"service":"%b","revision":%d,%b"endpoints":[%b]}\n\n'
@@ -87,7 +87,7 @@ async def _follow(call: HttpCall, query: Filter, service: str, prefix: str) -> w
     with call.caller.catalog.follow(wanted, "http", call.peer) as follower:
         # The caller keeps its list, and loses nothing by trying another node as soon as this one is stale.
         return await send_events(
-            call, _events(call, follower, stale), for_state=not stale, patience=lambda: 0.0
+            call, _events(call, follower, stale), for_state=not stale, stale_wait=lambda: 0.0
         )
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from coordinator.catalog.holds import Holds
+from coordinator.gateways.http_framework.json_api import JsonApi
 from coordinator.gateways.interface import Host
-from coordinator.gateways.kit.json_api import JsonApi
 from coordinator.gateways.rest import (
     accounts,
     channels,

@@ -8,15 +8,15 @@ from typing import Annotated, Literal, TypeVar
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import invalid
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.selection import describe_keys, one_key
-from coordinator.gateways.kit.values import Base64Key, TextKey, bytes_of, text_of
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.selection import describe_keys, one_key
+from coordinator.gateways.http_framework.values import Base64Key, TextKey, bytes_of, text_of
 from coordinator.node.serving.requests import check_key_size
 from coordinator.settings.core import Limits
 from coordinator.state.commands import GrantPermission, RevokePermission
 from coordinator.state.model import Access, Permission, Role
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import held_purposes
 from coordinator_common.purposes import LAYOUT, PURPOSES, Keys, Layout, Purpose
@@ -83,12 +83,14 @@ async def list_purposes(call: HttpCall) -> Purposes:
     )
 
 
-async def grants_of(permissions: Sequence[Permission], layout: Layout, pace: Pace) -> list[Grant]:
+async def grants_of(
+    permissions: Sequence[Permission], layout: Layout, slicer: TimeSlicer
+) -> list[Grant]:
     """Returns the purposes that permissions cover, and then all other permissions."""
-    await pace.step()
+    await slicer.step()
     held, grants = _held(permissions), []
     left = dict(held)
-    for purpose, name, parts in await _found(held_purposes.recognise(held, layout), pace):
+    for purpose, name, parts in await _found(held_purposes.recognise(held, layout), slicer):
         # JSON has no form for a name that is not UTF-8.
         if name.isprintable():
             grants.append(Grant(purpose=purpose.option, name=name))
@@ -103,7 +105,7 @@ async def grants_of(permissions: Sequence[Permission], layout: Layout, pace: Pac
             if own is None and each.end:
                 grant.end, grant.end_base64 = text_of(each.end)
             grants.append(grant)
-            await pace.step()
+            await slicer.step()
     return grants
 
 
@@ -142,7 +144,7 @@ async def to_revoke(call: HttpCall, role: Role, grant: Grant) -> list[RevokePerm
     purpose, parts = _parts(call.node.limits, grant, layout)
     shared = held_purposes.shared_keys(purpose, layout)
     steps = held_purposes.revocable(_held(role.permissions), parts, shared, layout)
-    found = await _found(steps, Pace(call.node.user))
+    found = await _found(steps, TimeSlicer(call.node.user))
     return [RevokePermission(role.name, keys.key, _end(keys)) for keys in found]
 
 
@@ -153,12 +155,12 @@ async def _layout(call: HttpCall) -> Layout:
     return {name: each[name] for each in reports for name in LAYOUT if name in each}
 
 
-async def _found(steps: Iterable[ItemT | None], pace: Pace) -> list[ItemT]:
+async def _found(steps: Iterable[ItemT | None], slicer: TimeSlicer) -> list[ItemT]:
     found = []
     for step in steps:
         if step is not None:
             found.append(step)
-        await pace.step()
+        await slicer.step()
     return found
 
 

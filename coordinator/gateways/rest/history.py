@@ -7,10 +7,17 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import invalid
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.selection import Local, ValueLimit, one_key
-from coordinator.gateways.kit.values import Base64Value, Id, TextValue, shorten, signature, text_of
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.selection import Local, ValueLimit, one_key
+from coordinator.gateways.http_framework.values import (
+    Base64Value,
+    Id,
+    TextValue,
+    shorten,
+    signature,
+    text_of,
+)
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 from coordinator.node.serving.key_history import list_versions
 from coordinator.state.commands import Selector

@@ -13,9 +13,14 @@ from coordinator.catalog.encoding import field_errors
 from coordinator.catalog.held_instance import Listing, Standing
 from coordinator.catalog.holds import Hold, Holds
 from coordinator.errors import invalid
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.server_sent_events import EVENT_STREAM, event, ping, send_events
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.server_sent_events import (
+    EVENT_STREAM,
+    event,
+    ping,
+    send_events,
+)
 from coordinator.gateways.rest.instances import Registration, Which, instance_of, may_change
 from coordinator.gateways.rest.sessions import TtlSeconds, ttl_ms_of
 from coordinator.net.dead_peers import expect_acknowledgements

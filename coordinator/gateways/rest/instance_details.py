@@ -18,9 +18,9 @@ from coordinator.catalog.encoding import (
 from coordinator.catalog.health import is_current
 from coordinator.catalog.instance_sessions import metadata_of, session_with
 from coordinator.errors import RequestError, Status
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.values import signature
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.values import signature
 from coordinator.gateways.rest.instances import Which
 from coordinator.gateways.rest.services import Instance, catch_up, check_id, describe
 from coordinator.node.interface import Node

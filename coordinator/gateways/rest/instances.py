@@ -15,9 +15,9 @@ from coordinator.catalog import instance_sessions, registration
 from coordinator.catalog.declared_checks import stored_check
 from coordinator.catalog.encoding import definition_key, field_errors, is_successor
 from coordinator.errors import RequestError, Status, invalid
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint, Reply
-from coordinator.gateways.kit.values import Id, session_of
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
+from coordinator.gateways.http_framework.values import Id, session_of
 from coordinator.gateways.rest.sessions import Alive, TtlSeconds, renew, ttl_ms_of
 from coordinator.state.model import Access, KeyValue, signed_id
 

@@ -9,10 +9,10 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.catalog import instances
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.selection import Search
-from coordinator.gateways.kit.values import Id, session_of, shorten, shown, signature
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.selection import Search
+from coordinator.gateways.http_framework.values import Id, session_of, shorten, shown, signature
 from coordinator.gateways.rest import lock_queues
 from coordinator.gateways.rest.lock_queues import Place, Queue
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
@@ -21,7 +21,7 @@ from coordinator.node.serving.client_sessions import list_sessions
 from coordinator.state.commands import Range
 from coordinator.state.model import session_id, signed_id
 from coordinator.state.results import RangeResult
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 BATCH = 1_000
 """Sessions that are taken from the state at a time."""
@@ -108,13 +108,13 @@ class LockReader:
         node, after = call.node, position_of(query.next)
         node.require_user()
         await call.read()
-        pace = Pace(node.user)
-        queues, incomplete = await self._queues(query.session, pace)
+        slicer = TimeSlicer(node.user)
+        queues, incomplete = await self._queues(query.session, slicer)
         reply, last = Locks(locks=[], incomplete=incomplete), b""
         room = node.limits.range_reply_size_bytes_max
         for path in sorted(queues):
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
             read = Range(queues[path].keys, limit=KEYS_MAX)
             if path <= after or not query.matches(path) or node.rights.missing(read) is not None:
                 continue
@@ -134,11 +134,13 @@ class LockReader:
             last = path
         return reply
 
-    async def _queues(self, session: str | None, pace: Pace) -> tuple[dict[bytes, Queue], bool]:
+    async def _queues(
+        self, session: str | None, slicer: TimeSlicer
+    ) -> tuple[dict[bytes, Queue], bool]:
         """Returns the queues in which sessions have keys, by path, and whether some keys were left out."""
         found: dict[bytes, Queue] = {}
         left, incomplete = SEARCHED_KEYS_MAX, False
-        async for id in self._sessions(session, pace):
+        async for id in self._sessions(session, slicer):
             state = self._system.state
             count = state.session_key_count(id)
             if count > min(left, KEYS_MAX):
@@ -152,7 +154,7 @@ class LockReader:
                     found[queue.path] = queue
         return found, incomplete
 
-    async def _sessions(self, only: str | None, pace: Pace) -> AsyncIterator[int]:
+    async def _sessions(self, only: str | None, slicer: TimeSlicer) -> AsyncIterator[int]:
         if only is not None:
             yield session_id(session_of(only))
             return
@@ -162,8 +164,8 @@ class LockReader:
             for session in sessions:
                 after = session.id
                 yield after
-                if pace.due:
-                    await pace.pause()
+                if slicer.due:
+                    await slicer.pause()
 
 
 def _lock(queue: Queue, places: list[Place], query: LocksQuery) -> Lock:

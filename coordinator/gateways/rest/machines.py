@@ -13,8 +13,8 @@ from coordinator.access.user_node import UserNode
 from coordinator.catalog import machines
 from coordinator.catalog.encoding import state_key
 from coordinator.catalog.subscriptions import EVERY
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint, Reply
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.instance_details import interface_of
 from coordinator.gateways.rest.overview import Partial, position_in
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
@@ -23,7 +23,7 @@ from coordinator.gateways.rest.services import Instance, catch_up, describe
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put
 from coordinator.state.model import Access
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import OPERATORS_STATUSES
 
 
@@ -129,9 +129,9 @@ class MachineApi:
             instances=[],
         )
         may_use, room = cache(node.may_use_session), node.limits.range_reply_size_bytes_max
-        pace = Pace(node.user)
+        slicer = TimeSlicer(node.user)
         for position, instance in enumerate(found.instances):
-            await pace.step()
+            await slicer.step()
             machine.in_service += instance.state.status not in OPERATORS_STATUSES
             machine.drained += machines.is_drained(instance.state)
             if not machine.may_drain:

@@ -14,15 +14,15 @@ from coordinator.catalog import machines
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.errors import invalid
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.selection import Search
 from coordinator.gateways.interface import User
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.selection import Search
 from coordinator.gateways.rest.instance_details import interface_of
 from coordinator.gateways.rest.ranges import HasNext, Next
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.services import VALUES_SHOWN, catch_up, count_some
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import OPERATORS_STATUSES
 
 VALUES_IN_ROW = 8
@@ -136,22 +136,22 @@ class Tables:
         """
         start = position_in(query.next)
         await catch_up(call)
-        catalog, entries, pace = call.caller.catalog, [], Pace(call.node.user)
+        catalog, entries, slicer = call.caller.catalog, [], TimeSlicer(call.node.user)
         if len(self._services) > 2 * len(self._system.catalog.services()):
             self._services = {}
         dead = catalog.dead()
         for name in dict.fromkeys((*catalog.services(), *catalog.emptied(), *dead)):
             revision, known = catalog.revision_of(name), self._services.get(name)
             if known is None or known[0] != revision:
-                known = revision, await self._entry(name, catalog.service(name), pace)
+                known = revision, await self._entry(name, catalog.service(name), slicer)
                 if revision:
                     self._services[name] = known
             entry = known[1]
             if name in dead and not entry.row.instances:
                 entry = entry._replace(row=replace(entry.row, health="dead"))
             entries.append(entry)
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
         return await _table(call, query, start, entries)
 
     async def list_machines(self, call: HttpCall, query: TableQuery) -> Table:
@@ -162,12 +162,16 @@ class Tables:
         start = position_in(query.next)
         await catch_up(call)
         found = await machines.list_machines(call.caller.catalog, call.node.user)
-        pace = Pace(call.node.user)
-        entries = [await self._entry(m.address, m.instances, pace, m.names) for m in found]
+        slicer = TimeSlicer(call.node.user)
+        entries = [await self._entry(m.address, m.instances, slicer, m.names) for m in found]
         return await _table(call, query, start, entries)
 
     async def _entry(
-        self, name: str, instances: Sequence[Instance], pace: Pace, names: list[str] | None = None
+        self,
+        name: str,
+        instances: Sequence[Instance],
+        slicer: TimeSlicer,
+        names: list[str] | None = None,
     ) -> _Entry:
         """`names`: those of a machine; None: it is a service."""
         states, interfaces, versions, tags, services = (Counter[str]() for _ in range(5))
@@ -181,8 +185,8 @@ class Tables:
             count_some(
                 tags, (tag for tag in dict.fromkeys(instance.tags) if len(tag) <= VALUE_LENGTH_MAX)
             )
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
         row = Row(
             name=name,
             health=_health(states, of_machine=names is not None),
@@ -224,7 +228,7 @@ def position_in(next: str | None) -> int:
 
 async def _table(call: HttpCall, query: TableQuery, start: int, entries: list[_Entry]) -> Table:
     healths, interfaces, tags = Counter[str](), Counter[str](), Counter[str]()
-    text, order, pace = query.search.lower(), _ORDERS[query.sort], Pace(call.node.user)
+    text, order, slicer = query.search.lower(), _ORDERS[query.sort], TimeSlicer(call.node.user)
     found: list[tuple[tuple[Any, ...], Row]] = []
     for entry in entries:
         row = entry.row
@@ -239,8 +243,8 @@ async def _table(call: HttpCall, query: TableQuery, start: int, entries: list[_E
         ):
             # Sorting all at once could not pause. No two keys are equal.
             insort(found, (order(entry), row))
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
     if query.reverse:
         found.reverse()
     end = start + query.limit

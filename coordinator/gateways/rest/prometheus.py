@@ -11,10 +11,10 @@ from msgspec import Meta, Struct
 
 from coordinator.catalog import listing
 from coordinator.catalog.instances import Instance, portable_service
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.rest.subscribers import using
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 LABEL_PREFIX = "__meta_coordinator_"
 
@@ -47,15 +47,15 @@ async def list_targets(call: HttpCall, query: TargetsQuery) -> web.StreamRespons
     with using(call, service := portable_service(query.service)):
         names = [service] if service else catalog.services()
     matches = listing.InstanceFilter(query.healthy, query.tag, query.zone)
-    groups, pace = [], Pace(call.node.user)
+    groups, slicer = [], TimeSlicer(call.node.user)
     for instances in [catalog.service(name) for name in names]:
         listed = matches.among(instances)
         for instance in instances:
             port = instance.ports.get(query.port) if query.port else instance.port
             if port and listed(instance):
                 groups.append(_group(instance.address, port, _labels(instance)))
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
     return web.Response(body=b"[%b]" % b",".join(groups), content_type="application/json")
 
 

@@ -9,18 +9,23 @@ from typing import Annotated
 from aiohttp import web
 from msgspec import Meta, Struct
 
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.selection import Prefix, Readable
-from coordinator.gateways.kit.server_sent_events import EVENT_STREAM, event, ping, send_events
-from coordinator.gateways.kit.values import entry
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.selection import Prefix, Readable
+from coordinator.gateways.http_framework.server_sent_events import (
+    EVENT_STREAM,
+    event,
+    ping,
+    send_events,
+)
+from coordinator.gateways.http_framework.values import entry
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import Access, KeyValue
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 SLICE_KEYS = 1_000
 SLICE_SIZE_BYTES = 256 * 1024
@@ -72,10 +77,10 @@ class Search:
     async def _search(
         self, node: Node, parts: Sequence[Selector], query: SearchQuery
     ) -> AsyncGenerator[bytes]:
-        hits, pace = _Hits(query, parts), Pace(node.user)
+        hits, slicer = _Hits(query, parts), TimeSlicer(node.user)
         yield ping()
         while not hits.ended:
-            await pace.pause()
+            await slicer.pause()
             if found := hits.look(node):
                 yield found
 

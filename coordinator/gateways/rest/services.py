@@ -21,19 +21,19 @@ from coordinator.catalog.encoding import (
     state_key,
 )
 from coordinator.gateways.consul.services.records import own_of
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.conditions import Conditions
-from coordinator.gateways.kit.endpoints import Endpoint, Reply
-from coordinator.gateways.kit.long_polls import wait_for_change
-from coordinator.gateways.kit.selection import Local, Search, Wait
-from coordinator.gateways.kit.values import Id, signature
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.conditions import Conditions
+from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
+from coordinator.gateways.http_framework.long_polls import wait_for_change
+from coordinator.gateways.http_framework.selection import Local, Search, Wait
+from coordinator.gateways.http_framework.values import Id, signature
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.subscribers import using
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 from coordinator.state.model import KeyValue, signed_id
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 VALUES_COUNTED_MAX = 10_000
 """Different zones, and different tags, that are counted of one service."""
@@ -295,14 +295,14 @@ async def _count(
     call: HttpCall, everyone: Sequence[instances.Instance], matches: listing.InstanceFilter
 ) -> Overview:
     states, zones, tags = Counter[str](), Counter[str](), Counter[str]()
-    matching, pace = 0, Pace(call.node.user)
+    matching, slicer = 0, TimeSlicer(call.node.user)
     for instance in everyone:
         matching += matches(instance)
         states[instance.state.status] += 1
         count_some(zones, [instance.zone])
         count_some(tags, set(instance.tags))
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
     return Overview(
         matching=matching,
         states=states,

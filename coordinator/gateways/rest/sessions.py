@@ -10,20 +10,20 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import RequestError, Status, invalid
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
+from coordinator.gateways.http_framework.selection import Local, Search
+from coordinator.gateways.http_framework.values import Entry, Id, entry, session_of, shown
 from coordinator.gateways.interface import User
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint, Reply
-from coordinator.gateways.kit.selection import Local, Search
-from coordinator.gateways.kit.values import Entry, Id, entry, session_of, shown
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
-from coordinator.node.health.freshness import Patient
+from coordinator.node.health.freshness import StaleWaitDeadline
 from coordinator.node.messages import ONLY_LOOK
 from coordinator.node.serving import client_sessions
 from coordinator.state import model
 from coordinator.state.consul.sessions import WITHOUT_TTL_MS, record_key
 from coordinator.state.model import SYSTEM, SYSTEM_NAME, session_id, signed_id
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 BATCH = 1_000
 """Sessions that are taken from the state at a time."""
@@ -135,13 +135,13 @@ class SessionReader:
         """
         after = 0 if query.next is None else _position(query.next)
         await call.read(local=query.local)
-        found, text, pace = list[Session](), query.search.lower(), Pace(call.node.user)
+        found, text, slicer = list[Session](), query.search.lower(), TimeSlicer(call.node.user)
         room = call.node.limits.range_reply_size_bytes_max
         while True:
             records, more = client_sessions.list_sessions(call.node, after, BATCH)
             for record in records:
-                if pace.due:
-                    await pace.pause()
+                if slicer.due:
+                    await slicer.pause()
                 session = _session(call, self._system, record)
                 if text and not _contains(call, session, text):
                     continue
@@ -260,7 +260,9 @@ async def close_session(call: HttpCall, query: WhichSession) -> Closed:
 
 async def renew(call: HttpCall, session: int) -> Alive:
     """Keeps a session alive. Raises RequestError if it has ended."""
-    (renewal,) = await call.node.keep_alive([session_id(session)], Patient(call.deadline_s()))
+    (renewal,) = await call.node.keep_alive(
+        [session_id(session)], StaleWaitDeadline(call.deadline_s())
+    )
     if not renewal.ttl_ms:
         raise _not_found(session)
     return Alive(session=str(session), ttl_s=renewal.ttl_ms / 1000)

@@ -15,8 +15,8 @@ from coordinator.access.user_subscribers import (
     ServiceSubscribers,
     UserSubscribers,
 )
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
 
 

@@ -12,18 +12,18 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, invalid, permission_denied, too_large
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.failures import key_not_found, revision_mismatch
-from coordinator.gateways.kit.many_keys import (
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.failures import key_not_found, revision_mismatch
+from coordinator.gateways.http_framework.many_keys import (
     ATTEMPTS_MAX,
     keys_changed,
     nothing_new,
     read_all,
 )
-from coordinator.gateways.kit.parts import send_parts
-from coordinator.gateways.kit.selection import Prefix, one_key
-from coordinator.gateways.kit.values import Base64Key, Revision, TextKey, bytes_of
+from coordinator.gateways.http_framework.parts import send_parts
+from coordinator.gateways.http_framework.selection import Prefix, one_key
+from coordinator.gateways.http_framework.values import Base64Key, Revision, TextKey, bytes_of
 from coordinator.gateways.subtrees.reading import Reader
 from coordinator.gateways.subtrees.store import Store
 from coordinator.gateways.subtrees.writing import TEXT_LEFT_OUT, Change, Mode, Plan
@@ -39,7 +39,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import Access, KeyValue, signed_id
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.subtrees.formats import ExportReader, ExportWriter
 from coordinator_common.subtrees.items import Item
@@ -182,7 +182,7 @@ class SubtreeApi:
             yield items
             if not start:
                 return
-            await Pace(call.node.user).pause()
+            await TimeSlicer(call.node.user).pause()
 
     async def copy(self, call: HttpCall, body: Copy) -> Copied:
         """Copies or renames a key, or all keys below a path, in one revision.
@@ -351,14 +351,14 @@ async def _parse(
         prefix = prefix and in_consul(prefix, consul_prefix)
         return consul_prefix
 
-    items, pace = dict[tuple[bytes, bool], Item](), Pace(node.user)
+    items, slicer = dict[tuple[bytes, bool], Item](), TimeSlicer(node.user)
     try:
         if not (text := decode(content)).strip():
             raise invalid("the body", "is empty")
         reader = ExportReader(io.StringIO(text), begin_consul)
         for item in reader.items():
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
             if item is None:
                 continue
             try:

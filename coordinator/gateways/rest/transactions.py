@@ -8,10 +8,10 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import invalid
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.selection import one_key
-from coordinator.gateways.kit.values import (
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.selection import one_key
+from coordinator.gateways.http_framework.values import (
     Base64Key,
     Base64Value,
     Entry,

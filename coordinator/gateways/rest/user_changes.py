@@ -10,8 +10,8 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access import api_tokens
 from coordinator.access.account_changes import change_accounts, check_name, hash_password
 from coordinator.errors import RequestError, Status, invalid
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.rest.grants import Grant, list_purposes, taken_by, to_grant, to_revoke
 from coordinator.node.serving.failures import error_of
 from coordinator.state import commands

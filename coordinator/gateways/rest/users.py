@@ -11,9 +11,9 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.explain import explain
 from coordinator.audit.entries import format_time
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.selection import (
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.selection import (
     Key,
     Prefix,
     Search,
@@ -26,7 +26,7 @@ from coordinator.gateways.rest.grants import ACCESS, ACCESS_NAMES, AccessName, G
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.state import model
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 BATCH = 1_000
 """Users or roles that are taken from the state at a time."""
@@ -144,9 +144,11 @@ async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
 
     found, next = await _page(call, query, roles, describe)
     if query.grants:
-        layout, pace = call.node.vitals().settings, Pace(call.node.user)
+        layout, slicer = call.node.vitals().settings, TimeSlicer(call.node.user)
         for each in found:
-            each.grants = await grants_of(listed[each.name].permissions[:PARTS_SHOWN], layout, pace)
+            each.grants = await grants_of(
+                listed[each.name].permissions[:PARTS_SHOWN], layout, slicer
+            )
     named = (grant.name for each in found for grant in each.grants or ())
     return Roles(roles=found, display_names=await display_names(call, named), next=next)
 
@@ -166,7 +168,7 @@ async def _page(
 ) -> tuple[list[ItemT], str | UnsetType]:
     """Returns a page, and the token of the next one. `above`: yields the records with a greater name, ascending."""
     after, text = position_of(query.next).decode(errors="replace"), query.search.lower()
-    items, last, pace = list[ItemT](), "", Pace(call.node.user)
+    items, last, slicer = list[ItemT](), "", TimeSlicer(call.node.user)
     room = call.node.limits.range_reply_size_bytes_max
     while records := list(islice(above(after), BATCH)):
         for record in records:
@@ -177,8 +179,8 @@ async def _page(
                     return items, token_of(last.encode())
                 items.append(item)
                 last = record.name
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
         after = records[-1].name
     return items, UNSET
 

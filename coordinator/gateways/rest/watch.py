@@ -11,18 +11,25 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.catalog.subscribers import followed
 from coordinator.errors import invalid
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import Endpoint
-from coordinator.gateways.kit.long_polls import wait_for_change
-from coordinator.gateways.kit.selection import Key, Prefix, Readable, Service, ValueLimit, select
-from coordinator.gateways.kit.server_sent_events import (
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.gateways.http_framework.long_polls import wait_for_change
+from coordinator.gateways.http_framework.selection import (
+    Key,
+    Prefix,
+    Readable,
+    Service,
+    ValueLimit,
+    select,
+)
+from coordinator.gateways.http_framework.server_sent_events import (
     EVENT_STREAM,
     PING_S,
     event,
     ping,
     send_events,
 )
-from coordinator.gateways.kit.values import (
+from coordinator.gateways.http_framework.values import (
     SIZE_OVERHEAD_BYTES,
     Base64Key,
     Entry,

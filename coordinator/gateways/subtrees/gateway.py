@@ -8,8 +8,8 @@ from coordinator.access.user_node import UserNode
 from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.errors import RequestError, Status, invalid, too_large
+from coordinator.gateways.http_framework.many_keys import ATTEMPTS_MAX, keys_changed
 from coordinator.gateways.interface import Host
-from coordinator.gateways.kit.many_keys import ATTEMPTS_MAX, keys_changed
 from coordinator.gateways.subtrees.reading import Reader
 from coordinator.gateways.subtrees.revisions import list_changes
 from coordinator.gateways.subtrees.store import Store
@@ -20,7 +20,7 @@ from coordinator.state.commands import Range
 from coordinator.state.model import Access
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_client.pb import subtree_pb2 as pb
 from coordinator_common.subtrees.messages import item_of, message_of
 
@@ -73,7 +73,7 @@ class SubtreeService:
             raise invalid("keys", "must be in ascending order, and exclude selector")
         selector = None if request.keys else convert.selector("selector", request.selector)
         await self._confirm(call)
-        await Pace(node.user).pause()
+        await TimeSlicer(node.user).pause()
         reader = Reader(self._store, node, request.revision)
         page = reader.keys(keys) if selector is None else reader.page(selector, request.start)
         if selector is not None and not request.start:
@@ -91,10 +91,10 @@ class SubtreeService:
         self._check_count(len(request.changes))
         if request.origin_revision < 0:
             raise invalid("origin_revision", "is negative")
-        changes, pace = list[Change](), Pace(node.user)
+        changes, slicer = list[Change](), TimeSlicer(node.user)
         for message in request.changes:
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
             changes.append(self._change(message))
         if any(a.item.place >= b.item.place for a, b in pairwise(changes)):
             raise invalid("changes", "must be in ascending order")

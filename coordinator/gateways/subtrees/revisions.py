@@ -11,7 +11,7 @@ from coordinator.state.accounts import Need
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import Access, Event
 from coordinator.state.results import Failure
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_client.pb import subtree_pb2 as pb
 
 PAGE_EVENTS = 5_000
@@ -33,12 +33,12 @@ async def list_changes(
     """Returns a page without its header. Yields to other tasks meanwhile. Raises RequestError."""
     events, page = _events_of(store, request.revision), pb.ListChangesResponse()
     may_use_session = cache(user.may_use_session)
-    size, end, pace = 0, request.start, Pace(user.user)
+    size, end, slicer = 0, request.start, TimeSlicer(user.user)
     for event in events[end : end + PAGE_EVENTS]:
         if size >= PAGE_SIZE_BYTES:
             break
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
         end += 1
         key, state, rights = event.key, store.state, user.rights
         if not key.startswith(request.prefix):

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.consul.account_texts import TEXTS, is_missing
-from coordinator.gateways.kit import many_keys
+from coordinator.gateways.http_framework import many_keys
 from coordinator.gateways.subtrees import guards
 from coordinator.gateways.subtrees.guards import Refused
 from coordinator.gateways.subtrees.reading import UNREADABLE_ACL, Reader
@@ -50,7 +50,7 @@ from coordinator.state.view import with_prefix
 from coordinator.state.znodes import acls
 from coordinator.state.znodes.paths import BUILT_IN
 from coordinator.state.znodes.tree import ZnodeWithData
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.printing import spell_key
 from coordinator_common.subtrees.items import NO_ZNODE, Item, ZnodeDetails
 
@@ -132,16 +132,16 @@ class Plan:
 
     async def add(self, changes: Sequence[Change]) -> None:
         """Decides on changes, which are in the order of their items. Raises RequestError for missing rights."""
-        pace = Pace(self._user.user)
+        slicer = TimeSlicer(self._user.user)
         for change in changes if self._store.state.version < RESTORING_VERSION else ():
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
             if not change.delete and not change.item.is_folder:
                 self._note_new_znodes(change.item.key)
         keys = (change.item.key for change in changes if not change.item.is_folder)
         for change in changes:
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
             if not self._changes or not self._changes[-1].item.is_folder:
                 self._next_key = next(keys, change.item.key)
             self.outcomes.append(self._decide(change))

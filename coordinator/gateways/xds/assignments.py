@@ -16,7 +16,7 @@ from coordinator.gateways.xds import resources
 from coordinator.gateways.xds.reports import Reports
 from coordinator.net.protobuf import EncodedMessage
 from coordinator.work.lock import TurnLock
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import WEIGHT_DEFAULT
 
 ENDPOINTS_MAX = 10_000
@@ -49,7 +49,7 @@ class Assignment:
         """Whether it has an instance."""
         return bool(self.priorities)
 
-    async def vacating(self, old: Assignment, pace: Pace) -> Assignment:
+    async def vacating(self, old: Assignment, slicer: TimeSlicer) -> Assignment:
         """Returns this assignment with the localities that only `old` has (DESIGN.md, "Instances that return").
 
         Each of these has only a placeholder that refuses connections: port 0 of a loopback address.
@@ -65,7 +65,7 @@ class Assignment:
             used.add(priority)
             nobody = resources.endpoint((_LOOPBACK + number).to_bytes(4), 0)
             parts.append(resources.locality(zone, f"weight {weight}", priority, 1, [nobody]))
-            await pace.step()
+            await slicer.step()
         return Assignment(b"".join(parts), self.priorities, self.ejects)
 
     def response(self, name: str, revision: int) -> EncodedMessage:
@@ -108,16 +108,16 @@ class _Assignments:
     async def make(self, zone: str, user: str, reports: Reports) -> Assignment:
         async with self._lock.held(user):
             if self._endpoints is None:
-                self._endpoints = await _endpoints_of(self._instances, Pace(user), reports)
+                self._endpoints = await _endpoints_of(self._instances, TimeSlicer(user), reports)
                 self._preferred = _preferred(self._endpoints)
             zone = zone if zone in self._preferred else ""
             if zone not in self._made:
-                self._made[zone] = await _arrange(self._endpoints, zone, Pace(user))
+                self._made[zone] = await _arrange(self._endpoints, zone, TimeSlicer(user))
             return self._made[zone]
 
 
 async def _endpoints_of(
-    instances: tuple[Instance, ...], pace: Pace, reports: Reports
+    instances: tuple[Instance, ...], slicer: TimeSlicer, reports: Reports
 ) -> list[_Endpoint]:
     """Returns the instances that clients accept. Of several with one address and port, the newest counts."""
     found: dict[tuple[bytes, int], _Endpoint] = {}
@@ -133,8 +133,8 @@ async def _endpoints_of(
             ejectable = each.metadata.get(EJECTION_KEY) == "on"
             encoded = resources.endpoint(*place, each.create_revision)
             found[place] = _Endpoint(each.zone or "", weight, encoded, ejectable)
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
     return list(found.values())
 
 
@@ -146,13 +146,13 @@ def _preferred(endpoints: list[_Endpoint]) -> set[str]:
     return {zone for zone, size in sizes.items() if 2 * size * len(sizes) >= sizes.total()}
 
 
-async def _arrange(endpoints: list[_Endpoint], zone: str, pace: Pace) -> Assignment:
+async def _arrange(endpoints: list[_Endpoint], zone: str, slicer: TimeSlicer) -> Assignment:
     tiers = defaultdict[int, defaultdict[int, list[bytes]]](lambda: defaultdict(list))
     for each in endpoints:
         tier = _WEIGHTLESS if not each.weight else _NEAR if zone and each.zone == zone else _FAR
         tiers[tier][each.weight].append(each.encoded)
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
     localities, priorities = list[bytes](), dict[tuple[str, int], int]()
     # Priorities must have no gaps.
     for priority, tier in enumerate(sorted(tiers)):
@@ -161,7 +161,7 @@ async def _arrange(endpoints: list[_Endpoint], zone: str, pace: Pace) -> Assignm
             total = max(weight, 1) * len(group)
             localities.append(resources.locality(place, f"weight {weight}", priority, total, group))
             priorities[place, weight] = priority
-            await pace.step()
+            await slicer.step()
     # Clients eject the only endpoint of a priority too, so some priority must have several.
     ejects = len(endpoints) > len(tiers) and all(each.ejectable for each in endpoints)
     return Assignment(b"".join(localities), priorities, ejects)

@@ -27,7 +27,7 @@ from coordinator.gateways.xds.resources import ASSIGNMENT, CLUSTER, LISTENER
 from coordinator.gateways.xds.settings import XdsSettings
 from coordinator.net.rpc import DivertibleStream, Message, deadline_of
 from coordinator.node.health.freshness import NotCurrent
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import service_fault
 
 NAME_SIZE_BYTES_MAX = 512
@@ -101,7 +101,7 @@ class DiscoveryStream:
             async with self._group:
                 while (request := await self._stream.receive()) is not None:
                     if not self._acknowledges(request):
-                        await Pace(self._node.user).step()
+                        await TimeSlicer(self._node.user).step()
                         await self._take(request)
                 for task in self._tasks.values():
                     task.cancel()
@@ -233,7 +233,7 @@ class DiscoveryStream:
         self._client.lists &= names
         for name in (names - before) & self._assignments.keys():
             await self._send_assignment(name)
-            await Pace(self._node.user).step()
+            await TimeSlicer(self._node.user).step()
 
     def _names(self, request: DiscoveryRequest) -> frozenset[str]:
         count, count_max = len(request.resource_names), self._settings.xds_targets_per_stream_max
@@ -274,7 +274,7 @@ class DiscoveryStream:
 
     async def _follow(self, name: str) -> None:
         """A target that is refused must not end the stream, which a program shares among all its targets."""
-        await Pace(self._node.user).step()
+        await TimeSlicer(self._node.user).step()
         service, _, tag = name.partition("/")
         if (fault := service_fault(service)) is not None:
             await self._update(name, Assignment(resources.refusal(f"the service {fault}")))
@@ -307,7 +307,7 @@ class DiscoveryStream:
         old = self._assignments.get(name)
         if old and self._client.is_a(C_CORE):
             # It keeps the connections of a removed locality, and retries them ever more slowly.
-            await self._replace(name, await new.vacating(old, Pace(self._node.user)))
+            await self._replace(name, await new.vacating(old, TimeSlicer(self._node.user)))
         await self._replace(name, new)
 
     async def _replace(self, name: str, new: Assignment) -> None:
@@ -347,8 +347,8 @@ class DiscoveryStream:
             self._group.create_task(self._send_all(type_url))
 
     async def _send_all(self, type_url: str) -> None:
-        parts, pace = list[bytes](), Pace(self._node.user)
-        await pace.pause()
+        parts, slicer = list[bytes](), TimeSlicer(self._node.user)
+        await slicer.pause()
         async with self._sending:
             self._owed.remove(type_url)
             if not self._wanted[type_url] <= self._assignments.keys():
@@ -357,7 +357,7 @@ class DiscoveryStream:
             for name in sorted(self._wanted[type_url]):
                 if name in self._assignments:
                     parts.append(self._resource(type_url, name))
-                await pace.step()
+                await slicer.step()
             self._unanswered += 1
             version = self._client.version(self._catalog.seen)
             await self._stream.send(resources.response(type_url, version, parts))

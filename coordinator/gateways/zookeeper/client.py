@@ -7,7 +7,7 @@ from typing import Protocol
 
 from coordinator.gateways.interface import Caller
 from coordinator.gateways.zookeeper.sasl import Exchange
-from coordinator.node.health.freshness import Patient
+from coordinator.node.health.freshness import StaleWaitDeadline
 from coordinator.node.serving.znode_writes import ZnodeWriter
 from coordinator.state.model import Identity
 from coordinator.state.znodes import acls
@@ -76,7 +76,7 @@ class Client:
 
     def deadline(self, now: float) -> float:
         """Returns that of a request. It also waits without a leader: the only error for that closes the connection."""
-        return Patient(now + self.timeout_s)
+        return StaleWaitDeadline(now + self.timeout_s)
 
     def update_rights(self) -> None:
         """Must be called when the client has proven more, and when accounts have changed."""

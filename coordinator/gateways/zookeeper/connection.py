@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import structlog
 
-from coordinator.access.doubts import judged
+from coordinator.access.stale_refusals import retryable_if_stale
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Caller
 from coordinator.gateways.zookeeper import identities, jute, replies, requests, writes
@@ -507,7 +507,7 @@ class Connection(asyncio.Protocol):
             code = None
         except RequestError as error:
             if not self.client.read_only:
-                error = judged(error, self._service.node.freshness)
+                error = retryable_if_stale(error, self._service.node.freshness)
             code, excess = writes.code_of(error), self._service.excess_of(error)
         op = request.refused_op if isinstance(request, _Refused) else request.op
         if code is None or (code and op in _NOT_REFUSED and code != Error.AUTH_FAILED):

@@ -17,7 +17,7 @@ from coordinator.gateways.zookeeper.watches import Kind, Watches
 from coordinator.gateways.zookeeper.writes import code_of
 from coordinator.state.results import ZnodeError
 from coordinator.state.znodes.paths import CONFIG
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 MULTI_REPLY_SIZE_BYTES_MAX = 4 << 20
 MULTI_CHILDREN_MAX = 10_000
@@ -115,14 +115,14 @@ class Reads:
 
 async def _list_in_steps(names: Iterator[bytes], end: bytes, user: str) -> bytes:
     """Encodes the names that are not empty as a list, followed by `end`."""
-    pace, parts, count = Pace(user), [], 0
-    await pace.pause()
+    slicer, parts, count = TimeSlicer(user), [], 0
+    await slicer.pause()
     while step := list(islice(names, NAMES_PER_STEP)):
         encoded = [jute.buffer(name) for name in step if name]
         parts.append(b"".join(encoded))
         count += len(encoded)
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
     return b"".join([jute.INT.pack(count), *parts, end])
 
 

@@ -19,7 +19,7 @@ from coordinator.state.results import Failure, ZnodeError
 from coordinator.state.view import with_prefix
 from coordinator.state.znodes.acls import Permit, allows
 from coordinator.state.znodes.events import EventType, ZnodeEvent
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 STEPS_PER_SLICE = 200
 """Watches that are restored, or changes that are replayed, before other tasks have their turn."""
@@ -218,7 +218,7 @@ class Watches:
         roots: set[bytes] = set()
         for count, (number, path) in enumerate(request.paths()):
             if count % STEPS_PER_SLICE == 0:
-                await Pace(client.caller.node.user).pause()
+                await TimeSlicer(client.caller.node.user).pause()
                 self.catch_up()
             if number < len(_AWAITED):
                 self._restore(client, path, _AWAITED[number], request.zxid)
@@ -282,7 +282,7 @@ class Watches:
                 if steps >= STEPS_PER_SLICE:
                     break
             if seen < state.revision:
-                await Pace(client.caller.node.user).pause()
+                await TimeSlicer(client.caller.node.user).pause()
 
 
 _AWAITED = (EventType.DATA_CHANGED, EventType.CREATED, EventType.CHILDREN_CHANGED)

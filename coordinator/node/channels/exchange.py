@@ -34,7 +34,7 @@ from coordinator.settings.core import Limits
 WINDOW_BYTES = 256 << 10
 """How much may be under way to a member; more only if a single message is larger."""
 BATCH_BYTES = 64 << 10
-PATIENCE_S = 0.5
+ANSWER_TIMEOUT_S = 0.5
 """Publishers don't wait for a member that answered nothing for this long, until it answers again."""
 RETRY_S = 0.01
 """Pause before another attempt if the connection to a member was full."""
@@ -292,7 +292,7 @@ class Exchange:
         if link.retry is None and not self._send(link):
             link.retry = self._loop.call_later(RETRY_S, self._retry, link)
         if link.timer is None and link.waiting:
-            link.timer = self._loop.call_later(PATIENCE_S, self._check, link, link.answers)
+            link.timer = self._loop.call_later(ANSWER_TIMEOUT_S, self._check, link, link.answers)
 
     def _retry(self, link: _Link) -> None:
         link.retry = None

@@ -35,7 +35,7 @@ from coordinator.node.messages import ChannelFigures, ChannelQuestion, ChannelRe
 from coordinator.settings.core import Limits
 from coordinator.shares.fairness import SUBSCRIPTIONS, Shares
 from coordinator.state.model import SYSTEM
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.sizes import over_limit
 
 STEPS_PER_TURN = 100
@@ -539,12 +539,12 @@ class ChannelHub:
 
     async def _matching(self, text: bytes, names: list[bytes]) -> list[bytes]:
         """Returns the channels that match a pattern. With many channels, other tasks have their turn meanwhile."""
-        pattern, found, pace = Pattern(text), [], Pace(SYSTEM)
+        pattern, found, slicer = Pattern(text), [], TimeSlicer(SYSTEM)
         for name in names:
             if pattern.matches(name):
                 found.append(name)
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
         return found
 
     def close(self) -> None:

@@ -17,8 +17,8 @@ from coordinator.settings.core import Timing
 from coordinator.thresholds import (
     BEHIND_ELECTIONS,
     DISK_HANGS_ELECTIONS,
-    PATIENCE_S,
     STALE_ELECTIONS,
+    STALE_WAIT_S,
 )
 from coordinator.work.lateness import Lateness
 
@@ -36,16 +36,16 @@ class NotCurrent(RequestError):
         super().__init__(Status.UNAVAILABLE, reason, message, {"applied": "no"})
 
 
-class Patient(float):
+class StaleWaitDeadline(float):
     """A deadline until which a write or a linearizable read also waits on a stale member, unless that is behind.
 
-    A keep-alive waits as long as `Node.patience_s` allows.
+    A keep-alive waits as long as `Node.stale_wait_s` allows.
     """
 
     __slots__ = ()
 
 
-Patience = Callable[[], float]
+StaleWait = Callable[[], float]
 """Returns the staleness, in seconds, up to which something may go on. It is only called on a stale member."""
 
 
@@ -57,8 +57,8 @@ class Freshness:
         """Set while this member has not been current for longer than elections take, or has dropped out."""
         self.behind = False
         """Whether it is stale although the others go on. Then its last state is not the best that clients can get."""
-        self.out_of_patience = False
-        """Whether it is behind, or has been stale for `PATIENCE_S`."""
+        self.stale_wait_over = False
+        """Whether it is behind, or has been stale for `STALE_WAIT_S`."""
         self.known_current = False
         """Rules out `may_have_missed_changes` without a call. After the start, it may be set a little late."""
         self._election_s = timing.election_timeout_ms_max / 1000
@@ -147,35 +147,35 @@ class Freshness:
         unsure = consensus.status.leader is None or consensus.condition.behind
         return self.is_stale() or (self.age_s is None and unsure)
 
-    def patience_s(self) -> float:
-        """The `Patience` for clients whose protocol promises nothing that ends earlier."""
-        return self.limit_s + PATIENCE_S
+    def stale_wait_s(self) -> float:
+        """The `StaleWait` for clients whose protocol promises nothing that ends earlier."""
+        return self.limit_s + STALE_WAIT_S
 
-    def _left_s(self, patience: Patience | None) -> float:
+    def _left_s(self, stale_wait: StaleWait | None) -> float:
         """Returns for how long something may still go on, while this member is stale."""
         # A member that has not been current since its start can't know how old its state is.
-        if patience is None or self.out_of_patience or (age_s := self.age_s) is None:
+        if stale_wait is None or self.stale_wait_over or (age_s := self.age_s) is None:
             return 0.0
-        left_s = min(patience(), self.patience_s()) - age_s
+        left_s = min(stale_wait(), self.stale_wait_s()) - age_s
         return left_s if left_s >= self._heartbeat_s else 0.0
 
-    def patient(self, deadline: float) -> float:
-        """Returns the deadline as a `Patient` one. On a stale member, that ends with its patience."""
+    def stale_wait_deadline(self, deadline: float) -> float:
+        """Returns the deadline as a `StaleWaitDeadline` one. On a stale member, that ends with its patience."""
         if not self.is_stale():
-            return Patient(deadline)
-        left_s = self._left_s(self.patience_s)
-        return Patient(min(deadline, self._loop.time() + left_s)) if left_s else deadline
+            return StaleWaitDeadline(deadline)
+        left_s = self._left_s(self.stale_wait_s)
+        return StaleWaitDeadline(min(deadline, self._loop.time() + left_s)) if left_s else deadline
 
     def required(
-        self, patience: Patience | None = None, *, may_begin_stale: bool = False
+        self, stale_wait: StaleWait | None = None, *, may_begin_stale: bool = False
     ) -> _Required:
         """Returns a context that raises NotCurrent if this member is stale, or in its block when it becomes so.
 
-        With `patience`, that happens later, unless this member is behind.
+        With `stale_wait`, that happens later, unless this member is behind.
         """
-        block = _Required(self, patience)
+        block = _Required(self, stale_wait)
         if not may_begin_stale and self.is_stale():
-            if not (left_s := self._left_s(patience)):
+            if not (left_s := self._left_s(stale_wait)):
                 raise self.error()
             self._keep(block, left_s)
         return block
@@ -191,14 +191,14 @@ class Freshness:
         self._release(block)
         if not self.stale.is_set():
             return
-        if left_s := self._left_s(block.patience):
+        if left_s := self._left_s(block.stale_wait):
             self._keep(block, left_s)
         else:
             del self._requiring[block]
             block.end(self.error())
 
     def on_change(self, callback: Callable[[], None]) -> None:
-        """Calls a function whenever `stale`, `behind`, `out_of_patience` or `problem` has changed."""
+        """Calls a function whenever `stale`, `behind`, `stale_wait_over` or `problem` has changed."""
         self._callbacks.append(callback)
 
     async def changed(self) -> None:
@@ -237,14 +237,14 @@ class Freshness:
             and self._loop.time() - self._others_at >= BEHIND_ELECTIONS * self._election_s
         )
         behind = out or (stale and (condition.behind or others_ahead))
-        out_of_patience = behind or (stale and age_s >= self.patience_s())
+        stale_wait_over = behind or (stale and age_s >= self.stale_wait_s())
         problem = "" if status.leader is not None and not stale else "it knows no leader"
         if behind or (stale and status.leader is not None):
             problem = "it is behind the others"
         self._schedule(self._heartbeat_s if stale else min(self.limit_s - age_s, self._election_s))
-        before = was_stale, self.behind, self.out_of_patience, self._problem
-        if (stale, behind, out_of_patience, problem) != before:
-            self.behind, self.out_of_patience, self._problem = behind, out_of_patience, problem
+        before = was_stale, self.behind, self.stale_wait_over, self._problem
+        if (stale, behind, stale_wait_over, problem) != before:
+            self.behind, self.stale_wait_over, self._problem = behind, stale_wait_over, problem
             (self.stale.set if stale else self.stale.clear)()
             self._announce(became_stale=stale and not was_stale)
 
@@ -271,7 +271,7 @@ class Freshness:
         if became_stale:
             for block in list(self._requiring):
                 self._judge(block)
-        elif self.out_of_patience or not self.stale.is_set():
+        elif self.stale_wait_over or not self.stale.is_set():
             for block in list(self._kept):
                 self._judge(block)
         for callback in self._callbacks:
@@ -283,12 +283,12 @@ class Freshness:
 class _Required:
     """A block that ends when its member becomes stale."""
 
-    __slots__ = ("_cancelling", "_error", "_freshness", "_left", "_task", "patience")
+    __slots__ = ("_cancelling", "_error", "_freshness", "_left", "_task", "stale_wait")
 
-    def __init__(self, freshness: Freshness, patience: Patience | None) -> None:
+    def __init__(self, freshness: Freshness, stale_wait: StaleWait | None) -> None:
         task = asyncio.current_task()
         assert task is not None
-        self._task, self._freshness, self.patience = task, freshness, patience
+        self._task, self._freshness, self.stale_wait = task, freshness, stale_wait
         self._cancelling = task.cancelling()
         self._error: NotCurrent | None = None
         self._left = False

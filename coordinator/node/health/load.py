@@ -18,7 +18,7 @@ WINDOW_S = 60.0
 PERIODS_MAX = 512
 """Overloads that are remembered."""
 
-CROWD_MIN = 100
+STORM_CLIENTS_MIN = 100
 """Fewer clients than this may all return at once."""
 ARRIVAL_S = 1.0
 ARRIVING_S = 5.0
@@ -54,15 +54,15 @@ class Load:
     def spread_ms(self) -> int:
         """The time over which the clients should spread their return if they all lose this member."""
         count = self.connections()
-        return 0 if count < CROWD_MIN else min(count * SPREAD_MS_PER_CLIENT, SPREAD_MS_MAX)
+        return 0 if count < STORM_CLIENTS_MIN else min(count * SPREAD_MS_PER_CLIENT, SPREAD_MS_MAX)
 
     def _tick(self, now: float, delay_s: float, next_at: float) -> None:
         clients = self.connections()
-        if self._counted - clients >= CROWD_MIN:
+        if self._counted - clients >= STORM_CLIENTS_MIN:
             self._left_at = now
         if now - self._counted_at >= ARRIVAL_S:
             self._counted_at, self._counted = now, clients
-        elif clients - self._counted >= CROWD_MIN:
+        elif clients - self._counted >= STORM_CLIENTS_MIN:
             self._arriving_until = now + ARRIVING_S
         if self._ticked_at < now:
             if self.backlog() >= BACKLOG_MIN:

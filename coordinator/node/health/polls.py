@@ -23,7 +23,7 @@ from coordinator.node.messages import (
     Vitals,
     encode_message,
 )
-from coordinator.node.sessions.roll_call import with_load
+from coordinator.node.sessions.overload_poll import with_load
 from coordinator.state.model import VERSION
 
 PROGRESS_TIMEOUT_S = 0.25

@@ -6,7 +6,8 @@ election. Otherwise a crash just then would only be noticed after the TTL.
 
 A report is never repeated: the client may since have moved to a member that has failed, and that reports nothing.
 
-A new leader also learns which sessions of any kind were renewed through this member, and so depend on it (`excuses`).
+A new leader also learns which sessions of any kind were renewed through this member, and so depend on it
+(`extensions`).
 """
 
 from __future__ import annotations
@@ -76,8 +77,8 @@ class Attachments:
             self._open.pop(session_id, None)
             self._renewed_at.pop(session_id, None)
 
-    def patience_s(self, session_id: int, age_s: float) -> float:
-        """See `Node.patience_s`. `age_s`: the staleness of this member."""
+    def stale_wait_s(self, session_id: int, age_s: float) -> float:
+        """See `Node.stale_wait_s`. `age_s`: the staleness of this member."""
         if (session := self._state.session(session_id)) is None:
             return 0.0
         ttl_s = session.ttl_ms / 1000

@@ -4,7 +4,7 @@ A leader starts the deadlines only after it has applied the `LeaderElected` that
 its full TTL again, less the silence that earlier leaders have noted (`silences`).
 
 Time in which a member that a session depends on was overloaded counts neither towards its TTL nor towards its
-disconnect grace (`excuses`, `roll_call`). After an outage, all sessions have their full TTL.
+disconnect grace (`extensions`, `overload_poll`). After an outage, all sessions have their full TTL.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from itertools import islice
 
 from coordinator.node.health.load import Load
-from coordinator.node.sessions.excuses import NO_ROUTE, ROAMING_TTLS, Excuses, Route
 from coordinator.node.sessions.expiry import Silence
+from coordinator.node.sessions.extensions import NO_ROUTE, ROAMING_TTLS, Extensions, Route
 from coordinator.node.sessions.silences import SilenceNotes
 from coordinator.node.sessions.streams import Streams
 from coordinator.state.machine import StateMachine
@@ -67,7 +67,7 @@ class Deadlines:
         # The valid entry of the heap for each session; others are outdated.
         self._queued: dict[int, float] = {}
         self._routes: dict[int, Route] = {}
-        self._excused: set[int] = set()
+        self._extended: set[int] = set()
 
     def __contains__(self, session_id: int) -> bool:
         return session_id in self.ends
@@ -78,9 +78,9 @@ class Deadlines:
         return bool(self._heap)
 
     @property
-    def excused(self) -> Collection[int]:
+    def extended(self) -> Collection[int]:
         """The sessions that an excuse has kept from ending."""
-        return self._excused
+        return self._extended
 
     def begin(
         self,
@@ -104,7 +104,7 @@ class Deadlines:
     def renewed(self, session: Session, number: int, member: int, now: float) -> int:
         """Takes a keep-alive that a member received; see `Streams.renewed` for the numbers."""
         self.ends[session.id] = now + session.ttl_ms / 1000
-        self._excused.discard(session.id)
+        self._extended.discard(session.id)
         route = self._routes.get(session.id, NO_ROUTE)
         if route.member != member or not route.sure:
             roams_s = ROAMING_TTLS * session.ttl_ms / 1000 if route.sure and number < 0 else 0
@@ -162,7 +162,7 @@ class Deadlines:
         self.ends.pop(session_id, None)
         self._queued.pop(session_id, None)
         self._routes.pop(session_id, None)
-        self._excused.discard(session_id)
+        self._extended.discard(session_id)
         self._streams.ended(session_id)
         if self.notes is not None:
             self.notes.ended(session_id)
@@ -174,9 +174,9 @@ class Deadlines:
         notes, self.notes = self.notes, None
         if notes is not None:
             notes.stop(self._jobs)
-        self._jobs.free(self._heap, self.ends, self._queued, self._routes, self._excused)
+        self._jobs.free(self._heap, self.ends, self._queued, self._routes, self._extended)
         self._heap, self.ends, self._queued = [], {}, {}
-        self._routes, self._excused, self._silent_s = {}, set(), {}
+        self._routes, self._extended, self._silent_s = {}, set(), {}
         self._streams.drop()
 
     def run(self, job: Job) -> None:
@@ -226,7 +226,7 @@ class Deadlines:
         self.started_at, self.started_for = now, "outage"
         self.notes.restart()
         self.restarted_at = now
-        self._excused.clear()
+        self._extended.clear()
 
     def _start(self, session: Session, now: float) -> None:
         """Starts the TTL of a session."""
@@ -238,22 +238,22 @@ class Deadlines:
         at = self._queued[session_id] = self.end_of(session_id) if at is None else at
         heapq.heappush(self._heap, (at, session_id))
 
-    def end_of(self, session_id: int, excuses: Excuses | None = None) -> float:
-        """Returns when a session ends unless it is renewed. Without `excuses`: the earliest time."""
+    def end_of(self, session_id: int, extensions: Extensions | None = None) -> float:
+        """Returns when a session ends unless it is renewed. Without `extensions`: the earliest time."""
         session = self._state.session(session_id)
         if session is None:
             return self.ends[session_id]
         end = self.deadline_of(session)
-        excuse = None if excuses is None else excuses.of(*self.way_of(session, excuses))
-        if excuse is not None:
-            end += excuse.since(end - session.ttl_ms / 1000)
+        extension = None if extensions is None else extensions.of(*self.way_of(session, extensions))
+        if extension is not None:
+            end += extension.since(end - session.ttl_ms / 1000)
         if not self._streams.is_lost(session_id):
             return end
         began_at, grace_s = self._broke_at(session_id), (session.disconnect_grace_ms or 0) / 1000
-        if excuse is not None:
+        if extension is not None:
             # Many clients take a while to arrive. That must not use up the grace, as they may then have to wait.
             began_at = max(began_at, self._streams.scattered_until - grace_s)
-            grace_s += excuse.since(began_at)
+            grace_s += extension.since(began_at)
         return min(end, began_at + grace_s)
 
     def heard_at(self, session: Session) -> float:
@@ -288,14 +288,14 @@ class Deadlines:
         broke_at = self._streams.broke_at(session_id)
         return math.inf if broke_at is None else max(broke_at, self.restarted_at)
 
-    def way_of(self, session: Session, excuses: Excuses) -> tuple[Route, bool]:
+    def way_of(self, session: Session, extensions: Extensions) -> tuple[Route, bool]:
         """Returns the route of a session, and whether its client may be on its way to any member."""
         route, ttl_s = self._routes.get(session.id, NO_ROUTE), session.ttl_ms / 1000
         heard_at = self.deadline_of(session) - ttl_s
         if self.notes is not None and self.notes.unheard(session.id):
             heard_at -= ttl_s  # An earlier leader renewed it, up to that much before.
         scattered = self._streams.scattered_since(self._broke_at(session.id))
-        return route, scattered or excuses.moving(route, heard_at)
+        return route, scattered or extensions.moving(route, heard_at)
 
     def take_due(self, taken: list[int], ending: Collection[int]) -> Generator[int, None, float]:
         """A job that moves the sessions to `taken` that are due unless they are excused; returns as of when."""
@@ -309,13 +309,13 @@ class Deadlines:
             yield 1
         return now
 
-    def postpone(self, session_id: int, excuses: Excuses | None, now: float) -> bool:
+    def postpone(self, session_id: int, extensions: Extensions | None, now: float) -> bool:
         """Puts a session that was taken back on the heap, unless it is due in spite of overloads; returns if it did."""
         self._streams.unsettle(session_id)
-        if (end := self.end_of(session_id, excuses)) <= now:
+        if (end := self.end_of(session_id, extensions)) <= now:
             return False
         self.push(session_id, end)
-        self._excused.add(session_id)
+        self._extended.add(session_id)
         return True
 
     def next_due(self, before: float, ending: Collection[int]) -> Generator[int, None, float]:

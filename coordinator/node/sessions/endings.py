@@ -158,7 +158,7 @@ class Endings:
         inheritance = Inheritance()
         with _policy_may_fail():
             inheritance = self._policy.keep(self._state, ids, cause)
-        command = SessionExpire(term, tuple(ids), cause, inheritance.heirs, inheritance.kept)
+        command = SessionExpire(term, tuple(ids), cause, inheritance.successors, inheritance.kept)
         try:
             future = self._propose_explained(command) or self._expire(command)
         except RequestError:

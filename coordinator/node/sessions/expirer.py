@@ -21,9 +21,9 @@ from coordinator.node.sessions.deadlines import Deadlines
 from coordinator.node.sessions.endings import Endings
 from coordinator.node.sessions.expiry import ExpiryPolicy
 from coordinator.node.sessions.explanations import explain
+from coordinator.node.sessions.overload_poll import OverloadPoll
 from coordinator.node.sessions.renewer import Renewer
 from coordinator.node.sessions.reports import Reports
-from coordinator.node.sessions.roll_call import RollCall
 from coordinator.node.sessions.silences import SilenceNotes
 from coordinator.node.sessions.streams import Streams
 from coordinator.node.sessions.survey import Survey
@@ -51,7 +51,7 @@ class SessionExpirer:
         timing: Timing,
         expire: Callable[[SessionExpire], asyncio.Future[Outcome]],
         policy: ExpiryPolicy,
-        roll_call: RollCall,
+        overload_poll: OverloadPoll,
         member_id: int,
         load: Load,
         jobs: Jobs,
@@ -62,7 +62,7 @@ class SessionExpirer:
         self._state = state
         self._timing = timing
         self._expire = expire
-        self._roll_call = roll_call
+        self._overload_poll = overload_poll
         self._member_id = member_id
         self._load = load
         self._jobs = jobs
@@ -73,7 +73,7 @@ class SessionExpirer:
         self._endings = endings = Endings(
             state, timing, expire, policy, self._explain, deadlines, jobs, measures
         )
-        self._survey = Survey(state, roll_call, deadlines, streams, endings)
+        self._survey = Survey(state, overload_poll, deadlines, streams, endings)
         self.postponements = self._survey.postponements
         self.renewer = Renewer(consensus, state, member_id, load, deadlines, streams, endings)
         self.reports = Reports(deadlines, endings)
@@ -145,7 +145,7 @@ class SessionExpirer:
         self._endings.drop()
         self._survey.drop()
         self._checking = False
-        self._roll_call.cancel()
+        self._overload_poll.cancel()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -203,7 +203,7 @@ class SessionExpirer:
         if suspects:
             self._survey.suspects = suspects
             end_due = self._recovering(self._end_due(suspects, now), suspects)
-            self._roll_call.begin(partial(self._end_after_renewals, end_due))
+            self._overload_poll.begin(partial(self._end_after_renewals, end_due))
         else:
             yield from self._end_check()
 
@@ -220,11 +220,11 @@ class SessionExpirer:
     def _still_due(self, ids: list[int], now: float) -> list[int]:
         """Returns those of the sessions that are due in spite of overloads; puts the others back on the heap."""
         due: list[int] = []
-        excuses = self._roll_call.excuses() if ids else None
+        extensions = self._overload_poll.extensions() if ids else None
         for session_id in ids:
             if session_id not in self._deadlines or session_id in self._endings.due:
                 continue
-            if not self._deadlines.postpone(session_id, excuses, now):
+            if not self._deadlines.postpone(session_id, extensions, now):
                 due.append(session_id)
         return due
 
@@ -248,9 +248,9 @@ class SessionExpirer:
         yield from self._end_check()
 
     def _explain(self, ids: Sequence[int]) -> tuple[Explanation, ...]:
-        excuses, now = self._roll_call.excuses(), self._loop.time()
+        extensions, now = self._overload_poll.extensions(), self._loop.time()
         return tuple(
-            explain(session, self._deadlines, self._streams, excuses, now)
+            explain(session, self._deadlines, self._streams, extensions, now)
             for session in map(self._deadlines.renewable, ids)
             if session is not None
         )

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
-from coordinator.state.commands import Heir, Keep
+from coordinator.state.commands import Keep, SuccessorSession
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause
 from coordinator.work.jobs import Job
@@ -34,7 +34,7 @@ Overdue = Callable[[int], Silence | None]
 class Inheritance:
     """Keys that are kept, and the sessions that take them over (`state.commands.SessionExpire`)."""
 
-    heirs: tuple[Heir, ...] = ()
+    successors: tuple[SuccessorSession, ...] = ()
     kept: tuple[Keep, ...] = ()
 
 

@@ -16,7 +16,7 @@ import structlog
 from coordinator.consensus.interface import Peer
 from coordinator.node.health.load import WINDOW_S
 from coordinator.node.sessions.deadlines import Deadlines
-from coordinator.node.sessions.excuses import UNSURE_S_MAX, Excuses
+from coordinator.node.sessions.extensions import UNSURE_S_MAX, Extensions
 from coordinator.node.sessions.streams import Streams
 from coordinator.state.commands import Explanation
 from coordinator.state.model import Session, signed_id
@@ -44,22 +44,22 @@ log = structlog.get_logger()
 
 
 def explain(
-    session: Session, deadlines: Deadlines, streams: Streams, excuses: Excuses, now: float
+    session: Session, deadlines: Deadlines, streams: Streams, extensions: Extensions, now: float
 ) -> Explanation:
     """Returns what the leader knows of a session that it ends now."""
     notes = deadlines.notes
-    route, moving = deadlines.way_of(session, excuses)
+    route, moving = deadlines.way_of(session, extensions)
     if notes is not None and notes.unheard(session.id):
         last = "earlier_term"
     else:
         last = "keep_alive" if route.sure or streams.number_of(session.id) else "opened"
     heard_at, broke_at = deadlines.heard_at(session), streams.broke_at(session.id)
     began_at = max(heard_at if broke_at is None else broke_at, deadlines.restarted_at)
-    excuse = excuses.of(route, moving)
-    excused_s = excuse.since(began_at)
-    if excused_s < excuse.possible.since(began_at):
+    extension = extensions.of(route, moving)
+    extension_s = extension.since(began_at)
+    if extension_s < extension.possible.since(began_at):
         limit = "unsure"
-    elif excused_s and began_at < now - WINDOW_S:
+    elif extension_s and began_at < now - WINDOW_S:
         limit = "window"
     else:
         limit = "moving" if moving else "route"
@@ -73,9 +73,9 @@ def explain(
         grace_ms=session.disconnect_grace_ms or 0,
         outage=deadlines.restarted_at > heard_at
         or (last == "earlier_term" and deadlines.started_for == "outage"),
-        crowd=broke_at is not None and streams.scattered_since(broke_at),
-        excused_ms=round(1000 * excused_s),
-        overloaded=excuses.cause(route, moving, began_at) if excused_s else 0,
+        storm=broke_at is not None and streams.scattered_since(broke_at),
+        extension_ms=round(1000 * extension_s),
+        overloaded=extensions.cause(route, moving, began_at) if extension_s else 0,
         limit=limit,
     )
 
@@ -91,12 +91,12 @@ def in_words(facts: Explanation, members: Iterable[Peer]) -> str:
     if facts.outage:
         found.append("It began again after an outage of the cluster.")
     if facts.broke_ms is not None:
-        others = ", together with many others" if facts.crowd else ""
+        others = ", together with many others" if facts.storm else ""
         found.append(f"The stream broke {_seconds(facts.broke_ms)} before the expiry{others}.")
         found.append(f"The disconnect grace was {_seconds(facts.grace_ms)}.")
-    if facts.excused_ms:
+    if facts.extension_ms:
         found.append(
-            f"{_seconds(facts.excused_ms)} of overload were excused, mostly of {overloaded}."
+            f"{_seconds(facts.extension_ms)} of overload were excused, mostly of {overloaded}."
         )
     else:
         found.append("No overload was excused.")

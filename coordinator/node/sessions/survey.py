@@ -11,7 +11,7 @@ from itertools import chain, islice
 from coordinator.metrics.measures import PostponedSessions
 from coordinator.node.sessions.deadlines import Deadlines
 from coordinator.node.sessions.endings import Endings
-from coordinator.node.sessions.roll_call import RollCall
+from coordinator.node.sessions.overload_poll import OverloadPoll
 from coordinator.node.sessions.streams import Streams
 from coordinator.state.machine import StateMachine
 
@@ -27,13 +27,13 @@ class Survey:
     def __init__(
         self,
         state: StateMachine,
-        roll_call: RollCall,
+        overload_poll: OverloadPoll,
         deadlines: Deadlines,
         streams: Streams,
         endings: Endings,
     ) -> None:
         self._state = state
-        self._roll_call = roll_call
+        self._overload_poll = overload_poll
         self._deadlines = deadlines
         self._streams = streams
         self._endings = endings
@@ -67,27 +67,27 @@ class Survey:
         """Yields the cause, the member and the delay of postponed sessions, and for how many each one stands."""
         if self._deadlines.notes is None:
             return
-        excuses, excused = self._roll_call.excuses(), self._deadlines.excused
-        suspects = self.suspects if self._roll_call.under_way else {}
-        waiting = (each for each in _sample(suspects) if each[0] not in excused)
-        for session_id, count in chain(_sample(excused), waiting):
+        extensions, extended = self._overload_poll.extensions(), self._deadlines.extended
+        suspects = self.suspects if self._overload_poll.under_way else {}
+        waiting = (each for each in _sample(suspects) if each[0] not in extended)
+        for session_id, count in chain(_sample(extended), waiting):
             session = self._state.session(session_id)
             if session is None or session_id in self._endings.due:
                 continue
             if (delay_s := now - self._deadlines.end_of(session_id)) <= 0:
                 continue
-            if session_id not in excused:
-                yield "silent_member", self._roll_call.slowest(), delay_s, count
+            if session_id not in extended:
+                yield "silent_member", self._overload_poll.slowest(), delay_s, count
             elif self._streams.is_lost(session_id) and self._streams.returned_at > now:
                 yield "reconnects", 0, delay_s, count
             else:
                 heard_at = self._deadlines.deadline_of(session) - session.ttl_ms / 1000
-                member = excuses.cause(*self._deadlines.way_of(session, excuses), heard_at)
+                member = extensions.cause(*self._deadlines.way_of(session, extensions), heard_at)
                 yield "overload", member, delay_s, count
         # Of these, nobody knows when they were due. Live clients would have renewed them by now.
         for session_id, count in _sample(self._deadlines.notes.all_unheard()):
             session = self._deadlines.renewable(session_id)
-            if session is None or session_id in excused or session_id in suspects:
+            if session is None or session_id in extended or session_id in suspects:
                 continue
             if self._deadlines.deadline_of(session) - now < session.ttl_ms / 2000:
                 yield self._deadlines.started_for, 0, 0.0, count

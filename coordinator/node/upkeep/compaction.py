@@ -19,7 +19,7 @@ SLACK = 10
 """History may exceed a limit by 1/SLACK before it is compacted, so that this happens rarely."""
 NOTES_MAX = 100
 """The number of notes within `history_age_ms_max`. History may be older than that by 1/NOTES_MAX."""
-CROWDED_SHARE, EASED_SHARE, LEAST_SHARE = 0.9, 0.8, 0.05
+FULL_SHARE, EASED_SHARE, LEAST_SHARE = 0.9, 0.8, 0.05
 """Shares of the quota. Above the first, history is compacted until the state is down to the second.
 
 But history of up to the third share is kept, as far as whole revisions fit into it.
@@ -100,6 +100,6 @@ class Compaction:
 def room_for(state: StateMachine, limits: Limits, rest_size_bytes: int) -> int:
     """Returns the size that the quota leaves for history or the archive, beside a rest that can't be dropped."""
     quota = limits.state_size_bytes_max
-    if state.size_bytes <= CROWDED_SHARE * quota:
+    if state.size_bytes <= FULL_SHARE * quota:
         return quota
     return int(max(LEAST_SHARE * quota, EASED_SHARE * quota - rest_size_bytes))

@@ -9,7 +9,7 @@ from coordinator.state.commands import FreeCounters
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import FREE_COUNTERS_VERSION
 
-CROWDED_SHARE = 0.5
+FULL_SHARE = 0.5
 """Below this share of the limit, all counters stay: each parent then counts from 0, without gaps."""
 PAGE_PARENTS = 200
 """Parents that one check looks at, in less than a millisecond."""
@@ -25,7 +25,7 @@ class UnusedCounters:
     ) -> None:
         self._consensus = consensus
         self._state = state
-        self._crowded = CROWDED_SHARE * limits.sequence_parents_max
+        self._parents_threshold = FULL_SHARE * limits.sequence_parents_max
         self._proposer = InternalProposer(offer, "free sequence counters")
         self._after: bytes | None = None
         self._next_at = 0.0
@@ -35,7 +35,7 @@ class UnusedCounters:
         """Whether this member leads, and a pass has further pages."""
         return (
             self._after is not None
-            and self._state.sequence_parent_count > self._crowded
+            and self._state.sequence_parent_count > self._parents_threshold
             and self._consensus.status.role is Role.LEADER
         )
 
@@ -44,7 +44,7 @@ class UnusedCounters:
         state = self._state
         if now < self._next_at or self._proposer.busy or state.version < FREE_COUNTERS_VERSION:
             return
-        if state.sequence_parent_count <= self._crowded:
+        if state.sequence_parent_count <= self._parents_threshold:
             return
         if self._consensus.status.role is not Role.LEADER:
             return

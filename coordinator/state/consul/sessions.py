@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable
 
 from coordinator.state.accounts import Accounts
-from coordinator.state.commands import Heir
+from coordinator.state.commands import SuccessorSession
 from coordinator.state.keyspace import Keyspace
 from coordinator.state.model import (
     DELETED,
@@ -41,8 +41,8 @@ LOCK_DELAY_MS_MAX = 60_000
 WITHOUT_TTL_MS = 100 * 365 * 86_400_000
 """The TTL of the cluster's session, if Consul's has none."""
 _RECORD_KEY = re.compile(RECORDS + b"([0-9a-f]{16})")
-_HEIR_BIT = 1 << 63
-_HEIR_METADATA = (("coordinator.lock-delay", ""),)
+_SUCCESSOR_BIT = 1 << 63
+_SUCCESSOR_METADATA = (("coordinator.lock-delay", ""),)
 
 
 def record_key(session: int) -> bytes:
@@ -102,8 +102,8 @@ def plan_end(keyspace: Keyspace, session: int, cause: Cause, stamp: Stamp) -> Se
         return None
     record = record_in(stored)
     delay_ms = min(record.lock_delay_ns // 1_000_000, LOCK_DELAY_MS_MAX)
-    heir = Heir(session ^ _HEIR_BIT, delay_ms, _HEIR_METADATA)
-    delays = delay_ms > 0 and heir.id > 0
+    successor = SuccessorSession(session ^ _SUCCESSOR_BIT, delay_ms, _SUCCESSOR_METADATA)
+    delays = delay_ms > 0 and successor.id > 0
     owned = keyspace.keys_of(session)
     events: dict[bytes, Event] = {}
     for key in owned:
@@ -113,11 +113,11 @@ def plan_end(keyspace: Keyspace, session: int, cause: Cause, stamp: Stamp) -> Se
         events[key] = deleted if record.deletes else _put(keyspace, key, prev.value, 0, stamp)
     for key in owned if delays else ():
         until = b"%d" % (stamp.time_ms + delay_ms)
-        events[DELAYS + key] = _put(keyspace, DELAYS + key, until, heir.id, stamp)
+        events[DELAYS + key] = _put(keyspace, DELAYS + key, until, successor.id, stamp)
     events[stored.key] = Event(stored.key, None, stored, cause)
     return SessionEnd(
         tuple(events[key] for key in sorted(events)),
-        (heir,) if delays and owned else (),
+        (successor,) if delays and owned else (),
         len(owned) if record.deletes else 0,
     )
 

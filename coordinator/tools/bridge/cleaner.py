@@ -12,7 +12,7 @@ from coordinator.tools.bridge.registry import MALFORMED, OURS, Refused, Registry
 
 CACHE_S = 35.0
 """Eureka's lists may lack the copies of the last 30 seconds."""
-PATIENCE_S = 600.0
+RETRY_S = 600.0
 """How long the process tries, while the registry is down."""
 
 
@@ -47,7 +47,7 @@ async def clean(registry: Registry, ttl_s: int) -> None:
     """Removes the copies that no bridge has taken over within about the TTL."""
     clock = asyncio.get_running_loop().time
     began = clock()
-    while clock() < began + PATIENCE_S:
+    while clock() < began + RETRY_S:
         await asyncio.sleep(ttl_s / 2)
         last = clock() > began + CACHE_S
         with contextlib.suppress(Unavailable, Refused, *MALFORMED):

@@ -15,7 +15,7 @@ from coordinator.tools.cluster_identity import SAME
 from coordinator.tools.migration.consul_api import Api
 from coordinator.tools.migration.consul_instances import Instances
 from coordinator.tools.migration.consul_keys import Keys
-from coordinator.tools.migration.consul_rights import doubts_about
+from coordinator.tools.migration.consul_rights import omissions_of
 from coordinator.tools.migration.systems import (
     Outcomes,
     Space,
@@ -62,12 +62,12 @@ class Consuls:
         self._closed.set()
 
     @contextlib.contextmanager
-    def _reading(self, doubts: list[str]) -> Iterator[None]:
+    def _reading(self, omissions: list[str]) -> Iterator[None]:
         try:
             yield
             # Each time, as rights can change.
             for api in (self._source, self._target):
-                doubts += doubts_about(
+                omissions += omissions_of(
                     api, self._prefix, services=self._services, vouched=self._vouched
                 )
         except (KeyError, TypeError, AttributeError):
@@ -77,7 +77,7 @@ class Consuls:
 
     def _survey(self, *, keys: bool, instances: bool, advance: Callable[[int], None]) -> Survey:
         survey = Survey()
-        with self._reading(survey.doubts):
+        with self._reading(survey.omissions):
             if keys:
                 account = self._target.own_account(self._prefix)
                 self._keys.plan(survey, None if account is None else account["ValueSizeBytesMax"])
@@ -85,7 +85,7 @@ class Consuls:
             if instances:
                 self._instances.plan(survey)
             advance(len(survey.steps) - count)
-        for step in survey.steps if survey.doubts else ():
+        for step in survey.steps if survey.omissions else ():
             # What is hidden looks as if it had ended.
             step.expected = False
         return survey
@@ -132,12 +132,12 @@ class Consuls:
         )
 
     def views(self) -> Iterator[View | Unseen]:
-        doubts: list[str] = []
-        with self._reading(doubts):
-            yield from self._keys.views(doubts)
+        omissions: list[str] = []
+        with self._reading(omissions):
+            yield from self._keys.views(omissions)
             if self._services:
-                yield from self._instances.views(doubts)
-        yield from map(Unseen, doubts)
+                yield from self._instances.views(omissions)
+        yield from map(Unseen, omissions)
 
 
 def _take(due: threading.Event) -> bool:

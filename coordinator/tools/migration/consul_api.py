@@ -149,20 +149,20 @@ class Api:
         finally:
             connection.close()
 
-    def _get(self, path: str, shape: object, doubts: list[str]) -> Any:
-        """Returns the document at a path, as it was sent. Adds to `doubts` if it says that it is incomplete."""
+    def _get(self, path: str, shape: object, omissions: list[str]) -> Any:
+        """Returns the document at a path, as it was sent. Adds to `omissions` if it says that it is incomplete."""
         answer, endpoint = self.ask("GET", path), path.partition("?")[0]
         try:
             msgspec.convert(answer.document, shape)
         except msgspec.ValidationError as error:
             raise StoreError(f"{self.name} answers {endpoint} unlike Consul: {error}") from None
         if answer.filtered:
-            doubts.append(f"the ACLs of {self.name} hide some of {endpoint}")
+            omissions.append(f"the ACLs of {self.name} hide some of {endpoint}")
         return answer.document
 
-    def services(self, doubts: list[str]) -> set[str]:
+    def services(self, omissions: list[str]) -> set[str]:
         """Returns their names."""
-        return set(self._get("catalog/services", dict, doubts))
+        return set(self._get("catalog/services", dict, omissions))
 
     def optional(self, path: str) -> Any:
         """Returns the document at a path; None if it is refused."""
@@ -176,10 +176,10 @@ class Api:
         told = self.optional(f"coordinator/import?prefix={quote(prefix)}")
         return told if isinstance(told, dict) and "SeesAllKeys" in told else None
 
-    def keys(self, prefix: bytes, doubts: list[str]) -> Iterator[dict[str, Any]]:
+    def keys(self, prefix: bytes, omissions: list[str]) -> Iterator[dict[str, Any]]:
         """Yields the entries with a prefix."""
         try:
-            yield from self._get(f"kv/{quote(prefix)}?recurse", list[_Key] | None, doubts) or ()
+            yield from self._get(f"kv/{quote(prefix)}?recurse", list[_Key] | None, omissions) or ()
         except Rejected as refusal:
             if refusal.status != 413:
                 raise
@@ -188,34 +188,34 @@ class Api:
             for byte in range(256):
                 # No path can name the keys that begin with a slash, or have two in a row.
                 if not (b"/" + (longer := prefix + bytes([byte]))).endswith(b"//"):
-                    yield from self.keys(longer, doubts)
+                    yield from self.keys(longer, omissions)
 
-    def _entries(self, name: str, doubts: list[str]) -> Any:
+    def _entries(self, name: str, omissions: list[str]) -> Any:
         """Raises Refused if only this service can't be read."""
         for last in (False, True):
             try:
                 return self._get(
-                    f"health/service/{quote(name, safe='')}", list[_Entry] | None, doubts
+                    f"health/service/{quote(name, safe='')}", list[_Entry] | None, omissions
                 )
             except StoreError as error:
                 # This fails, too, if the side is down.
-                self.services(doubts)
+                self.services(omissions)
                 if last:
                     raise Refused(str(error)) from None
 
-    def instances(self, doubts: list[str], unread: dict[str, str]) -> Iterator[dict[str, Any]]:
+    def instances(self, omissions: list[str], unread: dict[str, str]) -> Iterator[dict[str, Any]]:
         """Yields the items of `health/service`, except for the servers. Adds to `unread` why a service has none."""
         empty = set()
-        for name in self.services(doubts) - {SERVERS}:
+        for name in self.services(omissions) - {SERVERS}:
             try:
-                found = self._entries(name, doubts)
+                found = self._entries(name, omissions)
             except Refused as refusal:
                 unread[name] = str(refusal)
                 continue
             if not found:
                 empty.add(name)
             yield from found or ()
-        for name in sorted(empty and empty & self.services(doubts)):
-            doubts.append(
+        for name in sorted(empty and empty & self.services(omissions)):
+            omissions.append(
                 f"{self.name} lists the service {name!r}, but shows none of its instances"
             )

@@ -139,17 +139,19 @@ class Instances:
         self._unread: dict[str, str] = {}
         """Why services can't be read, by their names."""
 
-    def _both(self, doubts: list[str]) -> tuple[dict[Place, Entry], dict[Place, Entry], set[str]]:
+    def _both(
+        self, omissions: list[str]
+    ) -> tuple[dict[Place, Entry], dict[Place, Entry], set[str]]:
         """Returns originals and copies, and the nodes of the target's other instances."""
         unread = self._unread = {}
         originals = {
             (_node_name(entry["Node"]["Node"]).lower(), entry["Service"]["ID"]): entry
-            for entry in self._source.instances(doubts, unread)
+            for entry in self._source.instances(omissions, unread)
             if BRIDGED not in (entry["Service"].get("Meta") or {})
         }
         copies, taken, self._bridged = {}, set(), set()
         unread_here: dict[str, str] = {}
-        for entry in self._target.instances(doubts, unread_here):
+        for entry in self._target.instances(omissions, unread_here):
             if BRIDGED in (entry["Service"].get("Meta") or {}):
                 self._bridged.add(_endpoint(entry))
             if IMPORTED in (entry["Node"].get("Meta") or {}):
@@ -164,7 +166,7 @@ class Instances:
 
     def plan(self, survey: Survey) -> None:
         """Adds their steps to a survey."""
-        originals, copies, taken = self._both(survey.doubts)
+        originals, copies, taken = self._both(survey.omissions)
         for place, entry in sorted(originals.items()):
             step = self._step(place, entry, copies.get(place))
             if place in self._known and _label(place, copies.get(place, entry)) != step.label:
@@ -249,8 +251,8 @@ class Instances:
                 ) from None
             raise
 
-    def views(self, doubts: list[str]) -> Iterator[View | Unseen]:
-        originals, copies, _ = self._both(doubts)
+    def views(self, omissions: list[str]) -> Iterator[View | Unseen]:
+        originals, copies, _ = self._both(omissions)
         for name, why in sorted(self._unread.items()):
             yield Unseen(f"can't be read: {why}", f"service {name!r}")
         for place, entry in sorted((copies | originals).items()):

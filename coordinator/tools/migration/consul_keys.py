@@ -52,9 +52,9 @@ class Keys:
     def __init__(self, source: Api, target: Api, prefix: str) -> None:
         self._source, self._target, self._prefix = source, target, prefix
 
-    def _both(self, doubts: list[str]) -> Iterator[tuple[str, Any, Any]]:
+    def _both(self, omissions: list[str]) -> Iterator[tuple[str, Any, Any]]:
         one, other = (
-            {entry["Key"]: entry for entry in api.keys(self._prefix.encode(), doubts)}
+            {entry["Key"]: entry for entry in api.keys(self._prefix.encode(), omissions)}
             for api in (self._source, self._target)
         )
         return ((key, one.get(key), other.get(key)) for key in sorted({*one, *other}))
@@ -63,7 +63,7 @@ class Keys:
         """Adds their steps to a survey."""
         locked, originals = 0, 0
         is_ephemeral = functools.cache(self._deletes_its_keys)
-        for key, wanted, found in self._both(survey.doubts):
+        for key, wanted, found in self._both(survey.omissions):
             survey.occupied += found is not None
             if wanted is None:
                 survey.steps.append(
@@ -142,8 +142,8 @@ class Keys:
             if [error["OpIndex"] for error in errors] != [len(steps)]:
                 raise
 
-    def views(self, doubts: list[str]) -> Iterator[View]:
-        for key, *both in self._both(doubts):
+    def views(self, omissions: list[str]) -> Iterator[View]:
+        for key, *both in self._both(omissions):
             # No value may be null or empty.
             one, other = (
                 entry

@@ -69,7 +69,7 @@ def _read(api: Api, kind: str, id: str) -> dict[str, Any]:
     return found
 
 
-def doubts_about(api: Api, prefix: str, *, services: bool, vouched: bool) -> Iterator[str]:
+def omissions_of(api: Api, prefix: str, *, services: bool, vouched: bool) -> Iterator[str]:
     """Yields why listings may be incomplete. `vouched`: the user says that they aren't. Raises StoreError."""
     if (account := api.own_account(prefix)) is not None:
         if not account["SeesAllKeys"] or (services and not account["SeesAllServices"]):

@@ -82,7 +82,7 @@ class Survey:
     steps: list[Step] = field(default_factory=list)
     occupied: int = 0
     """The items of the target that may only be touched with `--overwrite`."""
-    doubts: list[str] = field(default_factory=list)
+    omissions: list[str] = field(default_factory=list)
     """Why there may be items that were not seen."""
     notes: list[str] = field(default_factory=list)
     """What users should know of this data."""

@@ -100,7 +100,7 @@ class Transfer:
         self._left_out: dict[str, str] = {}
         """The reasons, by the names of items."""
         self._needs: dict[str, int] = {}
-        self._doubts: list[str] = []
+        self._omissions: list[str] = []
         """Those of the last complete survey."""
         self._lacking: dict[str, str] = {}
         """That of the first survey, until such an item is copied or deleted."""
@@ -117,7 +117,7 @@ class Transfer:
 
         `stopper` returns the event that ends the following of changes.
         """
-        survey = self._patiently(lambda again: self._survey())
+        survey = self._with_retries(lambda again: self._survey())
         self._lacking = survey.lacking
         if self._options.dry_run:
             return self._rehearse(survey)
@@ -126,7 +126,7 @@ class Transfer:
         if not self._options.overwrite:
             self._own = {step.name for step in survey.steps if step.action is not Action.DELETE}
         stop = None if self._options.once else stopper()
-        copied = self._patiently(lambda again: self._copy(self._survey() if again else survey))
+        copied = self._with_retries(lambda again: self._copy(self._survey() if again else survey))
         self._deletions_max = self._options.allow_deletions
         notes, survey = survey.notes, Survey()  # It holds all values.
         summary = f"copied {copied} {self._systems.things}"
@@ -136,12 +136,12 @@ class Transfer:
                 self._report.warn(f"{lack} so far")
             self._follow(stop)
             # Not every change causes an event, and the last ones may not have arrived.
-            self._patiently(lambda again: self._catch_up(self._survey()))
+            self._with_retries(lambda again: self._catch_up(self._survey()))
             unit = "revisions" if self._systems.revision else "changes"
             summary += f", followed {self._followed} {unit}"
-        return self._patiently(lambda again: self._compare(summary, notes, again))
+        return self._with_retries(lambda again: self._compare(summary, notes, again))
 
-    def _patiently(self, attempt: Callable[[bool], T]) -> T:
+    def _with_retries(self, attempt: Callable[[bool], T]) -> T:
         """Calls `attempt` until it is not interrupted. Its argument tells whether it was."""
         for number in range(ATTEMPTS_MAX - 1):
             try:
@@ -154,7 +154,7 @@ class Transfer:
     def _survey(self) -> Survey:
         with self._report.progress(f"reading {self._systems.things}") as advance:
             survey = self._systems.survey(advance)
-        self._doubts = survey.doubts
+        self._omissions = survey.omissions
         return survey
 
     # --- deciding -------------------------------------------------------------------------------------
@@ -172,7 +172,7 @@ class Transfer:
         space = self._systems.space()
         if space is not None and growth > 0 and space.used_bytes + growth > space.bytes_max:
             yield self._too_small("state_size_bytes_max", space.used_bytes + growth)
-        if not survey.doubts and (count := mass_deletion(survey.steps)) > self._deletions_max:
+        if not survey.omissions and (count := mass_deletion(survey.steps)) > self._deletions_max:
             question = f"{self._deletes(count)}. Go on?"
             if not self._options.dry_run and self._report.confirms(question):
                 self._deletions_max = count
@@ -224,8 +224,8 @@ class Transfer:
                     step.refusal = taken(self._systems.target)
             yield step
 
-    def _may_delete(self, steps: Sequence[Step], doubts: Sequence[str]) -> bool:
-        if doubts:
+    def _may_delete(self, steps: Sequence[Step], omissions: Sequence[str]) -> bool:
+        if omissions:
             self._report.warn("deletions are held back, because not everything can be read")
             return False
         if (count := mass_deletion(steps)) > self._deletions_max:
@@ -276,15 +276,15 @@ class Transfer:
 
     def _apply(self, survey: Survey, advance: Callable[[int], None] = lambda _: None) -> list[Step]:
         """Returns the steps that were carried out."""
-        for doubt in () if self._options.dry_run else survey.doubts:
-            self._report.warn(doubt)
+        for omission in () if self._options.dry_run else survey.omissions:
+            self._report.warn(omission)
         self._notice_edits(survey.steps)
         unlimited = self._options.overwrite or self._options.dry_run
         steps = survey.steps if unlimited else list(self._permitted(survey.steps))
         writes = [step for step in steps if step.action is not Action.DELETE]
         deletions = [step for step in steps if step.action is Action.DELETE]
         expected = [step for step in deletions if step.expected]
-        if len(expected) < len(deletions) and not self._may_delete(steps, survey.doubts):
+        if len(expected) < len(deletions) and not self._may_delete(steps, survey.omissions):
             deletions = expected
         # Deletions come last, so that a run that is killed has destroyed as little as possible.
         return self._write(writes + deletions, advance)
@@ -326,7 +326,7 @@ class Transfer:
                 result(f"would {step.action.value} {step.name}{loss}")
         for name, reason in self._left_out.items():
             result(f"would leave out {name}: {reason}")
-        self._conclude(survey.notes, survey.doubts)
+        self._conclude(survey.notes, survey.omissions)
         for obstacle in obstacles:
             result(f"would not begin: {obstacle}")
         counts = Counter(step.action for step in done)
@@ -334,16 +334,16 @@ class Transfer:
         result(
             f"dry run: would {planned}, and leave out {len(self._left_out)} {self._systems.things}"
         )
-        faults = obstacles or survey.doubts or self._left_out or self._lacking
+        faults = obstacles or survey.omissions or self._left_out or self._lacking
         return not (faults or any(step.loss for step in done))
 
-    def _conclude(self, notes: Sequence[str], doubts: Sequence[str]) -> None:
+    def _conclude(self, notes: Sequence[str], omissions: Sequence[str]) -> None:
         result = self._report.result
         for note in notes:
             result(f"note: {note}")
         result(f"neither copied nor compared: {self._systems.blind_spots}")
-        for doubt in doubts:
-            result(f"not seen: {doubt}")
+        for omission in omissions:
+            result(f"not seen: {omission}")
         for lack in self._lacking.values():
             result(f"{lack}: check --prefix and --from")
         for setting, least in sorted(self._needs.items()):
@@ -359,11 +359,11 @@ class Transfer:
         shown: list[str] = []
         left_out: list[str] = []
         spared: list[str] = []
-        doubts = dict.fromkeys(self._doubts)
+        omissions = dict.fromkeys(self._omissions)
         with self._report.progress(f"comparing {self._systems.things}") as advance:
             for view in self._systems.views():
                 if isinstance(view, Unseen) and not view.name:
-                    doubts[view.why] = None
+                    omissions[view.why] = None
                     continue
                 advance(1)
                 if isinstance(view, View) and self._is_of_others(view):
@@ -382,10 +382,10 @@ class Transfer:
             names = ", ".join([*spared[:SPARED_MAX], *["..."] * (len(spared) > SPARED_MAX)])
             others = f"others have written {len(spared)} {self._systems.things}, which stay"
             notes = [*notes, f"{others}: {names}"]
-        self._conclude(notes, list(doubts))
+        self._conclude(notes, list(omissions))
         faults = [f"{differences} differences"] * bool(differences)
         faults += [f"{len(left_out)} left out"] * bool(left_out)
-        faults += ["not everything could be read"] * bool(doubts)
+        faults += ["not everything could be read"] * bool(omissions)
         faults += ["nothing was found to copy"] * bool(self._lacking)
         summary += f", deleted {self._deleted}" * bool(self._deleted)
         revision = f" at revision {self._systems.revision}" if self._systems.revision else ""

@@ -277,7 +277,7 @@ class Trees:
             survey.steps.append(step)
         if unread:
             hint = "give their owners or the super user with --zookeeper-digest"
-            survey.doubts.append(f"{unread} znodes can't be read: {hint}")
+            survey.omissions.append(f"{unread} znodes can't be read: {hint}")
         return survey
 
     def _is_shared(self, wanted: Znode, found: Znode) -> bool:

@@ -10,7 +10,7 @@ from functools import cache, lru_cache
 from itertools import pairwise
 
 from coordinator.consensus.journal import Entry
-from coordinator.consensus.landmarks import Fingerprint
+from coordinator.consensus.log_checksums import Fingerprint
 from coordinator.tools.recovery.outline import Outline
 from coordinator.tools.recovery.remains import Remains, decoded
 
@@ -108,7 +108,7 @@ def conflict_of_logs(one: Remains, other: Remains) -> str:
         if a.term == b.term and a != b and min(len(a.content), len(b.content)) > 1:
             places.append(index)
     for marked, copy in ((one, other), (other, one)):
-        for index, mark in marked.landmarks.items():
+        for index, mark in marked.log_checksums.items():
             theirs = copy.fingerprint(index)
             if theirs and theirs.term == mark.term and theirs.contradicts(mark):
                 places.append(index)
@@ -133,7 +133,7 @@ def _share_entry(later: Remains, earlier: Remains) -> bool:
 def _share_leader(later: Remains, earlier: Remains) -> bool:
     """Returns whether one leader wrote the last term of `earlier` in both, and `later` has at least as much of it."""
     last = earlier.last_committed
-    marks = (*earlier.landmarks.values(), *later.landmarks.values())
+    marks = (*earlier.log_checksums.values(), *later.log_checksums.values())
     if not any(
         mark.term == last.term
         and mark.checksum is not None

@@ -59,15 +59,15 @@ class History:
         self.entries: dict[int, Entry] = {}
         """All committed ones, and those others that no later leader is known to have replaced."""
         terms = Terms(copies)
-        for doubtful, copy in product((False, True), self.copies):
+        for unverified, copy in product((False, True), self.copies):
             for index, entry in copy.entries.items():
-                if (index in copy.doubtful) != doubtful:
+                if (index in copy.unverified) != unverified:
                     continue
                 if copy.has_committed(index) or terms.allow(entry):
                     terms.add(entry.term, index)
                     if len(self.entries.setdefault(index, entry).content) < len(entry.content):
                         self.entries[index] = entry
-                elif not doubtful:
+                elif not unverified:
                     break
 
     @property
@@ -90,7 +90,7 @@ class History:
         return not any(
             copy.has_committed(index) or copy.entries.get(index + 1) == following
             for copy in self.folders
-            if copy.entries.get(index) == entry and index not in copy.doubtful
+            if copy.entries.get(index) == entry and index not in copy.unverified
         )
 
     def folders_by_member(self) -> dict[int, Remains]:

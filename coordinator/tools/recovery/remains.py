@@ -18,7 +18,7 @@ from coordinator.consensus.folder import LOCK, Identity, is_alone, read_identity
 from coordinator.consensus.folder_ids import read_folder_ids
 from coordinator.consensus.journal import Entry
 from coordinator.consensus.journal_end import END, LOST, EndFile
-from coordinator.consensus.landmarks import Fingerprint, Landmarks, fingerprint
+from coordinator.consensus.log_checksums import Fingerprint, LogChecksums, fingerprint
 from coordinator.consensus.member_set import MemberSet, read_members
 from coordinator.consensus.recovery import check_not_forked
 from coordinator.consensus.segments import PREFIX, SegmentReader
@@ -112,7 +112,7 @@ class Remains:
         self.identity: Identity | None = None
         self.entries: dict[int, Entry] = {}
         """By index, in ascending order, with gaps where the journal is damaged."""
-        self.doubtful: set[int] = set()
+        self.unverified: set[int] = set()
         """The entries that a lost part of the journal may have replaced."""
         self.commit_index = 0
         self.end = (0, 0)
@@ -120,7 +120,7 @@ class Remains:
         self.folder_id = 0
         self.met: dict[int, int] = {}
         """The folder ids of the members that this one was ever connected to."""
-        self.landmarks: dict[int, Fingerprint] = {}
+        self.log_checksums: dict[int, Fingerprint] = {}
         """Of committed entries, by index."""
         if self.is_backup:
             file = open_snapshot(path)
@@ -129,18 +129,18 @@ class Remains:
             self._disk = ReadOnlyDisk(LocalDisk(path))
             self._read_folder()
         for each in self.snapshots:
-            for mark in each.intact.landmarks if each.intact else ():
-                self.landmarks.setdefault(mark.index, mark)
+            for mark in each.intact.log_checksums if each.intact else ():
+                self.log_checksums.setdefault(mark.index, mark)
 
     def has_committed(self, index: int) -> bool:
-        return index <= self.commit_index and index not in self.doubtful
+        return index <= self.commit_index and index not in self.unverified
 
     def committed_positions(self) -> Iterator[tuple[int, int]]:
         """Yields term and index of the entries that are known to be committed."""
         # A backup that was salvaged from a damaged snapshot has no term.
         yield from ((s.intact.term, s.index) for s in self.snapshots if s.intact and s.intact.term)
         yield from ((e.term, i) for i, e in self.entries.items() if self.has_committed(i))
-        yield from ((mark.term, index) for index, mark in self.landmarks.items())
+        yield from ((mark.term, index) for index, mark in self.log_checksums.items())
 
     @cached_property
     def last_committed(self) -> Fingerprint:
@@ -155,7 +155,7 @@ class Remains:
     def fingerprint(self, index: int) -> Fingerprint | None:
         """Returns that of an entry, if it is in the journal or is a landmark."""
         if (entry := self.entries.get(index)) is None:
-            return self.landmarks.get(index)
+            return self.log_checksums.get(index)
         return fingerprint(index, entry.term, entry.content)
 
     def committed_state(self) -> tuple[int, StateMachine]:
@@ -262,12 +262,12 @@ class Remains:
         if owner and members and is_alone(owner.member_id, members, self.met):
             # An entry on the disk of the only voter is committed, whether or not the journal has noted that.
             self.commit_index = max([self.commit_index, *self.entries])
-        marks = Landmarks()
+        marks = LogChecksums()
         marks.load(disk, self.folder_id)
         for index, entry in self.entries.items():
             if self.has_committed(index):
                 marks.note(index, entry.term, entry.content)
-        self.landmarks = {each.index: each for each in marks}
+        self.log_checksums = {each.index: each for each in marks}
 
     def _snapshot(self, name: str) -> FoundSnapshot:
         store, intact = SnapshotStore(self._disk), None
@@ -282,7 +282,7 @@ class Remains:
         for name in sorted(name for name in self._disk.names() if name.startswith(PREFIX)):
             for frame, payload in SegmentReader(self._disk, name, None).intact_frames():
                 if frame > last + 1:
-                    self.doubtful.update(i for i in self.entries if i > self.commit_index)
+                    self.unverified.update(i for i in self.entries if i > self.commit_index)
                 # A start writes the last frame again, with further records.
                 if frame >= last:
                     last = frame
@@ -310,4 +310,4 @@ class Remains:
 
     def _cut(self, index: int) -> None:
         while self.entries and next(reversed(self.entries)) >= index:
-            self.doubtful.discard(self.entries.popitem()[0])
+            self.unverified.discard(self.entries.popitem()[0])

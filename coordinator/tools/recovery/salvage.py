@@ -245,7 +245,7 @@ def _write(found: Salvaged, history: History, member_set: MemberSet, output: Pat
         marks = (
             []
             if found.losses
-            else [m for m in history.tip.landmarks.values() if m.index <= found.index]
+            else [m for m in history.tip.log_checksums.values() if m.index <= found.index]
         )
         snapshot = store.write(description, found.machine.capture().encode(), marks)
         load_state(store.slices(snapshot))

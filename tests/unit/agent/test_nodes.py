@@ -74,21 +74,21 @@ async def test_a_refused_write_goes_to_the_next_node():
 @pytest.mark.parametrize("other", ["works", "denies", "refuses", "breaks", "lags"])
 async def test_only_a_current_node_overrules_the_refusal_of_a_stale_one(other):
     async with scripted("denies", other) as (nodes, _):
-        reply = await nodes.ask("GET", "kv/a?", token="t", repeatable=True, patience_s=0)
+        reply = await nodes.ask("GET", "kv/a?", token="t", repeatable=True, retry_s=0)
         assert reply.status == (200 if other == "works" else 403)
 
 
 async def test_a_blocking_query_has_new_patience_for_each_break(monkeypatch):
     monkeypatch.setattr("coordinator.agent.nodes.SERVED_S", 0)
     async with scripted("refuses", "refuses", "works") as (nodes, seen):
-        reply = await nodes.ask("GET", "kv/a?", token="", repeatable=True, wait_s=60, patience_s=0)
+        reply = await nodes.ask("GET", "kv/a?", token="", repeatable=True, wait_s=60, retry_s=0)
         assert reply.body == b"true" and all(NO_HOLD in each.headers for each in seen)
 
 
 async def test_without_a_node_a_request_fails():
     nodes = Nodes([("127.0.0.1", port) for port in find_free_ports(2)], None)
     with pytest.raises(Unavailable, match="No cluster leader"):
-        await write(nodes, patience_s=0)
+        await write(nodes, retry_s=0)
     await nodes.close()
 
 

@@ -149,7 +149,7 @@ async def test_an_old_version_of_tls_is_refused(tmp_path, settings):
         only = config.options_in([files.Source("file", "", content)], set()).tls_1_3_only
         nodes = Nodes([("127.0.0.1", server.port)], Tls(authority.file), tls_1_3_only=only)
         try:
-            return await nodes.ask("GET", "a", token="", repeatable=True, patience_s=0)
+            return await nodes.ask("GET", "a", token="", repeatable=True, retry_s=0)
         finally:
             await nodes.close()
 
@@ -164,7 +164,7 @@ async def test_an_old_version_of_tls_is_refused(tmp_path, settings):
 @pytest.fixture
 def impatient(monkeypatch):
     """Requests fail at once in an outage."""
-    monkeypatch.setattr("coordinator.agent.relay.PATIENCE_S", 0)
+    monkeypatch.setattr("coordinator.agent.relay.RETRY_S", 0)
     monkeypatch.setitem(Nodes.ask.__kwdefaults__, "patience_s", 0)
 
 

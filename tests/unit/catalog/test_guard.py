@@ -87,7 +87,7 @@ class Cluster:
         self, inheritance: Inheritance, *sessions: int, cause: Cause = Cause.SESSION_EXPIRED
     ) -> None:
         """Applies the command."""
-        self.apply(SessionExpire(1, sessions, cause, inheritance.heirs, inheritance.kept))
+        self.apply(SessionExpire(1, sessions, cause, inheritance.successors, inheritance.kept))
         for session in sessions:
             self.guard.settled(self.state, session)
 
@@ -115,12 +115,12 @@ def test_instances_that_are_lost_together_are_kept_and_marked() -> None:
     sessions = cluster.register(*names(0, 6))
     inheritance = cluster.expire(*sessions[:4], cause=Cause.CONNECTION_LOST)
     assert cluster.listed() == {"i0*", "i1*", "i2*", "i3*", "i4", "i5"}
-    (heir,) = inheritance.heirs
-    assert heir.ttl_ms == 10_000 and heir.metadata == (("coordinator.guard", "pay"),)
+    (successor,) = inheritance.successors
+    assert successor.ttl_ms == 10_000 and successor.metadata == (("coordinator.guard", "pay"),)
     for session in sessions[:4]:
         assert cluster.state.session(session) is None
     state = cluster.value("pay/state/i0")
-    assert state is not None and state.session == heir.id
+    assert state is not None and state.session == successor.id
     reported = json.loads(state.value)
     assert reported["state"] == "critical" and reported["guarded"] is True
     assert "connection was lost" in reported["note"]
@@ -204,19 +204,19 @@ def test_losses_before_the_window_do_not_count() -> None:
 
 def test_kept_instances_are_deleted_after_the_window() -> None:
     cluster = Cluster()
-    (heir,) = cluster.expire(*cluster.register(*names(0, 5))).heirs
+    (successor,) = cluster.expire(*cluster.register(*names(0, 5))).successors
     assert len(cluster.listed()) == 5
     cluster.now += 10
-    assert cluster.expire(heir.id) == Inheritance()
+    assert cluster.expire(successor.id) == Inheritance()
     assert cluster.listed() == set() and cluster.value("pay/state/i0") is None
 
 
 def test_registering_again_takes_the_keys_back() -> None:
     cluster = Cluster()
-    (heir,) = cluster.expire(*cluster.register(*names(0, 5))).heirs
+    (successor,) = cluster.expire(*cluster.register(*names(0, 5))).successors
     cluster.register("i0", "i1")
     assert cluster.listed() == {"i0", "i1", "i2*", "i3*", "i4*"}
-    cluster.expire(heir.id)
+    cluster.expire(successor.id)
     assert cluster.listed() == {"i0", "i1"}
 
 
@@ -324,7 +324,7 @@ def test_a_service_can_have_its_own_limit() -> None:
     sessions = cluster.register(*names(0, 5))
     cluster.settings({"guard": {"share_percent": 20, "window_ms": 2_000}})
     inheritance = cluster.expire(*sessions[:2])
-    assert [heir.ttl_ms for heir in inheritance.heirs] == [2_000]
+    assert [successor.ttl_ms for successor in inheritance.successors] == [2_000]
     assert cluster.listed() == {"i0*", "i1*", "i2", "i3", "i4"}
 
 
@@ -384,7 +384,7 @@ def test_the_size_of_a_command_is_bounded() -> None:
                 Write(Put(b"/services/pay/state/i%d" % n, note, session=1)),
             )
     inheritance = cluster.expire(1)
-    command = SessionExpire(1, (1,), Cause.NONE, inheritance.heirs, inheritance.kept)
+    command = SessionExpire(1, (1,), Cause.NONE, inheritance.successors, inheritance.kept)
     assert 900 < len(inheritance.kept) < 1_100
     assert 3.9 * (1 << 20) < len(encode_command(command)) < 4.1 * (1 << 20)
 

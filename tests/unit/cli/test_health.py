@@ -44,7 +44,7 @@ WAIT_S = 20
 DAY_S = 86_400
 
 
-class Patient:
+class StaleWaitDeadline:
     """The members a, b and c, of which a leads, takes backups, and serves the HTTP API."""
 
     def __init__(self, stage: StageThread) -> None:
@@ -114,7 +114,7 @@ def brief(diagnosis: Any) -> list[str]:
 
 
 @pytest.fixture
-def patient(monkeypatch: pytest.MonkeyPatch) -> Iterator[Patient]:
+def patient(monkeypatch: pytest.MonkeyPatch) -> Iterator[StaleWaitDeadline]:
     for module, name in (
         (cluster_api, "EXAMINE_S"),
         (gateway, "EXAMINE_S"),
@@ -123,12 +123,12 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> Iterator[Patient]:
         monkeypatch.setattr(module, name, WAIT_S)
     # The members would log to the standard output of the command.
     with capture_logs(), StageThread(Limits(state_size_bytes_max=1_000_000), users=True) as stage:
-        patient = Patient(stage)
+        patient = StaleWaitDeadline(stage)
         yield patient
         stage.run(patient.hosted.__aexit__)
 
 
-def test_a_healthy_cluster(patient: Patient) -> None:
+def test_a_healthy_cluster(patient: StaleWaitDeadline) -> None:
     patient.finds(0)
     assert patient.run("doctor").stdout == "OK: 19 of 19 checks passed\n"
     header, first, *others = map(str.split, patient.run("status", "--digest").stdout.splitlines())
@@ -143,7 +143,7 @@ def test_a_healthy_cluster(patient: Patient) -> None:
     assert a["backup_time"] and b["backup_time"] is None and a["certificate_expiry"] is None
 
 
-def test_dead_members_and_a_lost_majority(patient: Patient) -> None:
+def test_dead_members_and_a_lost_majority(patient: StaleWaitDeadline) -> None:
     patient.kill(3)
     assert "member replace c" in patient.finds(1, "warning majority", "warning members c")
     rows = patient.run("status").stdout.splitlines()
@@ -162,19 +162,19 @@ def test_dead_members_and_a_lost_majority(patient: Patient) -> None:
     assert first_line == "CRITICAL: 17 of 19 checks passed; see majority, members"
 
 
-def test_a_member_whose_address_is_not_known_has_a_row(patient: Patient) -> None:
+def test_a_member_whose_address_is_not_known_has_a_row(patient: StaleWaitDeadline) -> None:
     patient.kill(3)
     patient.bus.addresses.clear()
     rows = [row.split()[:3] for row in patient.run("status").stdout.splitlines()]
     assert rows[2:4] == [["b", patient.stage.endpoints[1], "follower"], ["c", "-", "unavailable"]]
 
 
-def test_no_leader(patient: Patient) -> None:
+def test_no_leader(patient: StaleWaitDeadline) -> None:
     patient.stage.elect(None)
     assert "There is no leader" in patient.finds(2, "critical majority")
 
 
-def test_no_leader_because_journals_are_shortened(patient: Patient) -> None:
+def test_no_leader_because_journals_are_shortened(patient: StaleWaitDeadline) -> None:
     patient.stage.elect(None)
     for member in patient.bus.members[1:]:
         member.sick = Condition(catching_up=True)
@@ -182,14 +182,16 @@ def test_no_leader_because_journals_are_shortened(patient: Patient) -> None:
     assert "b and c can't lead" in text and "check the connections" not in text
 
 
-def test_a_follower_is_not_blamed_for_the_damaged_snapshot_of_its_leader(patient: Patient) -> None:
+def test_a_follower_is_not_blamed_for_the_damaged_snapshot_of_its_leader(
+    patient: StaleWaitDeadline,
+) -> None:
     patient.bus.members[0].sick = Condition(0.0, snapshot_damaged=True)
     own = patient.c._progress._vitals
     patient.c._progress._vitals = lambda: msgspec.structs.replace(own(), trouble="behind")
     assert "The snapshot of a is damaged" in patient.finds(1, "warning troubles a")
 
 
-def test_a_member_that_stopped_for_a_fork_is_not_to_be_started(patient: Patient) -> None:
+def test_a_member_that_stopped_for_a_fork_is_not_to_be_started(patient: StaleWaitDeadline) -> None:
     patient.kill(3)
     fork = Incident("forked-history", 3, "c has stopped")
     patient.bus.members[0].sick = Condition(0.0, incidents=(fork,))
@@ -197,7 +199,7 @@ def test_a_member_that_stopped_for_a_fork_is_not_to_be_started(patient: Patient)
     assert "Keep its data folder" in text and "member replace" not in text
 
 
-def test_a_member_that_knows_a_newer_format(patient: Patient) -> None:
+def test_a_member_that_knows_a_newer_format(patient: StaleWaitDeadline) -> None:
     own = patient.c._progress._vitals
 
     def newer(*arguments: Any) -> Any:
@@ -213,7 +215,7 @@ def test_a_member_that_knows_a_newer_format(patient: Patient) -> None:
     assert "upgrade a, b, then finalize" in patient.run("upgrade", "finalize", code=1).stderr
 
 
-def test_no_node_answers(patient: Patient) -> None:
+def test_no_node_answers(patient: StaleWaitDeadline) -> None:
     for number in (1, 2, 3):
         patient.kill(number)
     (finding,) = patient.json("doctor", "--timeout", "0.2", code=2)["findings"]
@@ -223,7 +225,7 @@ def test_no_node_answers(patient: Patient) -> None:
     assert len(done.stderr.splitlines()) == 3
 
 
-def test_the_command_sees_past_a_node_that_is_cut_off(patient: Patient) -> None:
+def test_the_command_sees_past_a_node_that_is_cut_off(patient: StaleWaitDeadline) -> None:
     patient.cut_off(1)
     patient.stage.elect(1)
     patient.bus.members[0].belief = (1, None)
@@ -234,14 +236,16 @@ def test_the_command_sees_past_a_node_that_is_cut_off(patient: Patient) -> None:
     assert patient.over_http()["status"] == "critical"
 
 
-def test_a_broken_connection_between_followers(patient: Patient) -> None:
+def test_a_broken_connection_between_followers(patient: StaleWaitDeadline) -> None:
     patient.bus.cut |= {(2, 3), (3, 2)}
     assert "no connection to c" in patient.finds(1, "warning addresses b")
     patient.c._started_at += 3600
     patient.finds(0)
 
 
-def test_a_time_of_writes_that_is_stuck_in_the_future(patient: Patient, monkeypatch) -> None:
+def test_a_time_of_writes_that_is_stuck_in_the_future(
+    patient: StaleWaitDeadline, monkeypatch
+) -> None:
     for module in ("state.stamp_time", "node.upkeep.time_correction"):
         monkeypatch.setattr(f"coordinator.{module}.SET_BACK_VERSION", 99)
     monkeypatch.setattr(rules, "SET_BACK_FORMAT", 99)
@@ -251,7 +255,7 @@ def test_a_time_of_writes_that_is_stuck_in_the_future(patient: Patient, monkeypa
     assert "a time that is 100 days ahead" in text and "coordctl upgrade finalize" in text
 
 
-def test_an_advertised_address_that_is_closed(patient: Patient) -> None:
+def test_an_advertised_address_that_is_closed(patient: StaleWaitDeadline) -> None:
     patient.stage.stop_front(1)
     patient.b.measures.backups = BackupStatus(60, time.time() - 600)
     text = patient.finds(1, "warning backups b", "warning addresses b")
@@ -261,14 +265,14 @@ def test_an_advertised_address_that_is_closed(patient: Patient) -> None:
     )
 
 
-def test_an_advertised_address_of_another_member(patient: Patient) -> None:
+def test_an_advertised_address_of_another_member(patient: StaleWaitDeadline) -> None:
     patient.advertise(3, patient.stage.endpoints[0])
     (finding,) = patient.json("doctor", code=1)["findings"]
     assert finding["member"] == "c" and "a answers there" in finding["problem"]
 
 
 @pytest.mark.parametrize("name", ["a", "c"])
-def test_lag(patient: Patient, name: str) -> None:
+def test_lag(patient: StaleWaitDeadline, name: str) -> None:
     patient.bus.behind.add("abc".index(name) + 1)
     patient.do(
         lambda: [patient.bus.append(encode_bundle([])) for _ in range(rules.LAG_ENTRIES_MAX)]
@@ -278,7 +282,7 @@ def test_lag(patient: Patient, name: str) -> None:
     assert f"{name} is 1,001 log entries behind" in patient.finds(1, f"warning lag {name}")
 
 
-def test_a_member_of_an_older_version(patient: Patient) -> None:
+def test_a_member_of_an_older_version(patient: StaleWaitDeadline) -> None:
     def answer(member: int, question: ProgressQuestion) -> None:
         reply = patient.c._progress.own(question)
         figures = reply.figures and msgspec.structs.replace(reply.figures, version="0.1.0")
@@ -291,7 +295,7 @@ def test_a_member_of_an_older_version(patient: Patient) -> None:
     assert "0.1.0 on c" in found["findings"][0]["problem"]
 
 
-def test_a_clock_that_is_no_number_is_refused(patient: Patient) -> None:
+def test_a_clock_that_is_no_number_is_refused(patient: StaleWaitDeadline) -> None:
     reply = patient.c._progress.own(ProgressQuestion(1, vitals=True))
     vitals = msgspec.structs.replace(reply.vitals, time_s=float("nan"))
     with pytest.raises(ValueError, match="float"):
@@ -299,7 +303,7 @@ def test_a_clock_that_is_no_number_is_refused(patient: Patient) -> None:
 
 
 @pytest.mark.ci
-def test_disk_space(patient: Patient) -> None:
+def test_disk_space(patient: StaleWaitDeadline) -> None:
     patient.bus.disk_free_bytes[2] = 500 << 20
     patient.do(patient.b._space.look)
     assert "b has only 500 MiB left" in patient.finds(1, "warning disk-space b")
@@ -315,7 +319,7 @@ def test_disk_space(patient: Patient) -> None:
     assert [(each["kind"], each["member_id"]) for each in alarms] == [("disk", "2"), ("disk", "3")]
 
 
-def test_a_member_whose_disk_hangs(patient: Patient) -> None:
+def test_a_member_whose_disk_hangs(patient: StaleWaitDeadline) -> None:
     hanging = Condition(30.0, behind=True, sync_running_s=31.0, overtaken=True)
     patient.bus.members[1].sick = hanging
     patient.do(patient.b.freshness.update)
@@ -328,7 +332,7 @@ def test_a_member_whose_disk_hangs(patient: Patient) -> None:
     patient.finds(2, "critical troubles b", "critical troubles c")
 
 
-def test_the_quota_of_the_state(patient: Patient) -> None:
+def test_the_quota_of_the_state(patient: StaleWaitDeadline) -> None:
     with patient.client() as client:
         client.put("/large", b"x" * 920_000)
         assert "92 % of its quota" in patient.finds(1, "warning quotas")
@@ -338,7 +342,7 @@ def test_the_quota_of_the_state(patient: Patient) -> None:
 
 
 @pytest.mark.ci
-def test_quotas_and_paths_are_shown_to_those_who_may_know_them(patient: Patient) -> None:
+def test_quotas_and_paths_are_shown_to_those_who_may_know_them(patient: StaleWaitDeadline) -> None:
     patient.b.measures.backups = BackupStatus(60, error="/mnt/secret is full")
     with patient.client(user="root", password="top") as client:
         client.set_quota(prefix="/team/\x1b", keys=1, size_bytes=10_000)
@@ -357,7 +361,7 @@ def test_quotas_and_paths_are_shown_to_those_who_may_know_them(patient: Patient)
     patient.run("status", "--user", "root:guess", code=4)
 
 
-def test_large_ranges_are_named_once_and_only_to_root(patient: Patient) -> None:
+def test_large_ranges_are_named_once_and_only_to_root(patient: StaleWaitDeadline) -> None:
     patient.a.measures.large_ranges = lambda: [LargeRange("", False, 60 << 20, 48 << 20, True)]
     assert "All keys take about 60 MiB" in patient.finds(0, "info large-ranges")
     large = [LargeRange("/apps/", False, 45 << 20, 48 << 20), LargeRange("/jobs/", True, 9, 10)]
@@ -372,7 +376,7 @@ def test_large_ranges_are_named_once_and_only_to_root(patient: Patient) -> None:
     assert "/apps/" not in patient.finds(1, "warning large-ranges", "warning large-ranges")
 
 
-def test_skipped_keys_of_registries_are_named_only_to_root(patient: Patient) -> None:
+def test_skipped_keys_of_registries_are_named_only_to_root(patient: StaleWaitDeadline) -> None:
     keys = "/system/registries/x", "pay.rpc/1"
     for node in patient.a, patient.b, patient.c:
         node.measures.skipped_keys = lambda: [SkippedKey(key, "it is odd", 3) for key in keys]
@@ -386,7 +390,7 @@ def test_skipped_keys_of_registries_are_named_only_to_root(patient: Patient) -> 
     assert "odd" not in patient.finds(1, "warning registries")
 
 
-def test_a_diverged_member(patient: Patient) -> None:
+def test_a_diverged_member(patient: StaleWaitDeadline) -> None:
     entry = encode_bundle([encode_proposal(9, 1, Write(Put(b"/only/here", b"")))])
     patient.do(lambda: patient.c.state.apply(entry))
     patient.do(lambda: patient.a.propose(DigestCheck(DIGEST_VERSION), soon(WAIT_S)))
@@ -396,7 +400,7 @@ def test_a_diverged_member(patient: Patient) -> None:
     assert "Don't just restart it" in text
 
 
-def test_members_that_disagree(patient: Patient) -> None:
+def test_members_that_disagree(patient: StaleWaitDeadline) -> None:
     for node in (patient.b, patient.c):
         entry = encode_bundle([encode_proposal(9, 1, Write(Put(node.member.name.encode(), b"")))])
         patient.do(lambda node=node, entry=entry: node.state.apply(entry))
@@ -406,12 +410,12 @@ def test_members_that_disagree(patient: Patient) -> None:
 
 
 @pytest.mark.parametrize("corrupt", [False, True])
-def test_an_alarm_that_an_operator_raised(patient: Patient, corrupt: bool) -> None:
+def test_an_alarm_that_an_operator_raised(patient: StaleWaitDeadline, corrupt: bool) -> None:
     patient.do(lambda: patient.a.propose(SetAlarm(RaisedAlarm(2, corrupt), True), soon(WAIT_S)))
     assert "alarm disarm" in patient.finds(2, "critical integrity b")
 
 
-def test_certificates(patient: Patient) -> None:
+def test_certificates(patient: StaleWaitDeadline) -> None:
     def files(days: float, *settings: str) -> list[CertificateStatus]:
         expires_s = now_s + days * DAY_S
         return [CertificateStatus(name, expires_s, expires_s - 30 * DAY_S) for name in settings]
@@ -432,7 +436,7 @@ def test_certificates(patient: Patient) -> None:
     )
 
 
-def test_backups(patient: Patient) -> None:
+def test_backups(patient: StaleWaitDeadline) -> None:
     patient.a.measures.backups = None
     assert "No member takes scheduled backups" in patient.finds(0, "info backups")
     patient.a.measures.backups = BackupStatus(3600)
@@ -442,7 +446,7 @@ def test_backups(patient: Patient) -> None:
 
 
 @pytest.mark.ci
-def test_settings_and_authorities_that_differ(patient: Patient) -> None:
+def test_settings_and_authorities_that_differ(patient: StaleWaitDeadline) -> None:
     def trust(node: Any, signer: str, *trusted: str, revoked: bool = False) -> None:
         later = time.time() + 100 * DAY_S
         node.measures.certificates = lambda: [

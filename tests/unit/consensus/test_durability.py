@@ -23,7 +23,7 @@ from coordinator.consensus.codec import (
     Vote,
 )
 from coordinator.consensus.engine import durability
-from coordinator.consensus.engine.disk_pace import DiskPace
+from coordinator.consensus.engine.disk_speed import DiskSpeed
 from coordinator.consensus.engine.durability import Durability, JournalThread
 from coordinator.consensus.interface import Role
 from coordinator.consensus.journal import Journal
@@ -47,7 +47,7 @@ class Bench:
             self.journal,
             self.send,
             self.durations,
-            DiskPace(proof),
+            DiskSpeed(proof),
             now=time.monotonic,
             synced=self.synced.set,
             failed=self.failures.append,

@@ -219,7 +219,10 @@ async def test_a_member_far_behind_catches_up_by_snapshot(tmp_path: Path) -> Non
         # Its own snapshots have the landmarks of the entries that it has skipped.
         await cluster.engines[behind].compact_now()
         own, theirs = (cluster.engines[m].replica.log_compaction.newest for m in (behind, leader))
-        assert own.index > theirs.index and set(own.landmarks) >= set(theirs.landmarks) != set()
+        assert (
+            own.index > theirs.index
+            and set(own.log_checksums) >= set(theirs.log_checksums) != set()
+        )
         assert not cluster.failures
 
 

@@ -16,7 +16,7 @@ from coordinator.consensus.codec import (
 )
 from coordinator.consensus.interface import AddLearner, Role
 from coordinator.consensus.journal import REGULAR
-from coordinator.consensus.landmarks import Fingerprint, fingerprint
+from coordinator.consensus.log_checksums import Fingerprint, fingerprint
 from coordinator.consensus.notices import (
     Forked,
     Greeting,

@@ -254,16 +254,16 @@ def test_a_journal_that_ends_before_a_bad_snapshot_does_not_make_up_for_it() -> 
 
 def test_landmarks_outlast_the_files_of_their_entries() -> None:
     disk, storage = used()
-    before = storage.journal.landmarks.up_to(31)
-    store = storage.journal.landmarks.storing(snapshot(storage, 31).index)
-    assert store is not None and storage.journal.landmarks.storing(31) is None
+    before = storage.journal.log_checksums.up_to(31)
+    store = storage.journal.log_checksums.storing(snapshot(storage, 31).index)
+    assert store is not None and storage.journal.log_checksums.storing(31) is None
     store()
     storage.journal.drop_before(31)
     storage.journal.sync()
     assert [mark.index for mark in before] == [1, 2, 3]
-    assert start(disk).journal.landmarks.up_to(31) == before
+    assert start(disk).journal.log_checksums.up_to(31) == before
     disk.flip("journal.landmarks", 20)
-    assert start(disk).journal.landmarks.up_to(3) == []
+    assert start(disk).journal.log_checksums.up_to(3) == []
 
 
 def test_a_member_that_has_stopped_for_a_fork_does_not_start_again() -> None:

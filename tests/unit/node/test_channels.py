@@ -113,7 +113,7 @@ async def test_a_member_without_shard_channels_only_gets_the_others() -> None:
         for _ in range(2):
             published = [bus.nodes[0].publish(b"news", b"s", sharded=True)]
             published.append(bus.nodes[0].publish(b"news", b"c"))
-            async with asyncio.timeout(exchange.PATIENCE_S / 2):
+            async with asyncio.timeout(exchange.ANSWER_TIMEOUT_S / 2):
                 assert await asyncio.gather(*published) == [1, 1]
             assert set(await bus.nodes[2].channels(ChannelQuestion(sharded=True), 1)) == {1, 3}
         assert sent == [(b"news", [b"c"])] * 2
@@ -153,7 +153,7 @@ async def test_a_member_of_an_earlier_release_gets_no_new_messages() -> None:
 
 
 async def test_a_silent_member_delays_publishers_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(exchange, "PATIENCE_S", 0.05)
+    monkeypatch.setattr(exchange, "ANSWER_TIMEOUT_S", 0.05)
     async with Bus() as bus:
         late = Client(bus.nodes[1], b"news")
         Client(bus.nodes[2], b"news")

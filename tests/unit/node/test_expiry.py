@@ -10,7 +10,15 @@ import pytest
 from coordinator.errors import OutcomeUnknown
 from coordinator.node.sessions.endings import EXPIRE_IDS_MAX, EXPIRE_KEYS_MAX
 from coordinator.node.sessions.expiry import Inheritance, KeepNothing
-from coordinator.state.commands import Heir, Keep, Put, Range, Selector, SessionOpen, Write
+from coordinator.state.commands import (
+    Keep,
+    Put,
+    Range,
+    Selector,
+    SessionOpen,
+    SuccessorSession,
+    Write,
+)
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Cause, KeyValue, Session, is_system
 from coordinator.state.results import Outcome, RangeResult
@@ -21,7 +29,7 @@ from tests.support.waiting import soon, until
 pytestmark = pytest.mark.virtual_clock
 
 TTL_MS = 200
-HEIR = Heir(900, 600, (("coordinator.guard", "a"),))
+SUCCESSOR = SuccessorSession(900, 600, (("coordinator.guard", "a"),))
 
 
 class KeepOne:
@@ -38,8 +46,8 @@ class KeepOne:
 
     def keep(self, state: StateMachine, ids: Sequence[int], cause: Cause) -> Inheritance:
         self.asked.append((list(ids), cause))
-        keeps = tuple(Keep(id, b"/a", HEIR.id, b"/mark", b"kept", 0) for id in ids)
-        return Inheritance((HEIR,), keeps)
+        keeps = tuple(Keep(id, b"/a", SUCCESSOR.id, b"/mark", b"kept", 0) for id in ids)
+        return Inheritance((SUCCESSOR,), keeps)
 
     def settled(self, state: StateMachine, id: int) -> None:
         self.settled_ids.append(id)
@@ -72,14 +80,14 @@ async def test_a_leader_asks_the_policy_before_it_ends_sessions(bus: Bus) -> Non
     assert sorted(id for ids in policy.judged for id in ids)[:2] == [7, 8]
     assert policy.asked[0][1] is Cause.SESSION_EXPIRED
     kept, mark = get(bus, b"/a"), get(bus, b"/mark")
-    assert kept is not None and kept.session == HEIR.id
+    assert kept is not None and kept.session == SUCCESSOR.id
     assert mark is not None and mark.value == b"kept"
     assert get(bus, b"/b") is None
     assert sorted(policy.settled_ids) == [7, 8]
     # No client can keep the heir alive, so it expires as well, by the same policy.
-    renewals = await bus.nodes[2].keep_alive([HEIR.id], soon())
+    renewals = await bus.nodes[2].keep_alive([SUCCESSOR.id], soon())
     assert [renewal.ttl_ms for renewal in renewals] == [0]
-    await ended(bus, HEIR.id)
+    await ended(bus, SUCCESSOR.id)
     assert get(bus, b"/a") is None and get(bus, b"/mark") is None
 
 

@@ -56,7 +56,7 @@ async def test_a_broken_stream(bus: Bus) -> None:
     assert re.search(r"broke 0.2[56] s before the expiry. The disconnect grace was 0.25 s", found)
 
 
-async def test_an_excuse_and_its_limit(bus: Bus) -> None:
+async def test_an_extension_and_its_limit(bus: Bus) -> None:
     bus.nodes[2].load.backlog = lambda: 1_000
     found = await explained(bus)
     assert f"since the session was opened through {bus.nodes[1].member.name}" in found

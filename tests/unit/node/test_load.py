@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from coordinator.node.health import load
 from coordinator.node.health.load import Load, Overloads
 from coordinator.node.messages import Progress, ProgressQuestion, decode_message, encode_message
-from coordinator.node.sessions import roll_call
+from coordinator.node.sessions import overload_poll
 from coordinator.state.commands import SessionOpen
 from coordinator.work.lateness import Lateness
 from coordinator.work.scheduler import Kind, current_scheduler
@@ -111,14 +111,14 @@ async def test_the_overload_of_a_follower_delays_the_end_by_a_limited_time(
     assert await lifetime_s(bus, 7) == pytest.approx(0.5 + load.WINDOW_S, abs=0.2)
 
 
-async def test_only_the_first_roll_call_waits_for_a_silent_member(bus: Bus) -> None:
+async def test_only_the_first_overload_poll_waits_for_a_silent_member(bus: Bus) -> None:
     bus.tap = lambda origin, member, payload: origin != 3
-    for session, delay_s in ((7, roll_call.REPLY_S), (8, 0)):
+    for session, delay_s in ((7, overload_poll.REPLY_S), (8, 0)):
         bus.nodes[1].connection_lost({session: await tied(bus, session)})
         assert await lifetime_s(bus, session) == pytest.approx(0.25 + delay_s, abs=0.05)
 
 
-async def test_a_keep_alive_during_a_roll_call_saves_the_session(bus: Bus) -> None:
+async def test_a_keep_alive_during_a_overload_poll_saves_the_session(bus: Bus) -> None:
     bus.tap = lambda origin, member, payload: origin != 3
     bus.nodes[1].connection_lost({7: await tied(bus, 7)})
     await asyncio.sleep(1)

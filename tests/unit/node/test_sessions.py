@@ -9,7 +9,7 @@ import pytest
 
 from coordinator.errors import RequestError
 from coordinator.node.messages import Renewal
-from coordinator.node.sessions.roll_call import REPLY_S
+from coordinator.node.sessions.overload_poll import REPLY_S
 from coordinator.state.commands import (
     Put,
     Range,

@@ -12,7 +12,7 @@ from coordinator.errors import RequestError
 from coordinator.node.health.load import WINDOW_S
 from coordinator.node.messages import ONLY_LOOK
 from coordinator.node.sessions import silences
-from coordinator.node.sessions.roll_call import REPLY_S
+from coordinator.node.sessions.overload_poll import REPLY_S
 from coordinator.state.commands import (
     SessionClose,
     SessionExpire,

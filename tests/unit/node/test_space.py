@@ -91,12 +91,12 @@ def alarms(bus: Bus, node: int) -> list[tuple[AlarmKind, int]]:
 async def test_which_commands_add_data(bus: Bus, command: Command) -> None:
     node = bus.nodes[0]
     assert node.state.describe(command).grows == (command in GROWING)
-    assert node._gate.needs_space(encode_command(command)) == (command in GROWING)
+    assert node._write_admission.needs_space(encode_command(command)) == (command in GROWING)
 
 
 async def test_invalid_commands_count_as_adding_no_data(bus: Bus) -> None:
-    assert not bus.nodes[0]._gate.needs_space(b"\xc1")
-    assert not bus.nodes[0]._gate.needs_space(b"\x91" * 100_000)
+    assert not bus.nodes[0]._write_admission.needs_space(b"\xc1")
+    assert not bus.nodes[0]._write_admission.needs_space(b"\x91" * 100_000)
 
 
 async def test_a_full_state_accepts_deletes_and_then_writes_again(bus: Bus) -> None:

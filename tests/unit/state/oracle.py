@@ -228,18 +228,20 @@ class Oracle:
 
     def expire(self, id: int, command: SessionExpire) -> None:
         """Ends a session. Keys that the command names move to its heirs, and their marks are written."""
-        heirs = {heir.id: heir for heir in reversed(command.heirs)}
+        successors = {successor.id: successor for successor in reversed(command.successors)}
         keeps = {
             keep.key: keep
             for keep in command.kept
-            if keep.session == id and keep.heir in heirs and keep.heir not in command.ids
-            if keep.heir > 0
+            if keep.session == id
+            and keep.successor in successors
+            and keep.successor not in command.ids
+            if keep.successor > 0
         }
         owned = {key: kv for key, kv in self.keys.items() if kv.session == id}
         puts: dict[bytes, tuple[bytes, int]] = {}
         for key in sorted(owned.keys() & keeps.keys()):
             keep = keeps[key]
-            puts[key] = (owned[key].value, keep.heir)
+            puts[key] = (owned[key].value, keep.successor)
         for key in sorted(owned.keys() & keeps.keys()):
             keep = keeps[key]
             mark = self.keys.get(keep.mark)
@@ -247,13 +249,13 @@ class Oracle:
                 continue
             if keep.mark_revision == (mark.mod_revision if mark else 0):
                 if mark is None or mark.session in (0, id):
-                    puts[keep.mark] = (keep.mark_value, keep.heir)
+                    puts[keep.mark] = (keep.mark_value, keep.successor)
             elif mark is not None and mark.session == id:
-                puts[keep.mark] = (mark.value, keep.heir)
+                puts[keep.mark] = (mark.value, keep.successor)
         for _, number in (puts[key] for key in sorted(owned.keys() & keeps.keys())):
             if number not in self.sessions:
-                heir = heirs[number]
-                self.open(number, heir.ttl_ms, None, heir.metadata)
+                successor = successors[number]
+                self.open(number, successor.ttl_ms, None, successor.metadata)
         now, keys, events = self.revision + 1, dict(self.keys), []
         for key in sorted(owned.keys() | puts.keys()):
             prev = self.keys.get(key)

@@ -9,13 +9,13 @@ from coordinator.state.commands import (
     Compact,
     DeleteRange,
     DetailedPut,
-    Heir,
     Keep,
     Put,
     Range,
     RequestId,
     Selector,
     SessionExpire,
+    SuccessorSession,
     Txn,
     UseVersion,
     Write,
@@ -54,7 +54,10 @@ def test_a_put_keeps_the_details_that_it_does_not_set():
     run(machine, Write(Put(b"k", b"3", 1)))
     assert details(machine) == (b"3", LARGEST, 4)
     run(
-        machine, SessionExpire(1, (1,), heirs=(Heir(9, 5),), kept=(Keep(1, b"k", 9, b"m", b"", 0),))
+        machine,
+        SessionExpire(
+            1, (1,), successors=(SuccessorSession(9, 5),), kept=(Keep(1, b"k", 9, b"m", b"", 0),)
+        ),
     )
     assert details(machine) == (b"3", LARGEST, 4)
     (old,) = machine.range(Range(Selector(b"k"), revision=2, keys_only=True)).kvs

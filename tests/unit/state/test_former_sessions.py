@@ -67,13 +67,17 @@ def old():
 def test_keys_move_unchanged_to_a_session_that_nobody_can_renew(old):
     run(old, Write(Put(b"k", b"v", 7)))
     before, new = old.get(b"k"), restored(old)
-    (heir,), kv = new.sessions(), new.get(b"k")
-    assert is_system(heir) and kv.session == heir.id != 7
-    assert (heir.ttl_ms, heir.disconnect_grace_ms, heir.author) == (5_000, None, "ann")
-    assert dict(heir.metadata) == {"name": "x", "coordinator.restored": "7"}
+    (successor,), kv = new.sessions(), new.get(b"k")
+    assert is_system(successor) and kv.session == successor.id != 7
+    assert (successor.ttl_ms, successor.disconnect_grace_ms, successor.author) == (
+        5_000,
+        None,
+        "ann",
+    )
+    assert dict(successor.metadata) == {"name": "x", "coordinator.restored": "7"}
     assert (kv.value, kv.mod_revision, kv.version) == (b"v", before.mod_revision, 1)
-    assert list(restored(load(list(new.capture().encode()))).sessions()) == [heir]
-    run(new, SessionExpire(2, (heir.id,)))
+    assert list(restored(load(list(new.capture().encode()))).sessions()) == [successor]
+    run(new, SessionExpire(2, (successor.id,)))
     assert new.get(b"k") is None
 
 
@@ -95,7 +99,7 @@ def test_a_session_without_keys_leaves_nothing(old):
 
 
 def test_an_heir_does_not_take_the_id_of_another_session(old):
-    taken = former_sessions._heir_id(7)
+    taken = former_sessions._successor_id(7)
     run(old, SessionOpen(taken, 9_000))
     run(old, Write(Put(b"a", b"", 7)))
     run(old, Write(Put(b"b", b"", taken)))
@@ -109,11 +113,11 @@ def test_a_lock_of_consul_is_released_with_its_delay(old, ttl_ms, left_ms):
     run(old, ConsulSessionOpen(8, ttl_ms, record=b'{"lock_delay_ns": 2000000000}'))
     run(old, acquire(b"lock", 8))
     new, later_ms = restored(old), NOW_MS + 86_400_000
-    heir = new.session(new.get(b"lock").session)
-    assert heir.ttl_ms == left_ms and new.get(record_key(8)) is None
+    successor = new.session(new.get(b"lock").session)
+    assert successor.ttl_ms == left_ms and new.get(record_key(8)) is None
     run(new, ConsulSessionOpen(9, 20_000, record=b"{}"))
     assert run(new, acquire(b"lock", 9)).problems == ((0, Problem.OTHER_HOLDER),)
-    run(new, SessionExpire(2, (heir.id,)), later_ms)
+    run(new, SessionExpire(2, (successor.id,)), later_ms)
     assert new.get(b"lock").session == 0
     assert run(new, acquire(b"lock", 9), later_ms + 1_999).problems == ((0, Problem.DELAYED),)
     assert run(new, acquire(b"lock", 9), later_ms + 2_000).succeeded

@@ -5,7 +5,6 @@ from __future__ import annotations
 from coordinator.state.commands import (
     Command,
     DeleteRange,
-    Heir,
     Keep,
     LeaderElected,
     Put,
@@ -13,6 +12,7 @@ from coordinator.state.commands import (
     Selector,
     SessionExpire,
     SessionOpen,
+    SuccessorSession,
     Write,
     encode_bundle,
     encode_command,
@@ -23,7 +23,7 @@ from coordinator.state.model import Cause, Event
 from coordinator.state.results import Applied, RangeResult
 from coordinator.state.session_end import transfers_by_session
 
-HEIR = Heir(100, 500, (("why", "kept"),))
+SUCCESSOR = SuccessorSession(100, 500, (("why", "kept"),))
 
 
 def apply(machine: StateMachine, *commands: Command) -> Applied:
@@ -40,12 +40,14 @@ def holding(*keys: bytes) -> StateMachine:
     return machine
 
 
-def expiry(*kept: Keep, term: int = 1, heirs: tuple[Heir, ...] = (HEIR,)) -> SessionExpire:
-    return SessionExpire(term, (7,), Cause.CONNECTION_LOST, heirs, kept)
+def expiry(
+    *kept: Keep, term: int = 1, successors: tuple[SuccessorSession, ...] = (SUCCESSOR,)
+) -> SessionExpire:
+    return SessionExpire(term, (7,), Cause.CONNECTION_LOST, successors, kept)
 
 
-def keep(key: bytes, mark: bytes, mark_revision: int = 0, heir: int = HEIR.id) -> Keep:
-    return Keep(7, key, heir, mark, b"kept", mark_revision)
+def keep(key: bytes, mark: bytes, mark_revision: int = 0, successor: int = SUCCESSOR.id) -> Keep:
+    return Keep(7, key, successor, mark, b"kept", mark_revision)
 
 
 def owners(machine: StateMachine) -> dict[bytes, tuple[bytes, int]]:
@@ -62,8 +64,12 @@ def test_named_keys_and_their_marks_move_to_the_heir_in_one_revision() -> None:
     assert owners(machine) == {b"a": (b"of 7", 100), b"m": (b"kept", 100)}
     assert applied.ended == [7] and [s.id for s in applied.opened] == [100]
     assert machine.session(7) is None
-    heir = machine.session(100)
-    assert heir is not None and heir.ttl_ms == 500 and heir.metadata == (("why", "kept"),)
+    successor = machine.session(100)
+    assert (
+        successor is not None
+        and successor.ttl_ms == 500
+        and successor.metadata == (("why", "kept"),)
+    )
     (batch,) = applied.batches
     assert [(e.key, e.kv is None, e.cause) for e in batch.events] == [
         (b"a", False, Cause.NONE),
@@ -86,12 +92,12 @@ def test_an_existing_heir_can_inherit_more_keys() -> None:
     machine = holding(b"a")
     apply(machine, SessionOpen(100, 9000))
     assert apply(machine, expiry(keep(b"a", b"m"))).opened == []
-    heir = machine.session(100)
-    assert heir is not None and heir.ttl_ms == 9000
+    successor = machine.session(100)
+    assert successor is not None and successor.ttl_ms == 9000
     assert owners(machine)[b"a"] == (b"of 7", 100)
 
 
-def test_no_heir_is_created_without_keys() -> None:
+def test_no_successor_is_created_without_keys() -> None:
     machine = holding(b"a")
     assert apply(machine, expiry(keep(b"gone", b"m"))).opened == []
     assert owners(machine) == {} and machine.session(100) is None
@@ -148,11 +154,21 @@ def test_the_expiry_of_a_deposed_leader_has_no_effect() -> None:
 
 
 def test_keys_without_a_valid_heir_are_deleted() -> None:
-    assert transfers_by_session(expiry(keep(b"a", b"m", heir=101))) == {}
-    assert transfers_by_session(expiry(keep(b"a", b"m", heir=7), heirs=(Heir(7, 1),))) == {}
-    assert transfers_by_session(expiry(keep(b"a", b"m", heir=0), heirs=(Heir(0, 1),))) == {}
+    assert transfers_by_session(expiry(keep(b"a", b"m", successor=101))) == {}
+    assert (
+        transfers_by_session(
+            expiry(keep(b"a", b"m", successor=7), successors=(SuccessorSession(7, 1),))
+        )
+        == {}
+    )
+    assert (
+        transfers_by_session(
+            expiry(keep(b"a", b"m", successor=0), successors=(SuccessorSession(0, 1),))
+        )
+        == {}
+    )
     machine = holding(b"a")
-    apply(machine, expiry(keep(b"a", b"m", heir=101)))
+    apply(machine, expiry(keep(b"a", b"m", successor=101)))
     assert owners(machine) == {}
 
 

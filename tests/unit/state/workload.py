@@ -18,7 +18,6 @@ from coordinator.state.commands import (
     Compare,
     DeleteRange,
     DigestCheck,
-    Heir,
     Keep,
     LeaderElected,
     Op,
@@ -30,6 +29,7 @@ from coordinator.state.commands import (
     SessionClose,
     SessionExpire,
     SessionOpen,
+    SuccessorSession,
     Target,
     Txn,
     Write,
@@ -114,7 +114,9 @@ _ops = st.recursive(
 _requests = st.none() | st.builds(
     RequestId, st.sampled_from(SESSIONS), st.integers(0, 5), st.sampled_from([0, 0, 0, 1, 2, 4])
 )
-_heirs = st.builds(Heir, st.integers(0, 3), st.just(500), st.sampled_from([(), (("a", "1"),)]))
+_successors = st.builds(
+    SuccessorSession, st.integers(0, 3), st.just(500), st.sampled_from([(), (("a", "1"),)])
+)
 _keeps = st.builds(
     Keep,
     st.sampled_from(SESSIONS),
@@ -142,7 +144,7 @@ any_command: st.SearchStrategy[Command] = (
         st.integers(0, 2),
         st.lists(st.sampled_from(SESSIONS), max_size=3).map(tuple),
         st.sampled_from(Cause),
-        st.lists(_heirs, max_size=2).map(tuple),
+        st.lists(_successors, max_size=2).map(tuple),
         st.lists(_keeps, max_size=4).map(tuple),
     )
     | st.builds(LeaderElected, st.integers(1, 2), st.integers(0, 9))
@@ -183,12 +185,12 @@ class Workload:
         return LeaderElected(self.number(1, 2), self.number(1, 9))
 
     def _expiry(self, session: int, revision: int) -> SessionExpire:
-        heir = Heir(self.choice(SESSIONS), 500, (("b", "1"), ("a", "2")))
+        successor = SuccessorSession(self.choice(SESSIONS), 500, (("b", "1"), ("a", "2")))
         kept = tuple(
             Keep(
                 session,
                 self.choice(NAMES),
-                heir.id,
+                successor.id,
                 self.choice(NAMES),
                 self.choice(VALUES),
                 self.choice([0, max(revision - self.number(0, 9), 0)]),
@@ -197,7 +199,7 @@ class Workload:
         )
         ids = (session, self.choice(SESSIONS))
         cause = self.choice(list(Cause))
-        return SessionExpire(self.number(1, 2), ids, cause, (heir,) if kept else (), kept)
+        return SessionExpire(self.number(1, 2), ids, cause, (successor,) if kept else (), kept)
 
     def query(self, revision: int) -> Range:
         return Range(

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from coordinator.errors import RequestError
-from coordinator.gateways.kit import many_keys
+from coordinator.gateways.http_framework import many_keys
 from coordinator.gateways.subtrees.reading import Reader
 from coordinator.gateways.subtrees.store import Store
 from coordinator.gateways.subtrees.writing import Change, Mode, Outcome, Plan

@@ -16,7 +16,7 @@ from coordinator.work.scheduler import (
     Kind,
     current_scheduler,
 )
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from tests.support.clocks import WorkClock
 
 pytestmark = pytest.mark.virtual_clock
@@ -39,7 +39,7 @@ def queue(clock: WorkClock, user: str, kind: Kind, count: int, cost_s: float, do
 
 async def test_slices_do_not_add_up(work_clock: WorkClock) -> None:
     async def work() -> None:
-        pace = Pace("a")
+        pace = TimeSlicer("a")
         for _ in range(10):
             await pace.step()
             work_clock.spend(PIECE_S)
@@ -72,7 +72,7 @@ async def test_users_and_kinds_of_work_get_equal_time(work_clock: WorkClock, oth
 
 
 async def test_a_pause_lets_the_loop_run(work_clock: WorkClock) -> None:
-    pace, ran = Pace("a"), []
+    pace, ran = TimeSlicer("a"), []
     await pace.pause()
     for number in range(3):
         asyncio.get_running_loop().call_soon(ran.append, number)
@@ -81,7 +81,7 @@ async def test_a_pause_lets_the_loop_run(work_clock: WorkClock) -> None:
 
 
 async def test_work_that_was_cancelled_leaves_the_queue() -> None:
-    tasks = [asyncio.create_task(Pace("a").pause()) for _ in range(3)]
+    tasks = [asyncio.create_task(TimeSlicer("a").pause()) for _ in range(3)]
     await asyncio.sleep(0)
     tasks[1].cancel()
     await tasks[2]

@@ -27,7 +27,7 @@ from coordinator.gateways.interface import ANONYMOUS_SIZE_BYTES_MAX, Host
 from coordinator.state.accounts import ROLES_MAX, TOKENS_MAX
 from coordinator.state.model import SYSTEM
 from coordinator.work.scheduler import overloaded
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 TOKENS_RESERVED = ROLES_RESERVED = 1_000
 """Log-ins leave room for this many, so that root can still create some."""
@@ -91,10 +91,10 @@ class Logins:
 
     async def _bound(self, method: str, claims: Claims) -> tuple[tokens.NewToken, set[Identity]]:
         """Returns what the rules of a method give. Policies and roles that don't exist are left out."""
-        identities, pace = set[Identity](), Pace("")
+        identities, slicer = set[Identity](), TimeSlicer("")
         names = {methods.POLICY_TYPE: set[str](), methods.ROLE_TYPE: set[str]()}
         for account in methods.rules_of(self._system, method):
-            await pace.step()
+            await slicer.step()
             rule = methods.rule_in(self._system, account)
             if rule is not None and Filter(rule.selector, Claims)(claims):
                 if isinstance(bound := rule.bound(claims.value), Identity):

@@ -22,7 +22,7 @@ from coordinator.gateways.consul.documents import Document, convert
 from coordinator.gateways.consul.durations import Duration, format_duration
 from coordinator.gateways.consul.errors import UNKNOWN_TOKEN, ConsulError
 from coordinator.gateways.consul.services.filters import Filter
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator.work.workers import Workers
 
 METHOD, RULE = "consul-auth-method:", "consul-binding-rule:"
@@ -170,10 +170,10 @@ async def _get(call: Call, account: str) -> web.Response:
 
 
 async def _list(call: Call, names: list[str]) -> web.Response:
-    node, pace = call.node, Pace(call.node.user)
+    node, slicer = call.node, TimeSlicer(call.node.user)
     found = []
     for name in names:
-        await pace.step()
+        await slicer.step()
         if (document := _document(node, name)) is not None:
             document.pop("Config", None)
             found.append(document)

@@ -26,7 +26,7 @@ from coordinator.state.commands import (
     SetPermissions,
 )
 from coordinator.state.model import Access, Permission
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator.work.workers import Workers
 
 RULES_SIZE_BYTES_MAX = 64 * 1024
@@ -130,9 +130,9 @@ def _as_before_agents(permissions: set[Permission]) -> set[Permission]:
 
 async def _require_additive_for_all(call: Call, name: str, new: Sequence[Permission]) -> None:
     """Checks the new permissions of a policy with the other policies of each token and role."""
-    accounts, pace = call.node.state.accounts, Pace(call.node.user)
+    accounts, slicer = call.node.state.accounts, TimeSlicer(call.node.user)
     for roles in {user.roles for user in accounts.users() if name in user.roles}:
-        await pace.step()
+        await slicer.step()
         others = mapped.combined_in(accounts, set(roles) - {name}, call.settings.consul_prefix)
         require_additive([new, *others])
 

@@ -13,7 +13,7 @@ from coordinator.gateways.consul.acl import tokens
 from coordinator.gateways.consul.acl.templates import IDENTITY
 from coordinator.state.commands import DeleteRole, DeleteUser
 from coordinator.state.model import SYSTEM_NAME, ApiToken
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 PERIOD_S = 60.0
 
@@ -51,10 +51,10 @@ async def remove_expired(system: UserNode, seen_at: dict[ApiToken, float]) -> No
 
 async def sweep(system: UserNode, unused_before: set[str]) -> set[str]:
     """Returns the accounts that are unused now. They stay until the next time, as a new one is not used at once."""
-    accounts, pace = system.state.accounts, Pace(SYSTEM_NAME)
+    accounts, slicer = system.state.accounts, TimeSlicer(SYSTEM_NAME)
     unused, revision = set(mapped.roles_beginning(accounts, IDENTITY)), accounts.revision
     for user in [*accounts.users()]:
-        await pace.step()
+        await slicer.step()
         unused.difference_update(user.roles)
         if user.name.startswith(mapped.TOKEN) and not (user.tokens or user.password_hash):
             unused.add(user.name)

@@ -38,7 +38,7 @@ from coordinator.state.commands import (
     ReplaceToken,
 )
 from coordinator.state.model import ApiToken
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 DOCUMENT_SIZE_BYTES = 2048
 """This much JSON is encoded in about the same time as a token."""
@@ -262,9 +262,9 @@ async def remove(node: UserNode, found: Found) -> None:
 
 async def remove_all(node: UserNode, selects: Callable[[ApiToken], bool]) -> None:
     """Like `remove`, for some of all tokens."""
-    pace = Pace(node.user)
+    slicer = TimeSlicer(node.user)
     for found in node.state.accounts.tokens():
-        await pace.step()
+        await slicer.step()
         if selects(found[1]) and node.state.accounts.token(found[1].id) == found:
             await remove(node, found)
 

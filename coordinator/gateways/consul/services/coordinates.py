@@ -27,7 +27,7 @@ from coordinator.state.commands import (
 from coordinator.state.consul.sessions import ROOT
 from coordinator.state.model import KeyValue
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 COORDINATES = ROOT + b"coordinates/"
 """A coordinate is below this under the name of its node in lower case."""
@@ -113,10 +113,13 @@ async def remove_orphans(system: User) -> None:
     while True:
         await asyncio.sleep(SWEEP_PERIOD_S)
         with contextlib.suppress(RequestError):
-            kvs, pace = read(node.state, Range(with_prefix(COORDINATES))).kvs, Pace(node.user)
+            kvs, slicer = (
+                read(node.state, Range(with_prefix(COORDINATES))).kvs,
+                TimeSlicer(node.user),
+            )
             await system.catalog.reach(node.state.revision, node.timing.deadline())
             stored = Coordinates(system)
             for kv in kvs:
                 if stored.of(kv.key.removeprefix(COORDINATES).decode(errors="replace")) is None:
                     await remove(kv)
-                await pace.step()
+                await slicer.step()

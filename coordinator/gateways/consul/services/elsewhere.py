@@ -11,7 +11,7 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.records import INTERFACE
 from coordinator.gateways.interface import User
 from coordinator.state.commands import Range, Selector
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 
 def id_of(instance: Instance) -> str:
@@ -24,11 +24,11 @@ async def refuse_if_anywhere(
     call: Call, system: User, what: str, meant: Callable[[Instance], bool]
 ) -> None:
     """Like `refuse_any`, for the instances of the whole catalog that may be meant."""
-    pace = Pace(call.node.user)
+    slicer = TimeSlicer(call.node.user)
     for service in system.catalog.services():
         refuse_any(call, what, filter(meant, system.catalog.service(service)))
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
 
 
 def refuse_any(call: Call, what: str, instances: Iterable[Instance]) -> None:

@@ -37,7 +37,7 @@ from coordinator.gateways.consul.status import leader_of
 from coordinator.gateways.interface import User
 from coordinator.state.accounts import Need
 from coordinator.state.model import SYSTEM, Access
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import CHECKS_MAX, id_fault, service_fault
 
 LOST_S_MAX = 72 * 3600.0
@@ -220,13 +220,13 @@ class Hosts:
 
     async def _former(self, call: Call, address: str) -> dict[str, bool]:
         """Returns `Pulse.former`. A copy of a machine has its id, too, but lives at another address."""
-        id, found, pace = call.text("agent"), {}, Pace(call.node.user)
+        id, found, slicer = call.text("agent"), {}, TimeSlicer(call.node.user)
         for record in self._catalog.service(NODES):
             own = own_of(record) if has_agent(record) and record.node != call.name.lower() else None
             if own is not None and own.agent == id:
                 found[own.node] = is_lost(record) or record.address == address
-            if pace.due:
-                await pace.pause()
+            if slicer.due:
+                await slicer.pause()
         return found
 
     async def _mark(self, call: Call, id: str) -> web.Response:

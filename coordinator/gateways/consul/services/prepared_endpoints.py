@@ -36,7 +36,7 @@ from coordinator.state.consul.sessions import RECORDS
 from coordinator.state.model import KeyValue
 from coordinator.state.results import TxnResult
 from coordinator.state.view import with_prefix
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 _ALL = with_prefix(stored.QUERIES)
 _SESSIONS = with_prefix(RECORDS)
@@ -102,11 +102,11 @@ class PreparedEndpoints:
         await _replace(call, [*filter(None, (old, there))], query)
 
     async def _sweep(self, call: Call) -> None:
-        ended, pace = [], Pace(call.node.user)
+        ended, slicer = [], TimeSlicer(call.node.user)
         for kv in self._queries.stored():
             if self._queries.read(kv) is None:
                 ended.append(kv)
-            await pace.step()
+            await slicer.step()
         if not ended:
             raise ConsulError(413, f"There may be at most {stored.QUERIES_MAX} prepared queries")
         await _replace(call, ended[:SWEPT_MAX])

@@ -15,8 +15,8 @@ from coordinator_client._model import calls
 from coordinator_client._model.watch_cursor import Update
 from coordinator_client._process.clock import Liveness, now_s
 from coordinator_client._sync import watch_stream as blocking_watch_stream
-from coordinator_client._transport.crowd import Crowd
 from coordinator_client._transport.failures import CallFailed, Code, Failure
+from coordinator_client._transport.reconnect_advice import ReconnectAdvice
 from coordinator_client.pb import common_pb2, watch_pb2
 from tests.support.waiting import idle, until
 from tests.unit.client.scripted import Context, scripted
@@ -237,7 +237,7 @@ async def test_the_immediate_failure_of_a_stream_reaches_its_watch() -> None:
             raise CallFailed(Failure(Code.UNAVAILABLE))
 
     shared = watch_stream.WatchStream(
-        Failed(), Liveness(60, 60, now_s()), Crowd(), lambda: None, 5.0
+        Failed(), Liveness(60, 60, now_s()), ReconnectAdvice(), lambda: None, 5.0
     )
     for _ in range(3):
         await asyncio.sleep(0)
@@ -279,7 +279,9 @@ async def test_streams_that_fail_together_take_turns_to_end_their_watches() -> N
     for _ in range(5):
         broken = mock.Mock(long=False, next=mock.AsyncMock(side_effect=CallFailed(failure)))
         liveness = mock.Mock(wait_s=lambda *_: 1.0)
-        streams.append(watch_stream.WatchStream(broken, liveness, Crowd(), lambda: None, 1.0))
+        streams.append(
+            watch_stream.WatchStream(broken, liveness, ReconnectAdvice(), lambda: None, 1.0)
+        )
         for _ in range(watch_stream.ENDED_AT_ONCE_MAX + 1):
             streams[-1].subscribe()
     ended = 0
@@ -291,7 +293,9 @@ async def test_streams_that_fail_together_take_turns_to_end_their_watches() -> N
 
 
 async def test_the_watches_of_a_stream_share_the_question_for_the_cluster() -> None:
-    stream = watch_stream.WatchStream(mock.Mock(), mock.Mock(), Crowd(), lambda: None, 1.0)
+    stream = watch_stream.WatchStream(
+        mock.Mock(), mock.Mock(), ReconnectAdvice(), lambda: None, 1.0
+    )
     asked = []
 
     async def find(endpoint: str) -> int:
@@ -311,8 +315,8 @@ async def test_the_watches_of_a_stream_share_the_question_for_the_cluster() -> N
 def test_many_watches_return_over_a_longer_time(
     spread_ms: int, watches: int, wait_s: float
 ) -> None:
-    crowd = Crowd()
-    crowd.advised(spread_ms, 0.0)
+    advice = ReconnectAdvice()
+    advice.advised(spread_ms, 0.0)
     with mock.patch("random.uniform", max):
-        crowd.lost_node(0.0)
-    assert crowd.wait_s(0.0, watches) == pytest.approx(wait_s)
+        advice.lost_node(0.0)
+    assert advice.wait_s(0.0, watches) == pytest.approx(wait_s)

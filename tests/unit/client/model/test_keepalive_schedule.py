@@ -67,13 +67,13 @@ def test_sessions_soon_share_messages() -> None:
 @pytest.mark.parametrize(
     ("crowded", "due_s"), [(True, [2.975, 3.025, 3.025]), (False, [2.975, 3.075, 3.175])]
 )
-def test_clients_that_a_crowded_node_answers_together_send_together(crowded, due_s) -> None:
+def test_clients_that_a_crowded_node_answers_together_send_together(many_clients, due_s) -> None:
     found = []
     for sent_s in (-0.025, 0.075, 0.175):
         schedule = KeepAliveSchedule()
         schedule.add(1, Lifetime(9, sent_s), sent_s)
         assert schedule.due(sent_s) == [1]
-        schedule.answered(alive(1), 0.25, crowded=crowded)
+        schedule.answered(alive(1), 0.25, many_clients=many_clients)
         found.append(0.25 + schedule.wait_s(0.25))
     # None is later than a third of the TTL after the last one.
     assert found == pytest.approx(due_s)

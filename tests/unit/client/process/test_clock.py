@@ -12,23 +12,23 @@ from hypothesis import strategies as st
 
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._process import clock
-from coordinator_client._process.clock import LAST_LOOK_S, Patience
+from coordinator_client._process.clock import LAST_LOOK_S, PauseAwareTimeout
 from coordinator_client._transport import io_async as io
 
 
-@given(st.floats(0.1, 10), st.integers(0, Patience.PARTS), st.floats(0, 1e5))
+@given(st.floats(0.1, 10), st.integers(0, PauseAwareTimeout.PARTS), st.floats(0, 1e5))
 def test_a_pause_of_any_length_leaves_the_node_most_of_its_time(timeout_s, at, pause_s) -> None:
-    patience, now_s, waits = Patience(timeout_s, 0.0), 0.0, []
-    while wait_s := patience.wait_s(now_s):
+    timeout, now_s, waits = PauseAwareTimeout(timeout_s, 0.0), 0.0, []
+    while wait_s := timeout.wait_s(now_s):
         now_s += wait_s + (pause_s if len(waits) == at else 0)
         waits.append(wait_s)
     assert timeout_s * 7 / 8 - 0.002 <= sum(waits) <= timeout_s + LAST_LOOK_S + 0.002
-    assert not patience.wait_s(now_s + pause_s)
+    assert not timeout.wait_s(now_s + pause_s)
 
 
 def test_a_silent_node_is_given_up_although_the_program_keeps_pausing() -> None:
-    patience = Patience(2.0, 0.0)
-    waits = [patience.wait_s(5.0 * turn) for turn in range(1, 11)]
+    timeout = PauseAwareTimeout(2.0, 0.0)
+    waits = [timeout.wait_s(5.0 * turn) for turn in range(1, 11)]
     assert waits == [0.25] * 7 + [LAST_LOOK_S, 0, 0]
 
 

@@ -246,9 +246,10 @@ async def test_an_instance_takes_back_the_keys_that_the_guard_kept(
         await mine.set_state("warning", "w")
         assert mine.session is not None
         # As the guard leaves it: both keys belong to another session.
-        async with client.session(5) as heir:
+        async with client.session(5) as successor:
             kept = client.txn().then(
-                Put(DEFINITION, mine.instance.to_json(), heir), Put(STATE, json.dumps(found), heir)
+                Put(DEFINITION, mine.instance.to_json(), successor),
+                Put(STATE, json.dumps(found), successor),
             )
             revision = (await kept.commit()).revision
             await until(lambda: mine.instance.mod_revision > revision)

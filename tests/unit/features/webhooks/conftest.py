@@ -20,8 +20,8 @@ from coordinator.features.webhooks.management import WebhookManager
 from coordinator.features.webhooks.metrics import WebhookMetrics
 from coordinator.features.webhooks.runner import WebhookRunner
 from coordinator.features.webhooks.settings import WebhookSettings
+from coordinator.gateways.http_framework.json_api import JsonApi
 from coordinator.gateways.interface import Host
-from coordinator.gateways.kit.json_api import JsonApi
 from coordinator.net.outbound.networks import WebhookNetworks
 from coordinator.net.outbound.resolver import Resolver
 from coordinator.server.tasks import Supervisor

@@ -15,7 +15,7 @@ from coordinator.gateways.etcd.kv import KVService
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
 from coordinator.state.model import KeyValue
 from coordinator.state.results import RangeResult
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from tests.unit.gateways.etcd.conftest import Etcd
 
 
@@ -75,7 +75,7 @@ async def test_a_range_is_of_one_revision_despite_writes(
 async def test_large_keys_are_encoded_in_small_parts(etcd: Etcd) -> None:
     # Other calls wait while a part is encoded.
     kvs = tuple(KeyValue(b"k%d" % number, b"x" * 100_000, 2, 2, 1, 0) for number in range(9))
-    parts = await ranges.encode(RangeResult(kvs), Pace(""))
+    parts = await ranges.encode(RangeResult(kvs), TimeSlicer(""))
     assert max(map(len, parts)) < ranges.PAGE_SIZE_BYTES + 100_100
     assert keys(pb.RangeResponse.FromString(b"".join(parts))) == [kv.key for kv in kvs]
 

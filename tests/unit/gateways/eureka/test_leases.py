@@ -138,7 +138,7 @@ async def test_the_guard_keeps_instances_up_while_no_other_one_is(eureka: Eureka
     guard, ids = Guard(node.limits, node.timing), tuple(each.id for each in node.state.sessions())
     list(guard.judge(node.state, ids, 0.0, lambda _: Silence(0, 0, 1)))
     kept = guard.keep(node.state, ids, cause)
-    await eureka.propose(SessionExpire(node.term, ids, cause, kept.heirs, kept.kept))
+    await eureka.propose(SessionExpire(node.term, ids, cause, kept.successors, kept.kept))
     assert await eureka.listed("status") == {"a": "UP", "b": "UP", "c": "UP"}
     assert await eureka.status_of("PUT", "apps/WEB/a") == 404
     await eureka.register("WEB", "a")

@@ -14,7 +14,7 @@ from coordinator.gateways.eureka import recent_changes, registry
 from coordinator.gateways.eureka.entries import ListedInstance
 from coordinator.gateways.eureka.formats import JSON, XML
 from coordinator.gateways.eureka.registry import Question, Registry
-from coordinator.gateways.kit import bodies
+from coordinator.gateways.http_framework import bodies
 from coordinator.node.health.clock import ClusterClock
 from coordinator.state.commands import (
     AddUser,
@@ -28,7 +28,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import SYSTEM
 from coordinator.work.scheduler import TURN_S
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from tests.eureka.api import Copy, instances_in
 from tests.support.hosting import Hosted
 from tests.support.waiting import soon
@@ -153,7 +153,7 @@ async def test_a_large_reply_is_encoded_once(eureka: Eureka, monkeypatch) -> Non
 
 
 async def test_a_reply_is_of_one_revision_and_lets_others_work(eureka: Eureka, monkeypatch) -> None:
-    monkeypatch.setattr(Pace, "due", True)
+    monkeypatch.setattr(TimeSlicer, "due", True)
     await fill(eureka, 100)
     hosted: Hosted = eureka.hosted
     system = hosted.host.acting_as(SYSTEM)
@@ -173,7 +173,7 @@ async def test_a_reply_is_of_one_revision_and_lets_others_work(eureka: Eureka, m
 
 
 async def test_users_take_turns(eureka: Eureka, monkeypatch) -> None:
-    monkeypatch.setattr(Pace, "due", True)
+    monkeypatch.setattr(TimeSlicer, "due", True)
     await eureka.register("WEB", "a")
     await eureka.hosted.catalog.reach(eureka.node.state.revision, soon())
     asked, answered = Registry(eureka.hosted.host.acting_as(SYSTEM)), []

@@ -180,7 +180,7 @@ async def crowded(members, monkeypatch):
     for key in (b"/zk/a/implied/x", b"/zk/a/invalid/\1", b"/zk/a/\1", b"/zk/a0"):
         await members.put(key)
 
-    class Pace:
+    class TimeSlicer:
         due = True
 
         def __init__(self, user): ...
@@ -189,7 +189,7 @@ async def crowded(members, monkeypatch):
             paused.set()
             await going.wait()
 
-    monkeypatch.setattr(reads, "Pace", Pace)
+    monkeypatch.setattr(reads, "TimeSlicer", TimeSlicer)
     monkeypatch.setattr(reads, "NAMES_PER_STEP", 1)
     return paused, going
 

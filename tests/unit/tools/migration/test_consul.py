@@ -9,7 +9,7 @@ import pytest
 
 from coordinator.tools.migration.consul_api import Answer, Api, Rejected
 from coordinator.tools.migration.consul_keys import Keys
-from coordinator.tools.migration.consul_rights import MANAGEMENT, doubts_about, gaps_in, understood
+from coordinator.tools.migration.consul_rights import MANAGEMENT, gaps_in, omissions_of, understood
 from coordinator.tools.migration.systems import StoreError, Survey, taken
 from tests.unit.gateways.consul.conftest import serving
 
@@ -90,7 +90,7 @@ def token(*ids: str) -> dict:
 )
 def test_a_token_must_be_known_to_read_everything(answers, checked, vouched) -> None:
     api = Canned(({"catalog/services": {"consul": []}} | answers).get)
-    found = [not list(doubts_about(api, "", services=True, vouched=each)) for each in (False, True)]
+    found = [not list(omissions_of(api, "", services=True, vouched=each)) for each in (False, True)]
     assert found == [checked, vouched]
 
 

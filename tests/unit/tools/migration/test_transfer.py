@@ -31,8 +31,8 @@ class Dictionaries:
 
     source, target, things, blind_spots, revision = "old", "new", "keys", "nothing", 0
 
-    def __init__(self, old: dict, new: dict, doubts=(), room=None) -> None:
-        self.old, self.new, self.doubts, self.room = old, new, list(doubts), room
+    def __init__(self, old: dict, new: dict, omissions=(), room=None) -> None:
+        self.old, self.new, self.omissions, self.room = old, new, list(omissions), room
         self.interruptions = 0
 
     def survey(self, advance) -> Survey:
@@ -41,7 +41,7 @@ class Dictionaries:
             action = action_for(exists=key in self.new, equal=self.new.get(key) == abs(value))
             steps.append(Step("key", key, action, None if action is Action.KEEP else key))
             steps[-1].hashes = abs(value), self.new.get(key)
-        return Survey(steps, len(self.new), self.doubts)
+        return Survey(steps, len(self.new), self.omissions)
 
     def space(self):
         return self.room

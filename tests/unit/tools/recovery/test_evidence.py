@@ -6,7 +6,7 @@ import pytest
 
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.journal import REGULAR
-from coordinator.consensus.landmarks import fingerprint
+from coordinator.consensus.log_checksums import fingerprint
 from coordinator.consensus.snapshots import Description, SnapshotStore
 from coordinator.errors import ConfigError
 from coordinator.settings.core import Member
@@ -73,17 +73,17 @@ def test_salvage_refuses_two_histories_and_names_what_it_cannot_tell(tmp_path):
     assert "another history" in warning and f"inspect --plan {folder}`" in warning
 
 
-@pytest.mark.parametrize("landmarks", [False, True])
-def test_landmarks_place_a_backup_that_is_older_than_all_history(tmp_path, landmarks):
+@pytest.mark.parametrize("log_checksums", [False, True])
+def test_landmarks_place_a_backup_that_is_older_than_all_history(tmp_path, log_checksums):
     old = [*COMMON, *puts(b"/busy", 2, 1_000)]
-    marks = [fingerprint(2, TERM, REGULAR + old[0])] * landmarks
+    marks = [fingerprint(2, TERM, REGULAR + old[0])] * log_checksums
     store, paths = SnapshotStore(LocalDisk(tmp_path)), []
     for log in (old, compacted([*old, *puts(b"/busy", 2, 2_000)])):
         description = Description(len(log) + 1, TERM, CONFIGURATION)
         snapshot = store.write(description, state_after(log).capture().encode(), marks)
         paths.append(tmp_path / snapshot.name)
     plan = compare(paths)[1]
-    assert bool(plan.steps) == landmarks != bool(plan.choices)
+    assert bool(plan.steps) == log_checksums != bool(plan.choices)
 
 
 def test_many_backups_that_nothing_places_are_not_loaded_for_each_pair(tmp_path, monkeypatch):

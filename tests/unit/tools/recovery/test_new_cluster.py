@@ -84,8 +84,8 @@ def test_keys_are_kept_and_old_revisions_compacted(file: Path, tmp_path: Path) -
             made.session_count,
         )
     )
-    (heir,) = machine.sessions()
-    assert heir.id != 7 and machine.session_keys(heir.id) == (b"/k0",)
+    (successor,) = machine.sessions()
+    assert successor.id != 7 and machine.session_keys(successor.id) == (b"/k0",)
     assert made.revision_before == 21
     assert machine.revision == machine.compacted_revision == 21 + BUMP == made.revision
     # The first leader sets the id of the cluster, so a second cluster from the same file gets another one.

@@ -15,7 +15,7 @@ from coordinator.api.kv import KVService
 from coordinator.net.grpc.front import connection
 from coordinator.settings.core import Limits
 from coordinator.work.scheduler import OVERRUN_S, TURN_S, Kind, Scheduler, current_scheduler
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 from coordinator_client.pb import common_pb2, watch_pb2
 from tests.support.bus import Bus
 from tests.support.clocks import WorkClock
@@ -139,10 +139,10 @@ async def test_an_overloaded_server_serves_only_urgent_calls(monkeypatch) -> Non
 
         async def keep_busy() -> None:
             while True:
-                await Pace("").pause()
+                await TimeSlicer("").pause()
 
         busy = asyncio.create_task(keep_busy())
-        await Pace("").pause()
+        await TimeSlicer("").pause()
         for path, status in ((ECHO, "14"), (COLLECT, "14"), (TALK, "0")):
             reply = await client.call(path, framed(put(b"x")), fields=call_fields(path))
             assert reply.status == status

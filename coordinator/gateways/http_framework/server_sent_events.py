@@ -12,12 +12,12 @@ import msgspec
 from aiohttp import web
 
 from coordinator.errors import RequestError
+from coordinator.gateways.http_framework.calls import HttpCall, allows_stale
+from coordinator.gateways.http_framework.failures import problem_of
+from coordinator.gateways.http_framework.parts import send_part, send_parts
 from coordinator.gateways.interface import STALE
-from coordinator.gateways.kit.calls import HttpCall, allows_stale
-from coordinator.gateways.kit.failures import problem_of
-from coordinator.gateways.kit.parts import send_part, send_parts
 from coordinator.net.http.listener import Stopping
-from coordinator.node.health.freshness import NotCurrent, Patience
+from coordinator.node.health.freshness import NotCurrent, StaleWait
 
 EVENT_STREAM = "text/event-stream"
 PING_S = 15.0
@@ -57,11 +57,11 @@ async def send_events(
     headers: Mapping[str, str] = NO_HEADERS,
     *,
     for_state: bool = True,
-    patience: Patience | None = None,
+    stale_wait: StaleWait | None = None,
 ) -> web.StreamResponse:
     """Sends events until there are no more, the client disconnects or the node stops.
 
-    `headers`: further ones. `for_state`, `patience`: see `Site.waiting`.
+    `headers`: further ones. `for_state`, `stale_wait`: see `Site.waiting`.
     """
     response = web.StreamResponse(
         headers={
@@ -74,7 +74,7 @@ async def send_events(
     if call.node.freshness.is_stale():
         response.headers[STALE] = "yes"
     try:
-        with call.waiting(for_state=for_state, patience=patience):
+        with call.waiting(for_state=for_state, stale_wait=stale_wait):
             await send_parts(call, response, _with_failure(events))
     except Stopping:
         if not response.prepared:

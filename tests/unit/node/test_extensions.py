@@ -11,7 +11,7 @@ import pytest
 
 from coordinator.node.health import load
 from coordinator.node.messages import Progress, decode_message, encode_message
-from coordinator.node.sessions.excuses import UNSURE_S_MAX
+from coordinator.node.sessions.extensions import UNSURE_S_MAX
 from coordinator.state.commands import SessionOpen
 from coordinator_common.diagnosis.rules import diagnose
 from tests.support.bus import Bus
@@ -153,7 +153,7 @@ async def test_the_sessions_of_a_failed_leader_depend_on_all_members(bus: Bus) -
 
 
 @pytest.mark.ci
-async def test_elections_do_not_renew_an_excuse(bus: Bus) -> None:
+async def test_elections_do_not_renew_an_extension(bus: Bus) -> None:
     await renew(bus, 1)
     behind(bus, 1)
     ended = asyncio.create_task(lifetime_s(bus))

@@ -3,7 +3,7 @@
 import asyncio
 from contextlib import nullcontext
 
-from coordinator.gateways.kit.long_polls import wait_for_change
+from coordinator.gateways.http_framework.long_polls import wait_for_change
 from tests.support.bus import Bus
 from tests.unit.node.test_feed import KEYS, keys_in, put
 

@@ -18,7 +18,7 @@ _ABOUT_MEMBER = frozenset(
 )
 
 
-class Doubted(NotCurrent):
+class StaleRefusal(NotCurrent):
     """Takes the place of a refusal that other members might not give."""
 
     def __init__(self, refusal: RequestError, *, behind: bool) -> None:
@@ -26,10 +26,10 @@ class Doubted(NotCurrent):
         self.refusal = refusal
 
 
-def judged(error: RequestError, freshness: Freshness) -> RequestError:
-    """Returns the error that a client should get: `Doubted`, or the same one."""
+def retryable_if_stale(error: RequestError, freshness: Freshness) -> RequestError:
+    """Returns the error that a client should get: `StaleRefusal`, or the same one."""
     if error.reason in _REFUSALS and freshness.may_have_missed_changes():
-        return Doubted(error, behind=freshness.behind)
+        return StaleRefusal(error, behind=freshness.behind)
     return error
 
 

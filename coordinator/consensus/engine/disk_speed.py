@@ -19,7 +19,7 @@ _GAIN = 9
 """Credit for a fast sync. Any other one costs 1, so the credit grows if more than one in ten are fast."""
 
 
-class DiskPace:
+class DiskSpeed:
     """Remembers how fast the latest syncs were."""
 
     def __init__(self, proof: float = PROOF) -> None:

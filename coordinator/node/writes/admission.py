@@ -27,7 +27,7 @@ from coordinator.state.results import Outcome
 from coordinator.state.sessions import RESULTS_SIZE_BYTES_MAX, returns_keys
 
 
-class WriteGate:
+class WriteAdmission:
     """Checks the commands that are proposed through one member."""
 
     def __init__(

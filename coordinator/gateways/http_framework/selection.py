@@ -9,7 +9,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access.user_catalog import keys_of
 from coordinator.catalog.encoding import check_service_field
 from coordinator.errors import invalid
-from coordinator.gateways.kit.values import Revision, shown
+from coordinator.gateways.http_framework.values import Revision, shown
 from coordinator.node.serving.requests import check_key
 from coordinator.settings.core import Limits
 from coordinator.state.commands import Selector

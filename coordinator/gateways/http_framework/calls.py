@@ -9,7 +9,7 @@ from aiohttp import web
 from coordinator.access.browsers import SAFE_METHODS
 from coordinator.access.logins import Logins
 from coordinator.gateways.interface import STALE, Caller, Site
-from coordinator.node.health.freshness import NotCurrent, Patience
+from coordinator.node.health.freshness import NotCurrent, StaleWait
 from coordinator.work.workers import Workers
 
 
@@ -44,10 +44,10 @@ class HttpCall:
         return self.node.timing.deadline()
 
     def waiting(
-        self, *, for_state: bool = True, patience: Patience | None = None
+        self, *, for_state: bool = True, stale_wait: StaleWait | None = None
     ) -> AbstractContextManager[None]:
         """Returns the context in which a response waits for events; see `Site.waiting`."""
-        return self._site.waiting(self.caller, for_state=for_state, patience=patience)
+        return self._site.waiting(self.caller, for_state=for_state, stale_wait=stale_wait)
 
     async def read(self, *, local: bool = False, only_reads: bool = False) -> None:
         """Returns when the state can be read, linearizably unless `local` or `STALE`. Raises RequestError.

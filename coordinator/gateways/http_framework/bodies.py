@@ -7,7 +7,7 @@ from itertools import chain
 
 from aiohttp import hdrs, web
 
-from coordinator.work.steps import Pace
+from coordinator.work.steps import TimeSlicer
 
 PART_SIZE_BYTES = 256 * 1024
 WHOLE_SIZE_BYTES_MAX = 1024 * 1024
@@ -56,7 +56,7 @@ class Body:
 
     async def _paced(self, user: str) -> AsyncIterator[bytes]:
         # Writing never waits for a client that reads as fast.
-        pace = Pace(user)
+        slicer = TimeSlicer(user)
         for part in self.parts():
             yield part
-            await pace.step()
+            await slicer.step()

@@ -12,9 +12,9 @@ from aiohttp import web
 
 from coordinator import __version__
 from coordinator.access.browsers import PAGE_TOKEN, SAFE_METHODS
-from coordinator.gateways.kit.calls import HttpCall
-from coordinator.gateways.kit.endpoints import PREFIX, Endpoint
-from coordinator.gateways.kit.failures import Problem
+from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.endpoints import PREFIX, Endpoint
+from coordinator.gateways.http_framework.failures import Problem
 
 REFERENCE = "#/components/schemas/{name}"
 JSON = "application/json"

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, too_large, too_many_bytes
-from coordinator.gateways.kit.calls import HttpCall
+from coordinator.gateways.http_framework.calls import HttpCall
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.settings.core import Limits

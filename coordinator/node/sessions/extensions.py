@@ -66,7 +66,7 @@ class Report(NamedTuple):
     """It may not have told the leader of the sessions that it renewed before this time."""
 
 
-class Excuse(NamedTuple):
+class Extension(NamedTuple):
     """The overloads that do not count against one session."""
 
     certain: Overloads
@@ -78,7 +78,7 @@ class Excuse(NamedTuple):
         return min(self.possible.since(moment), self.certain.since(moment) + UNSURE_S_MAX)
 
 
-class Excuses:
+class Extensions:
     """The excuses of all sessions at one moment."""
 
     def __init__(
@@ -93,7 +93,7 @@ class Excuses:
         self._common = [*reports[leader].lags, *_overlaps(working, max(spare, 0) + 1)]
         """The time in which no keep-alive could be confirmed without delay."""
         self._leader = leader
-        self._found: dict[tuple[int, bool] | None, Excuse] = {}
+        self._found: dict[tuple[int, bool] | None, Extension] = {}
         self._causes: dict[tuple[int, bool], Overloads] = {}
 
     def moving(self, route: Route, heard_at: float) -> bool:
@@ -107,7 +107,7 @@ class Excuses:
             return True
         return self.of(route, False).certain.since(heard_at - ANSWER_S) >= PAUSE_S
 
-    def of(self, route: Route, moving: bool) -> Excuse:
+    def of(self, route: Route, moving: bool) -> Extension:
         """Returns the excuse of a session."""
         key = None if moving else (route.member, route.sure)
         if key not in self._found:
@@ -116,7 +116,7 @@ class Excuses:
             )
             certain = [*self._common, *chain.from_iterable(own)]
             others = () if route.sure else (each.lags for each in self._reports.values())
-            self._found[key] = Excuse(
+            self._found[key] = Extension(
                 Overloads(certain, self._now), Overloads(chain(certain, *others), self._now)
             )
         return self._found[key]

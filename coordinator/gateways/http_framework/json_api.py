@@ -10,11 +10,17 @@ from aiohttp import hdrs, web
 
 from coordinator.access.browsers import HEADERS
 from coordinator.errors import RequestError, Status
+from coordinator.gateways.http_framework.calls import HttpCall, allows_stale
+from coordinator.gateways.http_framework.endpoints import (
+    PREFIX,
+    Endpoint,
+    Reply,
+    read_document,
+    read_query,
+)
+from coordinator.gateways.http_framework.failures import failure
+from coordinator.gateways.http_framework.openapi import Description
 from coordinator.gateways.interface import STALE, Caller, Host
-from coordinator.gateways.kit.calls import HttpCall, allows_stale
-from coordinator.gateways.kit.endpoints import PREFIX, Endpoint, Reply, read_document, read_query
-from coordinator.gateways.kit.failures import failure
-from coordinator.gateways.kit.openapi import Description
 
 
 def _api_key(request: web.Request) -> str:

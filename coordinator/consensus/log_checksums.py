@@ -20,7 +20,7 @@ from coordinator.consensus.codec import Count
 from coordinator.consensus.disk import Disk, replace_file
 
 FILE = "journal.landmarks"
-LANDMARKS_MAX = 2_048
+LOG_CHECKSUMS_MAX = 2_048
 _SEAL = struct.Struct("<QI")
 """Begins the file: the id of the folder, and a checksum of the rest."""
 
@@ -46,11 +46,11 @@ def fingerprint(index: int, term: int, content: bytes) -> Fingerprint:
     return Fingerprint(index, term, zlib.crc32(content) if len(content) > 1 else None)
 
 
-class Landmarks:
+class LogChecksums:
     """The first two entries of each term that a member has had: usually a no-op, and one with a unique content."""
 
     def __init__(self) -> None:
-        self._marks: deque[Fingerprint] = deque(maxlen=LANDMARKS_MAX)
+        self._marks: deque[Fingerprint] = deque(maxlen=LOG_CHECKSUMS_MAX)
         self._stored: list[Fingerprint] = []
         """Those in the file, which are all committed."""
         self._place: tuple[Disk, int] | None = None
@@ -73,14 +73,14 @@ class Landmarks:
         found = {mark.index: mark for mark in chain(self, further) if mark.index <= index}
         # After a start, the first entries in the journal are usually not the first of their term.
         terms = groupby(map(found.__getitem__, sorted(found)), key=lambda mark: mark.term)
-        return [mark for _, marks in terms for mark in islice(marks, 2)][-LANDMARKS_MAX:]
+        return [mark for _, marks in terms for mark in islice(marks, 2)][-LOG_CHECKSUMS_MAX:]
 
     def load(self, disk: Disk, folder_id: int) -> None:
         """Reads the file, unless it is damaged or of an earlier member. Raises OSError."""
         self._place = disk, folder_id
         if FILE in disk.names():
             content = disk.read(FILE)
-            marks = decode_landmarks(content[_SEAL.size :])
+            marks = decode_log_checksums(content[_SEAL.size :])
             if content == _encode(marks, folder_id):
                 self._stored = marks
 
@@ -93,7 +93,7 @@ class Landmarks:
         return partial(replace_file, disk, FILE, _encode(marks, folder_id))
 
 
-def decode_landmarks(content: bytes) -> list[Fingerprint]:
+def decode_log_checksums(content: bytes) -> list[Fingerprint]:
     """Returns the landmarks in a MessagePack array; none if it can't be read."""
     try:
         return msgspec.msgpack.decode(content, type=list[Fingerprint])

@@ -36,7 +36,7 @@ ETCD_WATCH = etcd_watch.WatchRequest(create_request=KEY)
 async def teams(monkeypatch):
     # On a busy machine, the member would allow for a pause, or lose its patience.
     monkeypatch.setattr("coordinator.node.health.freshness.Freshness._lagged", lambda *_: None)
-    monkeypatch.setattr("coordinator.node.health.freshness.PATIENCE_S", 600)
+    monkeypatch.setattr("coordinator.node.health.freshness.STALE_WAIT_S", 600)
     async with sharing(VERSION, "Redis clients", "xDS") as teams:
         yield teams
 

@@ -17,11 +17,11 @@ from coordinator_client._async import registration
 from coordinator_client._async.connection import Connection
 from coordinator_client._model.keepalive_schedule import KeepAliveSchedule, Lifetime
 from coordinator_client._sync import connection as blocking_connection
-from coordinator_client._transport import crowd
-from coordinator_client._transport.crowd import Crowd
+from coordinator_client._transport import reconnect_advice
 from coordinator_client._transport.failures import Backoff
 from coordinator_client._transport.link import BaseLink
 from coordinator_client._transport.link_async import Link
+from coordinator_client._transport.reconnect_advice import ReconnectAdvice
 from tests.support import hosts
 from tests.support.waiting import until, wait_until
 from tests.unit.client.stage import Stage, StageThread
@@ -29,7 +29,7 @@ from tests.unit.client.stage import Stage, StageThread
 WAIT_S = 30
 
 
-def crowded(stage: Stage) -> None:
+def many_clients(stage: Stage) -> None:
     for node in stage.bus.nodes:
         node.load.connections = lambda: 100
 
@@ -43,7 +43,7 @@ def connected(client) -> set[str]:
 def test_all_streams_of_a_client_return_at_one_random_time() -> None:
     waits_s = []
     for _ in range(100):
-        one = Crowd()
+        one = ReconnectAdvice()
         one.advised(3_000, 0.0)
         one.lost_node(10.0)
         waits_s.append(one.wait_s(10.0))
@@ -53,14 +53,14 @@ def test_all_streams_of_a_client_return_at_one_random_time() -> None:
 
 
 def test_a_few_clients_neither_wait_nor_move() -> None:
-    one = Crowd()
+    one = ReconnectAdvice()
     one.lost_node(10.0)
     assert not one.wait_s(10.0) and not one.tolerates_silence(10.0)
     assert not any(one.settle_due(now_s, "a:1") for now_s in range(100))
 
 
 def test_a_crowded_node_may_be_silent_for_the_spread() -> None:
-    one = Crowd()
+    one = ReconnectAdvice()
     one.advised(1_000, 0.0)
     assert [one.tolerates_silence(now_s) for now_s in (0.0, 0.5, 1.1, 9.0)] == [
         True,
@@ -71,20 +71,22 @@ def test_a_crowded_node_may_be_silent_for_the_spread() -> None:
 
 
 def test_the_first_clients_of_a_restarted_node_keep_their_spread() -> None:
-    one = Crowd()
+    one = ReconnectAdvice()
     one.advised(3_000, 0.0)
     one.lost_node(10.0)
     one.advised(0, 15.0)
     assert one.spread_s == 3.0
-    one.advised(0, 13.0 + crowd.RETURN_S)
+    one.advised(0, 13.0 + reconnect_advice.RETURN_S)
     assert one.spread_s == 0.0
 
 
 def test_a_larger_crowd_takes_longer_to_go_back(monkeypatch) -> None:
     monkeypatch.setattr(random, "uniform", max)
-    one = Crowd()
+    one = ReconnectAdvice()
     one.advised(3_000, 0.0)
-    assert next(s for s in range(999) if one.settle_due(s, "a:1")) == 3 * crowd.SETTLE_S[1]
+    assert (
+        next(s for s in range(999) if one.settle_due(s, "a:1")) == 3 * reconnect_advice.SETTLE_S[1]
+    )
 
 
 @pytest.mark.parametrize(
@@ -98,7 +100,7 @@ async def test_nodes_of_a_crowd_that_answer_in_between_get_no_new_connections(
     monkeypatch.setattr(BaseLink, "reconnect", lambda *given: reconnects.append(given))
     async with aio.connect(stage.endpoints[:count]) as client:
         connection = client._connection
-        connection.crowd.spread_s = spread_s
+        connection.advice.spread_s = spread_s
         for endpoint in connection.endpoints:
             connection._link(endpoint)
             if answers:
@@ -117,7 +119,7 @@ async def test_in_a_crowd_watches_return_after_the_keep_alives(
         await answers.wait()
         await renew(*given)
 
-    crowded(stage)
+    many_clients(stage)
     monkeypatch.setattr(SessionService, "_renew", renew_later)
     async with (
         aio.connect(stage.endpoints[1:], shuffle=False, timeout_s=10 * WAIT_S) as client,
@@ -151,7 +153,7 @@ async def test_in_a_crowd_watches_return_after_the_keep_alives(
     ],
 )
 def test_watches_do_not_follow_into_an_overload(spread_ms, watches, answer_s, elected, follow):
-    one = Crowd()
+    one = ReconnectAdvice()
     one.advised(spread_ms, 0.0)
     assert one.watches_follow(watches, answer_s, elected=elected) is follow
 
@@ -207,7 +209,7 @@ def test_a_client_that_loses_a_learner_tries_a_voter_next_and_all_in_the_end() -
     learners, voters, firsts = ("l:1", "l:2", "l:3"), ("v:1", "v:2"), set()
     for _ in range(100):
         connection = Connection([*learners, *voters], 5.0, shuffle=True)
-        connection.crowd.learners = (*learners, "not-given:1")
+        connection.advice.learners = (*learners, "not-given:1")
         tried = [connection._ranked()[0]]
         connection._use(tried[0])
         for _ in range(4):
@@ -220,16 +222,16 @@ def test_a_client_that_loses_a_learner_tries_a_voter_next_and_all_in_the_end() -
 
 def test_a_client_without_shuffle_keeps_its_order() -> None:
     connection = Connection(["v:1", "v:2", "l:1"], 5.0, shuffle=False)
-    connection.crowd.learners = ("l:1",)
+    connection.advice.learners = ("l:1",)
     connection.leave("v:1")
     assert connection.stream_endpoint == "v:2"
 
 
 def test_even_a_few_clients_move_to_a_learner_but_not_at_once() -> None:
-    one = Crowd()
+    one = ReconnectAdvice()
     one.learners = ("l:1",)
     due_s = next(now_s for now_s in range(100) if one.settle_due(now_s, "l:1"))
-    assert crowd.SETTLE_S[0] <= due_s <= crowd.SETTLE_S[1]
+    assert reconnect_advice.SETTLE_S[0] <= due_s <= reconnect_advice.SETTLE_S[1]
 
 
 @pytest.mark.parametrize(
@@ -300,9 +302,9 @@ def test_a_blocking_client_at_rest_closes_its_second_connection(
 @pytest.mark.ci
 async def test_a_client_goes_back_to_its_node_and_misses_nothing(stage: Stage, monkeypatch) -> None:
     monkeypatch.setattr(asyncio_connection, "REST_S", 0.0)
-    monkeypatch.setattr(crowd, "SETTLE_S", (0.0, 0.0))
+    monkeypatch.setattr(reconnect_advice, "SETTLE_S", (0.0, 0.0))
     monkeypatch.setattr(random, "shuffle", list.reverse)
-    crowded(stage)
+    many_clients(stage)
     first = stage.endpoints[2]
     async with (
         aio.connect(stage.addresses, transport="http2") as client,
@@ -323,7 +325,7 @@ async def test_a_client_goes_back_to_its_node_and_misses_nothing(stage: Stage, m
 @pytest.mark.ci
 async def test_a_client_passes_over_a_learner_that_is_down(stage: Stage, monkeypatch) -> None:
     monkeypatch.setattr(asyncio_connection, "REST_S", 0.0)
-    monkeypatch.setattr(crowd, "SETTLE_S", (0.0, 0.0))
+    monkeypatch.setattr(reconnect_advice, "SETTLE_S", (0.0, 0.0))
     monkeypatch.setattr(random, "shuffle", lambda _: None)
     _, down, up = stage.endpoints
     monkeypatch.setattr(type(stage.bus.nodes[0]), "learner_client_addresses", [down, up])
@@ -369,7 +371,7 @@ async def test_a_watch_that_resumes_in_a_crowd_stays_on_an_overloaded_node_for_a
         Stage() as stage,
         aio.connect(stage.addresses, shuffle=False, timeout_s=WAIT_S) as client,
     ):
-        client._connection.crowd.spread_s = crowd_s
+        client._connection.advice.spread_s = crowd_s
         watch = client.watch("/a")
         watch.lost_at_s = 0.0 if resumes else None
         async with watch:

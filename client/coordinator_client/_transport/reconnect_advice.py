@@ -40,7 +40,7 @@ SILENCE_GAP_S = 1.0
 """Reports of a silent node that are further apart are about different silences."""
 
 
-class Crowd:
+class ReconnectAdvice:
     """What the nodes have advised. All times are in seconds, on one monotonic clock."""
 
     __slots__ = (

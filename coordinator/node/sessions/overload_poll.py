@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from coordinator.consensus.interface import Consensus
 from coordinator.node.health.load import PERIODS_MAX, Load, Period
 from coordinator.node.messages import Progress, ProgressQuestion, encode_message
-from coordinator.node.sessions.excuses import Excuses, Report
+from coordinator.node.sessions.extensions import Extensions, Report
 
 REPLY_S = 2.0
 """How long a member may take to reply. Elections don't restart this time."""
@@ -46,7 +46,7 @@ def _periods(ages: Sequence[tuple[int, int]], now: float) -> list[Period]:
     ]
 
 
-class RollCall:
+class OverloadPoll:
     """One roll call at a time, and what the members replied last."""
 
     def __init__(self, consensus: Consensus, member_id: int, load: Load) -> None:
@@ -79,14 +79,16 @@ class RollCall:
         """Returns the member whose reply has been awaited longest. A roll call must be under way."""
         return min(self._awaited, key=self._asked_at.__getitem__)
 
-    def excuses(self) -> Excuses:
+    def extensions(self) -> Extensions:
         """Returns what excuses sessions, as far as is known."""
         now, load, members = self._loop.time(), self._load, self._consensus.members
         reports = {peer.id: self._report_of(peer.id, now) for peer in members}
         reports[self._member_id] = Report(
             load.overloads(now), load.lags(now), load.left_at(now), self._restarted_at
         )
-        return Excuses(reports, self._member_id, [peer.id for peer in members if peer.voter], now)
+        return Extensions(
+            reports, self._member_id, [peer.id for peer in members if peer.voter], now
+        )
 
     def _report_of(self, member: int, now: float) -> Report:
         report = self._reported.get(member, Report())
