@@ -149,7 +149,7 @@ MUTATIONS = [
         "tests/unit/client/model/test_keepalive_schedule.py",
     ),
     Mutation(
-        "waiting-input-extensions-keep-alives",
+        "waiting-input-extends-ttls",
         "coordinator/node/health/load.py",
         " or self._scheduler.delays_requests",
         "",

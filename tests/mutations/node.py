@@ -346,7 +346,7 @@ SESSIONS = [
         "silences",
     ),
     of_node(
-        "only-needed-members-extension-a-session",
+        "only-needed-members-extend-a-session",
         "sessions/extensions",
         "if moving or id == route.member\n",
         "if True\n",
@@ -367,7 +367,7 @@ SESSIONS = [
         "extensions",
     ),
     of_node(
-        "a-late-majority-extensions-all-sessions",
+        "a-late-majority-extends-all-sessions",
         "sessions/extensions",
         ", *_overlaps(working, max(spare, 0) + 1)",
         "",
@@ -486,7 +486,7 @@ SESSIONS = [
         "session_end",
     ),
     of_state(
-        "an-successor-does-not-end-with-its-keys",
+        "a-successor-session-does-not-end-with-its-keys",
         "session_end",
         "if successor.id > 0 and successor.id not in ending:",
         "if successor.id > 0:",

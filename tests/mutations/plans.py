@@ -65,7 +65,7 @@ MUTATIONS = [
         TESTS,
     ),
     Mutation(
-        "an-empty-destination-is-retryable_if_stale-once-placed",
+        "an-empty-destination-is-judged-once-placed",
         f"{CLI}/transfers.py",
         "(*roots, *EVERYTHING)",
         "EVERYTHING",

@@ -132,7 +132,7 @@ MUTATIONS = [
         "tests/unit/tools/recovery/test_evidence.py",
     ),
     Mutation(
-        "snapshots-inherit-log_checksums",
+        "snapshots-inherit-log-checksums",
         "coordinator/consensus/engine/log_compaction.py",
         "up_to(description.index, inherited)",
         "up_to(description.index)",

@@ -19,7 +19,11 @@ MUTATIONS = [
         SESSIONS,
     ),
     Mutation(
-        "an-successor-cannot-be-renewed", SUCCESSORS, ", _mark(session.id))))", ",)))", SESSIONS
+        "a-successor-session-cannot-be-renewed",
+        SUCCESSORS,
+        ", _mark(session.id))))",
+        ",)))",
+        SESSIONS,
     ),
     Mutation(
         "a-restore-ends-locks-without-a-ttl",
@@ -28,9 +32,11 @@ MUTATIONS = [
         "",
         SESSIONS,
     ),
-    Mutation("an-successor-keeps-results", SUCCESSORS, "sorted(stored.items())", "()", SESSIONS),
     Mutation(
-        "an-successor-keeps-results-from-others",
+        "a-successor-session-keeps-results", SUCCESSORS, "sorted(stored.items())", "()", SESSIONS
+    ),
+    Mutation(
+        "a-successor-session-keeps-results-from-others",
         "coordinator/state/machine.py",
         "self._authorisation.may_number(author, moved.session)",
         "True",

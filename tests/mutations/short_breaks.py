@@ -28,7 +28,7 @@ MUTATIONS = [
         SIMULATED,
     ),
     of(
-        "a-member-that-is-behind-has-no-stale_wait",
+        "a-member-that-is-behind-has-no-stale-wait",
         "node/health/freshness",
         " or self.stale_wait_over or (age_s",
         " or (age_s",

@@ -200,7 +200,7 @@ MUTATIONS = [
         "one_write_is_enough_to_find_a_disk_that_hangs",
     ),
     simulated(
-        "slow-followers-extension-a-disk-only-for-a-while",
+        "slow-followers-excuse-a-disk-only-for-a-while",
         RESIGNATION,
         "overtaken_s > DISK_HANGS_ELECTIONS * self._election_s",
         "False",
@@ -249,7 +249,7 @@ MUTATIONS = [
         "messages_that_waited_during_a_pause_do_not_make_a_member_current",
     ),
     simulated(
-        "stalls-extension-silence-only-for-a-while",
+        "stalls-excuse-silence-only-for-a-while",
         "consensus/engine/core",
         "= extensions + 1",
         "= 0",
