@@ -1,1 +1,1 @@
-"""One of the two variants of the client. `scripts/gen` generates the blocking one from the other."""
+"""One of the client's two variants. `scripts/gen` generates the blocking variant from the non-blocking variant."""

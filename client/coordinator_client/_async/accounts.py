@@ -19,9 +19,9 @@ from coordinator_common import validation
 class Accounts(io.LoopBound):
     """Users and roles; a part of `Client`.
 
-    All methods but `auth_status`, and `get_user` and `get_role` for the client's own, need the role `root` while
-    authentication is on; else they raise PermissionDenied. The key of a permission is one key, all keys that start with
-    it (`prefix`), or those in [key, range_end).
+    While authentication is on, these methods need the role `root`, and raise PermissionDenied without it. The
+    exceptions are `auth_status`, and `get_user` and `get_role` for the client's own user and roles. A permission covers
+    one key, all keys that start with `key` (`prefix`), or the keys in [key, range_end).
     """
 
     _connection: Connection
@@ -58,7 +58,7 @@ class Accounts(io.LoopBound):
     # --- users ----------------------------------------------------------------------------------
 
     async def add_user(self, name: str, password: str | None = None) -> None:
-        """Adds a user. Without a password, it needs a client certificate with this common name.
+        """Adds a user. A user without a password needs a client certificate whose common name is the user's name.
 
         Raises AlreadyExists.
         """
@@ -130,7 +130,7 @@ class Accounts(io.LoopBound):
     ) -> model.ApiToken:
         """Creates a long-lived token for programs that can't log in. Raises NotFound or AlreadyExists.
 
-        `secret`: one that programs have already; by default a random one.
+        `secret`: an existing secret that programs already use. By default, a random secret is generated.
         """
         request = auth_pb2.CreateTokenRequest(
             user=validation.text(user, "user"),
@@ -190,7 +190,7 @@ class Accounts(io.LoopBound):
     ) -> None:
         """Lets a role access keys. `access`: `read`, `write` or `read-write`.
 
-        It replaces an earlier permission for exactly the same keys.
+        The permission replaces an earlier permission of the role for exactly the same keys.
         """
         request = auth_pb2.GrantPermissionRequest(
             role=validation.text(role, "role"),
@@ -236,7 +236,7 @@ class Accounts(io.LoopBound):
 
 
 def _password(password: str) -> str:
-    # The message must not contain it.
+    # The error message must not contain the password.
     if not isinstance(password, str) or not password:
         raise errors.InvalidArgument("the password is not text, or empty")
     return password

@@ -1,4 +1,4 @@
-"""Barriers: programs wait at one until it is opened, or until all participants have arrived."""
+"""Barriers: programs wait at a barrier until it is opened, or until all participants have arrived."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ class Barrier(io.LoopBound):
     async def create(self, *, session: Session | None = None) -> bool:
         """Closes the barrier; returns False if it was closed already.
 
-        With `session`, the barrier also opens when that session ends, so that it does not stay closed after its program
-        died.
+        With `session`, the barrier also opens when that session ends. So the barrier does not stay closed after the
+        program that closed it has died.
         """
         txn = self._keys.txn().when(Key(self.key).missing())
         return (await txn.then(Put(self.key, session=session)).commit()).succeeded
@@ -58,8 +58,8 @@ class Barrier(io.LoopBound):
     async def wait(self, timeout_s: float | None = None) -> bool:
         """Waits until the barrier is open, at most `timeout_s` seconds; 0 checks once. Raises DeadlineExceeded.
 
-        Always returns True, so that it can be used as a condition. Programs that wait when the barrier is opened get
-        through even if it is closed again at once. The wait continues when nodes fail.
+        Always returns True, so that the call can be used as a condition. Programs that are waiting when the barrier is
+        opened get through even if it is closed again at once. The wait continues when nodes fail.
         """
         deadline = Deadline(timeout_s)
         closed_at = 0
@@ -85,7 +85,7 @@ class DoubleBarrier(io.LoopBound):
     """A barrier that a number of programs enter together and leave together; made by `Client.double_barrier`.
 
     Use it as a context manager, or call `enter` and `leave`. Each participant needs its own object, which has a session
-    from `enter` to `leave`.
+    from `enter` to `leave`. A round begins when `count` participants have entered, and ends when all of them have left.
     """
 
     def __init__(
@@ -97,7 +97,7 @@ class DoubleBarrier(io.LoopBound):
         self._make_session = make_session
         self._session: Session | None = None
         self._round = 0
-        """The revision at which the round of this participant started; 0 while it is not inside."""
+        """The revision at which this participant's round started; 0 while the participant is not inside the barrier."""
 
     def __repr__(self) -> str:
         state = "inside" if self._round else "outside"
@@ -115,7 +115,7 @@ class DoubleBarrier(io.LoopBound):
 
     @property
     def prefix(self) -> str:
-        """What its keys start with."""
+        """The prefix of all keys of the barrier."""
         return f"/double-barriers/{self._name}/"
 
     async def __aenter__(self) -> Self:
@@ -131,15 +131,15 @@ class DoubleBarrier(io.LoopBound):
         if kind is None:
             await self.leave()
         else:
-            # After a failure, this participant does not wait for the others, nor they for it.
+            # After a failure, this participant does not wait for the others, and they don't wait for it.
             await self._close_session()
 
     async def enter(self, timeout_s: float | None = None) -> None:
         """Waits until `count` participants have entered, at most `timeout_s` seconds, by default without limit.
 
-        A participant whose session ends while it waits no longer counts. One that enters during a round waits until the
-        round is over. Raises DeadlineExceeded, after which this participant does not count, and SessionLost if its
-        session ended.
+        A participant whose session ends while it waits no longer counts. A participant that arrives during a round
+        waits until that round is over. Raises DeadlineExceeded, after which this participant no longer counts, and
+        SessionLost if its session ended.
         """
         deadline = Deadline(timeout_s)
         if self._session is not None:
@@ -197,7 +197,8 @@ class DoubleBarrier(io.LoopBound):
         mine = Put(self._key_of(session), session=session)
         while True:
             session.check_alive()
-            # If all participants died inside, nobody ended the round: delete its key.
+            # If all participants died inside the barrier, nobody ended their round. So delete the key `open`, which
+            # marks a round in progress.
             fresh = self._keys.txn().when(Prefix(self._members).missing())
             fresh.then(Delete(self._open_key), mine)
             fresh.otherwise(Nested((Key(self._open_key).missing(),), (mine,)))
@@ -223,8 +224,8 @@ class DoubleBarrier(io.LoopBound):
             session.check_alive()
             txn = self._keys.txn()
             if late:
-                # One transaction, as the round may start at this moment: either this participant leaves, or it is
-                # inside.
+                # The deadline has passed, but the round may start at this very moment. A single transaction decides
+                # whether this participant withdraws or is inside.
                 txn.when(Key(self._open_key).missing()).then(Delete(mine)).otherwise(*look)
             else:
                 txn.then(*look)

@@ -1,4 +1,4 @@
-"""Calls the functions that a program has passed in. A coroutine is run or refused, but never dropped."""
+"""Calls the callbacks that a program has passed in. A callback's coroutine is run or refused, but never dropped."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ def check(**named: object) -> None:
 
 
 def notify(title: str, callback: Callable[[Any], object] | None, news: object) -> None:
-    """Calls a function from the background, and logs its failure. A coroutine that it returns runs on its own."""
+    """Calls a callback for a background worker, and logs the exception if the callback fails.
+
+    If the callback returns a coroutine, the coroutine runs independently of the caller.
+    """
 
     def log(error: BaseException) -> None:
         _log.error("%s failed", title, exc_info=error)
@@ -42,7 +45,7 @@ def notify(title: str, callback: Callable[[Any], object] | None, news: object) -
 
 
 async def call(name: str, callback: Callable[..., Any] | None, *arguments: object) -> Any:
-    """Calls a function as a step of the program's own call, and waits for a coroutine that it returns."""
+    """Calls a callback during one of the program's own calls. If it returns a coroutine, waits for the coroutine."""
     result: Any = None if callback is None else callback(*arguments)
     if _BLOCKING or not _needs_running(result):
         return validation.no_coroutine(result, name)
@@ -50,5 +53,5 @@ async def call(name: str, callback: Callable[..., Any] | None, *arguments: objec
 
 
 def _needs_running(result: object) -> bool:
-    # A task or a future runs already.
+    # A task or a future is already running.
     return inspect.isawaitable(result) and not hasattr(result, "add_done_callback")

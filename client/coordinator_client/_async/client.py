@@ -1,4 +1,4 @@
-"""The client, which all programs start with."""
+"""`Client` and `connect`, the entry points of the library."""
 
 from __future__ import annotations
 
@@ -62,18 +62,19 @@ else:
 class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webhooks, io.Awaited):
     """A client of one cluster; made by `connect`.
 
-    Use it as a context manager, or call `close`. It uses one endpoint as long as that works, and then the next one;
-    while it makes many calls, these go to the leader if that is one of the endpoints. Each call takes at most
-    `timeout_s` seconds, by default those given to `connect`.
+    Use it as a context manager, or call `close`. The client uses one endpoint as long as that endpoint works, and then
+    moves to the next one. While the client makes many calls, it sends them to the leader, if the leader is one of its
+    endpoints. Each call takes at most `timeout_s` seconds; the default is the `timeout_s` given to `connect`.
 
-    Writes are numbered under a session that the first write opens. So they are sent again when an answer is lost, and
-    are still applied only once; `connect` can turn this off.
+    The client numbers its writes, under a session that the first write opens. So it can send a write again when the
+    answer is lost, and the cluster still applies the write only once. `connect` can turn this off.
 
-    Every call may raise Unavailable and InvalidArgument; every read DeadlineExceeded; every write OutcomeUnknown.
+    Every call may raise Unavailable and InvalidArgument. Every read may also raise DeadlineExceeded, and every write
+    may raise OutcomeUnknown.
     """
 
     _generation: int | None = None
-    """That of the process which made it; None if that failed."""
+    """The `forks.generation` of the process that created the client; None if the constructor failed."""
 
     def __init__(
         self,
@@ -89,10 +90,14 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         super().__init__(connection, make_writes(connection))
         self._generation = forks.generation()
         self._generated = weakref.WeakValueDictionary[str, "api.Registration"]()
-        """The registrations whose ids this client has generated. An update names such an id, but has not chosen it."""
+        """The registrations whose ids this client has generated, by id.
+
+        A program that updates such a registration passes the id explicitly, but the id still counts as generated.
+        """
 
     def __del__(self, exiting: Callable[[], bool] = sys.is_finalizing) -> None:
-        # A client may last as long as its program, and a child need not close that of its parent.
+        # Don't warn at exit or after a fork: a client may last as long as its program, and a child need not close its
+        # parent's client.
         if exiting() or forks.unnoticed() or self._generation != forks.generation():
             return
         if not self._connection.closed:
@@ -116,7 +121,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
 
         The session that numbers the client's writes is closed too, if a node answers within a second.
         """
-        # Not the connection's own, which would wait for itself.
+        # Use a new `Cleanup`: `_close` waits for the work of the connection's `Cleanup`, and so would wait for itself.
         await Cleanup().run(self._close, self._close_anyway)
 
     async def _close(self) -> None:
@@ -156,12 +161,12 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> Session:
         """Returns a session: a context manager that opens it, keeps it alive and closes it.
 
-        `ttl_s`: how many seconds it lives without a keep-alive. `id`: a number of your choice. `disconnect_grace_s`:
-        how many seconds it lives after its connection broke. `on_lost`: called once, in the background, if it ends
-        without `close`.
+        `ttl_s`: how many seconds the session lives without a keep-alive. `id`: a session id of your choice.
+        `disconnect_grace_s`: how many seconds the session lives after its connection broke. `on_lost`: called once, in
+        the background, if the session ends without `close`.
 
-        Don't use one `id` in two clients: if the session ends and the other client opens that id before the next
-        keep-alive, this one does not notice.
+        Don't use the same `id` in two clients. If the session ends, and the other client opens a session with that id
+        before the next keep-alive, this client does not notice the loss.
         """
         request = open_request(ttl_s, disconnect_grace_s, metadata, owner_id(id, "id"))
         callbacks.check(on_lost=on_lost)
@@ -189,7 +194,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         return calls.session_record(reply.session, reply.keys)
 
     async def close_session(self, id: int) -> int:
-        """Closes any session, by its id; returns how many keys that deleted. Raises SessionNotFound."""
+        """Closes any session, given its id; returns how many keys were deleted with it. Raises SessionNotFound."""
         request = session_pb2.SessionCloseRequest(id=owner_id(id, "id", LEASE_ID_MIN))
         reply = await self._writes.call(calls.SESSION_CLOSE, request)
         return reply.deleted
@@ -223,15 +228,18 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.Registration:
         """Returns a registration: a context manager that registers an instance of a service and keeps it registered.
 
-        Without `id`, a random one is used. The instance is removed at the end of the block, `disconnect_grace_s`
-        seconds after its connection broke because the program died (None: only after the TTL), or `ttl_s` seconds after
-        its last keep-alive. `drain_s`: how many seconds it is `draining` before it is deregistered. `protocols`: the
-        protocols of those `ports` that are not TCP, by the same names. `checks`: health checks by name
+        Without `id`, a random id is used. The instance is removed at the end of the block. It is also removed `ttl_s`
+        seconds after its last keep-alive, or `disconnect_grace_s` seconds after its connection broke because the
+        program died. If `disconnect_grace_s` is None, only the TTL applies.
+
+        `drain_s`: how many seconds the instance is `draining` before it is deregistered. `protocols`: the protocol of
+        each entry of `ports` that is not TCP, by the name of the port. `checks`: health checks by name
         (docs/guides/health.md). docs/reference/keys.md describes the other arguments.
 
-        `wait_s`: for a program that may start while no node can be reached, or the cluster has no room for it: how many
-        seconds to wait. After that, the block is entered, and the instance is registered in the background as soon as
-        possible. With None, entering the block raises Unavailable or LimitExceeded instead.
+        `wait_s` lets a program start while no node can be reached, or while the cluster has no room for the instance.
+        After waiting for this many seconds, the block is entered anyway, and the instance is registered in the
+        background as soon as possible. If `wait_s` is None, entering the block raises Unavailable or LimitExceeded
+        instead.
         """
         instance = layout.validate_for_callers(
             api.Instance(
@@ -273,7 +281,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
             registration, f"register({service!r})", "the instance is not registered"
         )
         if (reminder := registration._reminder) is not None:
-            # A server never reads its registration, so nothing else would tell it before it ends.
+            # A service usually never uses its registration object. Without a timer, it would only be warned about a
+            # forgotten `open` when it exits.
             reminder.cancel_timer = io.call_later(reminders.UNOPENED_S_MAX, reminder.give)
         return registration
 
@@ -292,16 +301,18 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.ServiceView:
         """Returns a view of a service's instances: a context manager that is updated in the background.
 
-        `healthy`: only instances that are passing or warning; if there are none, those that the cluster keeps because
-        too many were lost at once. `tag`, `zone`: only instances with these. `proxies` False: the instances themselves,
-        even if the service publishes proxies in their place. `on_error`: called in the background with the reason when
-        the view can't follow changes; see its `error`.
+        `healthy`: show only instances that are passing or warning. If there are none, the view shows the instances that
+        the cluster keeps because too many were lost at once (self-preservation). `tag`, `zone`: show only instances
+        with this tag, or in this zone. `proxies`: if False, show the instances themselves, even if the service
+        publishes proxies in their place. `on_error`: called in the background with the reason when the view can't
+        follow changes; see the view's `error`.
 
-        `keep_in`: a file in which the view stores the instances. If no node can be reached within `keep_wait_s` seconds
-        at the next start of this program or another one, the view opens with the instances in the file, and is `stale`.
+        `keep_in`: a file in which the view stores the instances. When a program later opens a view with this file and
+        reaches no node within `keep_wait_s` seconds, the view opens with the instances in the file, and is `stale`.
 
-        `allow_stale`: the view may also open with the last instances of a node that is cut off from the majority, if it
-        finds no current node within `keep_wait_s` seconds more. It is `stale` until it finds one.
+        `allow_stale`: the view may also open with the last instances known to a node that is cut off from the majority.
+        Before it does so, the view looks for an up-to-date node for another `keep_wait_s` seconds. The view is `stale`
+        until it finds such a node.
         """
         callbacks.check(on_error=on_error)
         watch = self._watch_services(layout.service_prefix(service), allow_stale)
@@ -327,10 +338,10 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         on_error: Callable[[errors.CoordinatorError], object] | None = None,
         allow_stale: bool = False,
     ) -> api.ServicesView:
-        """Returns a view of all services whose names begin with `prefix`, also of later ones. It takes one watch.
+        """Returns a view of all services whose names begin with `prefix`, including services that appear later.
 
-        The other parameters are those of `discover`, and apply to each service. It needs the right to discover every
-        possible service with this prefix.
+        The view uses a single watch. The other parameters are the same as for `discover`, and apply to each service.
+        The user needs the right to discover every possible service with this prefix.
         """
         callbacks.check(on_error=on_error)
         prefix = layout.validate_prefix(prefix)
@@ -354,7 +365,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     async def instances(
         self, service: str, *, proxies: bool = True, local: bool = False
     ) -> tuple[api.Instance, ...]:
-        """Returns the current instances of a service in order of registration; `proxies` as for `discover`."""
+        """Returns the current instances of a service in order of registration. See `discover` for `proxies`."""
         prefix = layout.service_prefix(service)
         kvs = []
         async for kv in self.range_all(prefix, prefix=True, local=local):
@@ -371,9 +382,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     async def deregister(self, service: str, id: str) -> None:
         """Removes another program's instance. Views report the removal with `Cause.DEREGISTERED`.
 
-        Its program keeps its session; with this library it logs a warning, and `registered` becomes false. It
-        registers again when it is restarted.
-        Raises NotFound if there is no such instance.
+        The instance's program keeps its session. If that program uses this library, it logs a warning, and its
+        `Registration.registered` becomes false. The program registers again when it is restarted. Raises NotFound if
+        there is no such instance.
         """
         request = registry_pb2.DeregisterRequest(
             service=layout.validate_service(service), id=layout.validate_id(id)
@@ -385,7 +396,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> None:
         """Publishes proxies, which callers get in place of the service's instances. An empty sequence removes them.
 
-        Each is host:port, or an `Instance` of the service to also give it an id, tags, a weight and so on.
+        Each proxy is either host:port, or an `Instance` of the service, which can also have an id, tags, a weight and
+        so on.
         """
         published = service_settings.make_proxies(layout.validate_service(service), proxies)
         await stored_proxies.write_proxies(self._connection, self._writes, service, published)
@@ -399,7 +411,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     async def services(self, *, local: bool = False) -> tuple[str, ...]:
         """Returns the names of all services that have keys, in ascending order.
 
-        A user who may only discover some services gets those of them that have an instance or a proxy.
+        If the user may only discover some services, the result has the permitted services that have an instance or a
+        proxy.
         """
         try:
             found = await self.children(layout.ROOT, local=local)
@@ -427,14 +440,14 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.Flags:
         """Returns all feature flags: a context manager that evaluates them, and is updated in the background.
 
-        A user who may only read some flags gets those.
+        A user who may only read some flags gets only those flags.
 
         `on_change`: called in the background with the names of the flags that have changed. `on_stale`: called with
-        True when no node sends changes any more, and with False when one does again. `on_error`: called with the
-        reason when they can't follow changes; see their `error`.
+        True when no node sends changes any more, and with False when a node sends them again. `on_error`: called with
+        the reason when the flags can't be kept up to date; see `Flags.error`.
 
-        `keep_in`, `keep_wait_s`: a file in which the flags are stored, so that the next start needs no node, as for
-        `discover`.
+        `keep_in`: a file in which the flags are stored, so that the program can start without a node next time.
+        `keep_in` and `keep_wait_s` work as for `discover`.
         """
         with lazy.importing():
             from coordinator_client._async.flags import STORED_AS
@@ -443,16 +456,17 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         watch = self.watch(FLAGS, prefix=True, snapshot=True, readable_only=True)
         saver = saver_for(keep_in, STORED_AS, (FLAGS,))
         wait_s = validation.wait(keep_wait_s, "keep_wait_s")
-        # To report their use, numbered writes would need a session for each program.
+        # The use of flags is reported with unnumbered writes, because numbered writes would cost every program a
+        # session.
         keys = KeySpace(self._connection, Writes(self._connection))
         flags = api.Flags(keys, watch, on_change, on_stale, saver, wait_s, on_error)
         return self._connection.reminders.add(flags, "flags()", "every flag gives its default")
 
     async def put_flag(self, name: str, definition: Mapping[str, Any]) -> model.PutResult:
-        """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument if it is wrong.
+        """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument for a wrong definition.
 
-        If it lowers a rollout and keeps earlier steps, the nodes remove the steps. A flag that is switched off stays
-        so. In both cases, this call logs a warning.
+        If the definition lowers the percentage of a rollout but keeps its earlier scheduled steps, the nodes remove
+        those steps. A flag that is switched off stays off. In both cases, this call logs a warning.
         """
         with lazy.importing():
             from coordinator_client._async.flag_edits import put_flag
@@ -463,10 +477,12 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> model.PutResult:
         """Switches a feature flag on or off (docs/guides/switch-a-feature.md); raises NotFound or InvalidArgument.
 
-        Off, everybody gets the off variant, whatever the defaults of the programs are, and scheduled steps are removed.
-        On, the flag's rule and rollout apply again; without these, everybody gets the on variant.
+        While the flag is off, everybody gets its off variant, whatever defaults the programs have. Switching off also
+        removes the scheduled steps of a rollout. When the flag is switched on, its rule and rollout apply again. If it
+        has neither, everybody gets the on variant.
 
-        `variant`: what everybody gets while it is off; by default the one named `off`, or else the one that is False.
+        `variant`: the variant that everybody gets while the flag is off. The default is the variant named `off`, or
+        else the variant whose value is False.
         """
         with lazy.importing():
             from coordinator_client._async.flag_edits import switch_flag
@@ -479,7 +495,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     async def publish(
         self, channel: str | bytes, message: str | bytes, *, timeout_s: float | None = None
     ) -> int:
-        """Sends a message to everyone who has subscribed to a channel now; returns how often it was delivered.
+        """Sends a message to the current subscribers of a channel; returns the number of deliveries.
 
         Nothing is stored, and nobody gets the message twice. Raises OutcomeUnknown if it may have been delivered.
         """
@@ -495,7 +511,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.Subscription:
         """Returns a subscription: a context manager, and an iterator over the messages of these channels.
 
-        `patterns`: subscribe to all channels that match one of them, such as `news.*`.
+        `patterns`: also subscribe to all channels that match one of these patterns, such as `news.*`.
         """
         names = channel_messages.names(channels, "channels")
         matching = channel_messages.names(patterns, "patterns")
@@ -515,10 +531,11 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def topic(
         self, name: str, *, keep: int | None = None, keep_s: float | None = None
     ) -> api.Topic:
-        """Returns a topic, whose messages are kept, so that readers can continue where they were.
+        """Returns a topic, whose messages are stored, so that readers can continue where they left off.
 
-        `keep`: delete old messages when there are more than this; `keep_s`: when they are older than this many seconds.
-        Both are approximate, and apply to messages that are published with them.
+        `keep`: delete old messages when there are more than this many. `keep_s`: delete messages that are older than
+        this many seconds. Both limits are approximate, and take effect when messages are published through the returned
+        object.
         """
         return api.Topic(self, self._connection, name, keep, keep_s)
 
@@ -527,7 +544,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     async def status(
         self, endpoint: str | None = None, *, digest: bool = False, timeout_s: float | None = None
     ) -> model.MemberStatus:
-        """Returns the status of the member at `endpoint`, by default at the one in use."""
+        """Returns the status of the member at `endpoint`; by default, of the member that the client is using."""
         request = cluster_pb2.StatusRequest(digest=validation.flag(digest, "digest"))
         if endpoint is None:
             endpoint = self.endpoint
@@ -545,7 +562,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def double_barrier(
         self, name: str, count: int, *, ttl_s: float = 10.0, ttl: float = FORMER
     ) -> api.DoubleBarrier:
-        """Returns one participant of a barrier that `count` programs enter together and leave together.
+        """Returns one participant's handle for a barrier that `count` programs enter together and leave together.
 
         `ttl_s`: how many seconds a participant still counts after its program has died.
         """
@@ -577,7 +594,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """Returns a copy of all keys that start with `prefix`: a context manager that is updated in the background.
 
         `on_change`: called in the background with every change after the cache was first filled. `on_error`: called
-        with the reason when the cache can't follow changes; see its `error`.
+        with the reason when the cache can't follow changes; see `Cache.error`.
         """
         callbacks.check(on_change=on_change, on_error=on_error)
         watch = self.watch(prefix, prefix=True, snapshot=True, progress=True)
@@ -598,30 +615,33 @@ def connect(
     password: str | None = None,
     transport: str | None = None,
 ) -> Client:
-    """Returns a client of the cluster at `endpoints`: host:port, several separated by commas, or a sequence.
+    """Returns a client of the cluster at `endpoints`.
 
-    An endpoint may begin with `http://`, which changes nothing, or with `https://`, which makes `Tls()` the default of
-    `tls` for all of them.
+    `endpoints` is one host:port, several separated by commas, or a sequence of them. An endpoint may begin with
+    `http://`, which changes nothing. If an endpoint begins with `https://`, `tls` defaults to `Tls()` for all
+    endpoints.
 
-    Without `endpoints`, it uses what `coordctl` would: the context in $COORDINATOR_CONTEXT, else
-    $COORDINATOR_ENDPOINTS, else the current context, else 127.0.0.1:2379. `tls` and `user` then default to those of the
-    context and the environment.
+    Without `endpoints`, the client finds the cluster as `coordctl` does. It uses the first of these that is set: the
+    context named in $COORDINATOR_CONTEXT, $COORDINATOR_ENDPOINTS, the current context, and 127.0.0.1:2379. The defaults
+    of `tls` and `user` then come from the context and the environment.
 
-    It connects when a connection is needed. `timeout_s`: how long a call may take, including retries. `shuffle`: start
-    with a random endpoint, so that the clients are spread over the nodes, and prefer learners; False: start with the
-    first one, and keep to the given order.
+    The client only connects when it needs a connection. `timeout_s`: how long a call may take, including retries.
+    `shuffle`: start with a random endpoint, so that clients are spread over the nodes, and prefer learners. With False,
+    the client starts with the first endpoint, and keeps to the given order.
 
     `numbered_writes`: number the writes under a session, so that they can be sent again when an answer is lost, and are
-    still applied only once; False: a write whose answer is lost raises OutcomeUnknown. `request_window`: how many
-    writes may be under way at once, 1 to 1024; others wait. `request_ttl_s`: the TTL of the session, in seconds.
+    still applied only once. With False, a write whose answer is lost raises OutcomeUnknown. `request_window`: how many
+    writes may be in flight at once, from 1 to 1024; further writes wait. `request_ttl_s`: the TTL of the session that
+    numbers the writes, in seconds.
 
-    `tls`: how connections are encrypted, for nodes that require it; None: no encryption.
+    `tls`: how connections are encrypted, for nodes that require TLS. None means no encryption.
 
-    `user`, `password`: for clusters with authentication; by default $COORDINATOR_USER and $COORDINATOR_PASSWORD, or
-    what `coordctl login` has stored. The client logs in when it first needs that.
+    `user`, `password`: the credentials for a cluster with authentication. The defaults are $COORDINATOR_USER and
+    $COORDINATOR_PASSWORD, or the login that `coordctl login` has stored. The client logs in when a call first requires
+    a login.
 
-    `transport`: "http2", the client's own, which takes less processor time, or "grpcio", that of Google's library; by
-    default $COORDINATOR_TRANSPORT, or http2.
+    `transport`: "http2" is the client's own implementation, which takes less CPU time, and "grpcio" is Google's
+    library. The default is $COORDINATOR_TRANSPORT, or else "http2".
 
     Raises InvalidArgument if an endpoint is malformed, a number is out of range, a file of `tls` can't be used, or a
     user has no password.
@@ -635,7 +655,8 @@ def connect(
         return NumberedWrites(connection, ttl_s, window)
 
     numbered = validation.flag(numbered_writes, "numbered_writes")
-    # Not None, which an unset variable of the environment gives: that must not lead to another cluster.
+    # The default is `...`, not None. An unset environment variable yields None, and that mistake must not silently
+    # connect the program to another cluster.
     if endpoints is ...:
         with lazy.importing():
             from coordinator_common.contexts import find_target

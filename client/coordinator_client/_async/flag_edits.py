@@ -1,4 +1,4 @@
-"""Changes the definition of a flag without undoing what others have done to it."""
+"""Changes the definition of a feature flag without undoing changes that others have made to the flag."""
 
 from __future__ import annotations
 
@@ -35,17 +35,20 @@ ATTEMPTS_MAX = 30
 
 
 class Edited(NamedTuple):
-    """A change of a flag."""
+    """The result of editing a flag: its definitions before and after the edit, and the revision of the edit."""
 
     before: Definition
     after: Definition
     revision: int
     fault: str | None
-    """Why the value that it has replaced could not be used. `before` is the last valid definition then."""
+    """Why the replaced value was invalid; None if it was valid. If it was invalid, `before` is the last valid one."""
 
 
 def checked(name: str, document: Mapping[str, Any], before: bytes = b"") -> Replacement:
-    """Returns what to write to the key of a flag, whose value was `before`; raises InvalidArgument."""
+    """Validates a definition, and returns the value to write to the flag's key; raises InvalidArgument.
+
+    `before` is the current value of that key.
+    """
     try:
         value = new_definition(name, document)
         kept = replacing(before, value)
@@ -57,7 +60,10 @@ def checked(name: str, document: Mapping[str, Any], before: bytes = b"") -> Repl
 
 
 async def replacement(keys: KeySpace, name: str, document: Mapping[str, Any]) -> Replacement:
-    """Returns what replaces a flag's definition, so that it stays switched off, and its schedule stopped."""
+    """Returns the value to write for a new definition of a flag.
+
+    A flag that was switched off stays off, and a rollout schedule that was stopped stays stopped.
+    """
     new, kv = checked(name, document), None
     with contextlib.suppress(errors.PermissionDenied):
         kv = await keys.get(ROOT + name)
@@ -65,7 +71,7 @@ async def replacement(keys: KeySpace, name: str, document: Mapping[str, Any]) ->
 
 
 async def put_flag(keys: KeySpace, name: str, document: Mapping[str, Any]) -> PutResult:
-    """Creates or replaces a flag, and logs where it does not act as its definition says."""
+    """Creates or replaces a flag. Logs a warning if the flag stays off or its schedule is stopped nevertheless."""
     value, stays_off, stopped = await replacement(keys, name, document)
     result = await keys.put(ROOT + name, value)
     if stays_off:
@@ -76,7 +82,7 @@ async def put_flag(keys: KeySpace, name: str, document: Mapping[str, Any]) -> Pu
 
 
 async def find_flag(keys: KeySpace, name: str) -> tuple[FlagTable[KeyValue], KeyValue]:
-    """Returns a table with the last valid definition of a flag, and its key; raises NotFound or InvalidArgument."""
+    """Returns a table with a flag's last valid definition, and the flag's key; raises NotFound or InvalidArgument."""
     kv = await keys.get(ROOT + name)
     if kv is None:
         raise errors.NotFound(f"there is no flag {name}", "FLAG_NOT_FOUND")
@@ -102,7 +108,8 @@ async def edit_flag(keys: KeySpace, name: str, edit: Callable[[Definition], Defi
         try:
             result = await keys.txn().when(unchanged).then(Put(kv.key, value, kv.session)).commit()
         except errors.LimitExceeded:
-            # A full cluster also refuses to turn a flag off if the condition names an earlier revision.
+            # A cluster that is out of space still accepts a write that switches a flag off, but not if the write's
+            # condition names an outdated revision. So try again if the flag has changed meanwhile.
             if await keys.get(kv.key) == kv:
                 raise
             continue
@@ -112,7 +119,10 @@ async def edit_flag(keys: KeySpace, name: str, edit: Callable[[Definition], Defi
 
 
 async def switch_flag(keys: KeySpace, name: str, on: bool, variant: str | None = None) -> Edited:
-    """Switches a flag on, or off to a variant; raises InvalidArgument if the flag does not allow that."""
+    """Switches a flag on or off; raises InvalidArgument if the flag does not allow that.
+
+    `variant` is the variant that everybody gets while the flag is off.
+    """
     if (wrong := key_fault(name)) is not None:
         raise errors.InvalidArgument(f"the name {wrong}")
     if variant is not None and (on or not isinstance(variant, str)):

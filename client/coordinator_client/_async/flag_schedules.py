@@ -1,4 +1,4 @@
-"""Finds out whether a write of a flag has stopped its schedule, so that its author can be told."""
+"""Finds out whether a write of a flag has stopped the flag's rollout schedule, so that the writer can be warned."""
 
 from __future__ import annotations
 
@@ -11,14 +11,18 @@ from coordinator_common.flags.rollouts import VERSIONS_MAX, overruled, rollouts_
 
 
 async def why_stopped(keys: KeySpace, name: str, value: bytes, revision: int) -> str:
-    """Returns why the nodes remove the steps that were written at a revision; empty: they don't, or it is unknown."""
+    """Returns why the nodes will remove the scheduled rollout steps in `value`, which was written at `revision`.
+
+    Returns an empty string if the steps stay, or if the flag's history can't be read.
+    """
     written = rollouts_in([value])
     if not any(each.steps for each in written):
         return ""
     try:
         earlier = await keys.history(ROOT + name, limit=VERSIONS_MAX - 1, before_revision=revision)
     except errors.CoordinatorError:
-        return ""  # The write has succeeded all the same.
+        # The flag itself was written, so this error must not reach the caller.
+        return ""
     versions = takewhile(lambda each: not each.deleted, earlier)
     kept = overruled(written + rollouts_in(each.kv.value for each in versions))
     return "" if kept is None else kept.stopped

@@ -17,16 +17,19 @@ from coordinator_common.logs import log as _log
 FIRST_S = 30.0
 PERIOD_S = 600.0
 TIMEOUT_S = 1.0
-"""How long a program that ends waits for a node."""
+"""The timeout of each call that reports the use of flags. It is short, because an exiting program waits for it."""
 PART_FLAGS = 100
-"""Flags in one transaction."""
+"""The number of flags whose times are written in one transaction."""
 JOIN_TIMEOUT_S = 10.0
 REFUSALS_MAX = 3
-"""After so many flags, the user is taken to be one who may only read. Each refusal is in the audit log."""
+"""Reporting stops after this many flags were refused, on the assumption that the user may only read.
+
+The limit exists because each refusal adds an entry to the audit log.
+"""
 
 
 class UseReporter:
-    """Renews the times of evaluated flags in the background, if no other program has done so recently."""
+    """Writes the time of last use of each evaluated flag in the background, unless a recent time is already stored."""
 
     def __init__(self, keys: KeySpace, table: FlagTable[KeyValue]) -> None:
         self._keys = keys
@@ -38,7 +41,7 @@ class UseReporter:
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`."""
+        """Restarts the background worker in a forked child; see `forks`."""
         if self._worker is not None and not self._stop.is_set():
             self._worker = io.resume_in_child(self._run, "coordinator-flag-use")
 
@@ -47,7 +50,7 @@ class UseReporter:
         self._worker = io.Worker(self._run, "coordinator-flag-use")
 
     async def close(self, *, reachable: bool) -> None:
-        """Reports the last evaluations, if a node is `reachable`, and ends."""
+        """Stops the background worker, and reports the last evaluations if a node is `reachable`."""
         self._stop.set()
         if self._worker is not None:
             await self._worker.join(JOIN_TIMEOUT_S)
@@ -67,7 +70,8 @@ class UseReporter:
             if evaluated and not (
                 self._reads_all and await self._renew(evaluated, use.ROOT, prefix=True)
             ):
-                # The user may still have the rights for some flags.
+                # The user may not access the times of all flags, but may have the rights for some. So try the flags one
+                # by one.
                 self._reads_all = False
                 for name in sorted(evaluated):
                     if len(self._refused) >= REFUSALS_MAX:
@@ -78,7 +82,10 @@ class UseReporter:
             _log.debug("the use of feature flags could not be reported: %s", error)
 
     async def _renew(self, flags: set[str], key: str | bytes, *, prefix: bool) -> bool:
-        """Renews outdated times, which are in these keys; returns False if the user lacks a right."""
+        """Updates the outdated times of `flags`; returns False if the user lacks a right.
+
+        `key` and `prefix` select the keys from which the stored times are read.
+        """
         try:
             found = await self._keys.range(key, prefix=prefix, local=True, timeout_s=TIMEOUT_S)
             known = {kv.name.removeprefix(use.ROOT): kv.value for kv in found.kvs}

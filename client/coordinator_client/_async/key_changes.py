@@ -20,11 +20,11 @@ async def await_change(
     prefix: bool = True,
     cluster_id: int = 0,
 ) -> bool:
-    """Waits for a batch of changes after `revision` that is `wanted`; returns False at the deadline.
+    """Waits for a batch of changes after `revision` for which `wanted` is true; returns False at the deadline.
 
-    `key`: the key that changes or, with `prefix`, the start of such keys. `cluster_id`: the cluster that `revision`
-    belongs to. When this returns True, read the keys again: it also does so when the history after `revision` was
-    compacted, or when the cluster was replaced by another one.
+    `key`: the key to watch or, with `prefix`, the prefix of the keys to watch. `cluster_id`: the cluster that
+    `revision` belongs to. After a result of True, the caller must read the keys again, because the function also
+    returns True if the history after `revision` was compacted, or if the cluster was replaced by another one.
     """
     watch = keys.watch(key, prefix=prefix, start_revision=revision + 1, cluster_id=cluster_id)
     try:

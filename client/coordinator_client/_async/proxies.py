@@ -22,7 +22,7 @@ async def write_proxies(
 ) -> None:
     """Writes the proxies of a service, and does not change its other settings.
 
-    Raises Unavailable if other programs change the settings each time.
+    Raises Unavailable if other programs change the settings during every attempt.
     """
     key = settings_key(service)
     for _ in range(WRITE_ATTEMPTS_MAX):

@@ -1,4 +1,4 @@
-"""The part of the client for quotas, and for who uses what."""
+"""The part of the client for quotas, and for the resource usage of each user."""
 
 from __future__ import annotations
 
@@ -36,8 +36,9 @@ class Quotas(io.LoopBound):
     ) -> None:
         """Sets the quota of a prefix or of a user, or replaces all of its limits. Needs the role root.
 
-        A prefix has `keys` and `size_bytes`, that of its keys and values. A user has `sessions`, and on each member
-        `watches` and `writes_per_s`. Requests beyond a quota raise LimitExceeded.
+        The limits of a prefix are `keys` and `size_bytes`, the total size of its keys and values. The limits of a user
+        are `sessions`, `watches` and `writes_per_s`; the last two apply to each member separately. Requests beyond a
+        quota raise LimitExceeded.
         """
         given = {
             "keys": keys,
@@ -67,7 +68,10 @@ class Quotas(io.LoopBound):
         await self._connection.call(quotas.DELETE_QUOTA, request, safe=False, timeout_s=timeout_s)
 
     async def quotas(self, *, timeout_s: float | None = None) -> tuple[api.Quota, ...]:
-        """Returns the user's own quota, and those of the prefixes that it may read; with the role root, all."""
+        """Returns the user's own quota, and the quotas of the prefixes that the user may read.
+
+        With the role root, it returns all quotas.
+        """
         request = quota_pb2.ListQuotasRequest()
         reply = await self._connection.call(
             quotas.LIST_QUOTAS, request, safe=True, timeout_s=timeout_s
@@ -77,9 +81,10 @@ class Quotas(io.LoopBound):
     async def usage(
         self, endpoint: str | None = None, *, timeout_s: float | None = None
     ) -> tuple[api.Usage, ...]:
-        """Returns what the user holds; with the role root, what every user does, by descending space.
+        """Returns the resources that the user occupies, such as keys, sessions and watches.
 
-        `endpoint`: the member to ask, by default the one in use.
+        With the role root, the result has an entry for every user, and the users who occupy the most space come first.
+        `endpoint`: the member to ask; by default the member that the client is using.
         """
         request = quota_pb2.UsageRequest()
         if endpoint is None:

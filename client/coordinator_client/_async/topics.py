@@ -1,4 +1,4 @@
-"""Topics: messages that are kept, so that readers can continue where they were."""
+"""Topics: messages that are stored, so that readers can continue where they left off."""
 
 from __future__ import annotations
 
@@ -40,9 +40,9 @@ class Topic(io.LoopBound):
         self._keep = None if keep is None else validation.whole(keep, "keep", at_least=1)
         self._keep_s = None if keep_s is None else validation.timeout(keep_s, "keep_s")
         self._session = 0
-        """Owns the messages that are published now, and is not kept alive: they are deleted when it ends."""
+        """The session that owns newly published messages. Nobody keeps it alive, so its expiry deletes them."""
         self._session_until_s = 0.0
-        """When the next session begins."""
+        """The time from which new messages need a new session."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name}>"
@@ -54,11 +54,14 @@ class Topic(io.LoopBound):
 
     @property
     def prefix(self) -> str:
-        """What all keys of the topic start with."""
+        """The prefix of all keys of the topic."""
         return f"/topics/{self._name}/"
 
     async def publish(self, value: str | bytes, *, timeout_s: float | None = None) -> TopicMessage:
-        """Adds a message and returns it; raises OutcomeUnknown if it may have been added, or may still be."""
+        """Adds a message and returns it.
+
+        Raises OutcomeUnknown if the message may have been added, or may still be added.
+        """
         encoded = validation.to_bytes(value, "value")
         try:
             result = await self._add(encoded, timeout_s)
@@ -68,7 +71,7 @@ class Topic(io.LoopBound):
             result = await self._add(encoded, timeout_s)
         id = result.key.rpartition(b"/")[2].decode()
         if self._keep is not None and (oldest := first_kept(id, self._keep)) is not None:
-            # If it fails, the next message that deletes others includes these.
+            # If this delete fails, the next delete of old messages covers these messages too.
             with contextlib.suppress(errors.CoordinatorError):
                 await self._keys.delete(self.prefix, range_end=f"{self.prefix}{oldest:010}")
         return TopicMessage(id, encoded, result.revision)
@@ -80,7 +83,7 @@ class Topic(io.LoopBound):
         )
 
     async def _find_session(self) -> int | None:
-        """Returns the session that owns new messages; None: their age is not limited."""
+        """Returns the session that owns new messages; None if the age of messages is not limited."""
         if self._keep_s is None:
             return None
         if not self._session or io.now_s() >= self._session_until_s:
@@ -93,26 +96,28 @@ class Topic(io.LoopBound):
     def read(self, *, after: int | None = None) -> TopicReader:
         """Returns a reader: a context manager, and an iterator over messages.
 
-        `after`: begin with the first message after this revision that still exists, such as that of the last message
-        that was processed; 0: with the oldest one; None: only new messages.
+        `after`: a revision, usually the `revision` of the last message that was processed. The reader begins with the
+        first message after that revision that still exists. With 0, it begins with the oldest message. With None, it
+        returns only new messages.
         """
         start = None if after is None else validation.whole(after, "after")
         return TopicReader(self._keys, self.prefix, start)
 
 
 class TopicReader(Closing, Iterating[TopicMessage]):
-    """An iterator over the messages of a topic, in order, each once; made by `Topic.read`.
+    """An iterator that returns each message of a topic once, in order; made by `Topic.read`.
 
-    It continues until `close`, also when nodes fail. It must not be shared between threads or tasks.
+    The iteration continues until `close`, even when nodes fail. A reader must not be shared between threads or tasks.
     """
 
     def __init__(self, keys: KeySpace, prefix: str, after: int | None) -> None:
         self._keys = keys
         self._prefix = prefix
         self._after = after or 0
-        """The revision of the last message that was returned, or after which to begin."""
+        """The revision of the last message that was returned; at first, the revision after which to begin."""
         self._messages: deque[TopicMessage] = deque()
-        # History is the quickest way to messages that were missed, and all of them are read if it is compacted.
+        # Replaying history is the quickest way to get missed messages. If that history is compacted, the reader reads a
+        # snapshot of all messages instead.
         self._watch = self._make_watch(after + 1 if after else 0, snapshot=after == 0)
 
     def _make_watch(self, start_revision: int, *, snapshot: bool) -> Watch:
@@ -126,7 +131,7 @@ class TopicReader(Closing, Iterating[TopicMessage]):
 
     @property
     def revision(self) -> int:
-        """That of the last message that was returned; with `Topic.read(after=…)`, another reader continues there."""
+        """The revision of the last message that was returned. Pass it to `Topic.read(after=…)` to continue there."""
         return self._after
 
     async def __aenter__(self) -> Self:
@@ -137,7 +142,7 @@ class TopicReader(Closing, Iterating[TopicMessage]):
         return self
 
     async def _read_all(self) -> None:
-        """Reads all messages that exist; those that were returned already are left out."""
+        """Restarts the watch with a snapshot of all messages. `next` skips the messages that it returned before."""
         await self._watch.close()
         self._watch = self._make_watch(0, snapshot=True)
         await self._watch.open()

@@ -1,1 +1,1 @@
-"""The keys and rules of locks, elections, queues and topics, for both clients."""
+"""The key layouts and rules of locks, elections, queues and topics, which both variants of the client share."""

@@ -1,4 +1,4 @@
-"""Who leads an election, as its keys show: the candidate whose key was created first."""
+"""Finds the leader of an election from its keys: the leader is the candidate whose key was created first."""
 
 from __future__ import annotations
 
@@ -17,28 +17,28 @@ class Leader:
     key: bytes
     """The leader's key, which exists as long as it leads."""
     value: bytes
-    """What it proclaims."""
+    """The value that the leader proclaims (publishes), such as its address."""
     fence: int
-    """A number that is greater for every later leader."""
+    """The fencing token: a number that is greater for every later leader."""
     session: int
-    """The id of the session with which the leadership ends."""
+    """The id of the leader's session. The leadership ends when this session ends."""
 
     @property
     def text(self) -> str:
-        """The value as UTF-8 text; raises UnicodeDecodeError if it is not."""
+        """The value as UTF-8 text; raises UnicodeDecodeError if the value is not valid UTF-8."""
         return self.value.decode()
 
 
 class LeaderTable:
-    """The candidates of an election, and so its leader, kept up to date by a watch that began with a snapshot."""
+    """Tracks the candidates of an election and its leader, from the batches of a watch that began with a snapshot."""
 
     def __init__(self) -> None:
         self._candidates: dict[bytes, KeyValue] = {}
         self.leader: Leader | None = None
-        """None while there is no candidate."""
+        """The current leader; None while there is no candidate."""
 
     def apply(self, batch: EventBatch) -> bool:
-        """Applies a batch of the watch; returns whether the leader, or what it proclaims, changed."""
+        """Applies a batch of the watch; returns whether the leader or the leader's value has changed."""
         self._candidates = apply_batch(self._candidates, batch)
         before, self.leader = self.leader, leader_of(self._candidates.values())
         return before != self.leader

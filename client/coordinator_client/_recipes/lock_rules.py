@@ -2,11 +2,12 @@
 
     /locks/<name>/write-<token>              holds or waits for a lock, exclusively
     /locks/<name>/read-<token>               holds or waits for a lock, shared with other readers
-    /semaphores/<name>/<permits>-<token>     holds or waits for one of so many permits
-    /elections/<name>/candidate-<token>      leads or waits to lead; the value is what the candidate proclaims
+    /semaphores/<name>/<permits>-<token>     holds or waits for one permit of a semaphore
+    /elections/<name>/candidate-<token>      leads or waits to lead; the candidate publishes the key's value
 
-Each key belongs to a session of its own. Contenders are ordered by the revisions at which their keys were created, and
-this revision is also the fence of a holder. docs/reference/keys.md specifies all this.
+A contender is a program that holds or waits for a lock. Each contender has one key, which belongs to a separate
+session. Contenders are ordered by the revisions at which their keys were created, and that revision is also a holder's
+fence (fencing token). docs/reference/keys.md specifies all this.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ TOKEN_SIZE_BYTES = 8
 
 
 def prefix_of(kind: str, name: str) -> bytes:
-    """Returns what the keys of all contenders start with; raises InvalidArgument for an invalid name.
+    """Returns the prefix of the keys of all contenders; raises InvalidArgument for an invalid name.
 
     `kind`: LOCK, SEMAPHORE or ELECTION.
     """
@@ -53,43 +54,44 @@ def describe_program() -> str:
 
 @dataclass(frozen=True)
 class Wait:
-    """What a contender waits for: that at most `rest` of `keys` are left."""
+    """The condition that a contender waits for: at most `rest` of the earlier contenders' `keys` are left."""
 
     key: bytes
-    """The key, or with `prefix` the start of the keys, to watch for deletions."""
+    """The key to watch for deletions. If `prefix` is True, all keys that start with it are watched."""
     prefix: bool
     keys: frozenset[bytes]
     rest: int
 
 
 class Rule(Protocol):
-    """Which earlier contenders keep a contender from holding the lock."""
+    """Decides which earlier contenders keep a contender from holding the lock."""
 
     @property
     def label(self) -> str:
-        """What its key starts with, after the prefix."""
+        """The text with which a contender's key begins after the lock's prefix, such as `write`."""
         ...
 
     def wait_for(self, prefix: bytes, ahead: Sequence[KeyValue]) -> Wait | None:
-        """Returns what to wait for before reading the contenders again; None if the contender holds the lock.
+        """Returns the deletions to wait for before reading the contenders again; None if the contender holds the lock.
 
         `ahead`: the earlier contenders, in order.
         """
         ...
 
     def holds_if(self, prefix: bytes, fence: int) -> Compare | None:
-        """Returns a condition under which a contender whose key exists certainly holds the lock; None: there is none.
+        """Returns a condition that proves that a contender holds the lock, provided that its key exists.
 
-        `fence`: the contender's. It may also hold the lock when the condition is not met.
+        Returns None if this rule has no such condition. `fence` is the contender's fence. The contender may also hold
+        the lock when the condition is not met.
         """
         ...
 
 
 @dataclass(frozen=True)
 class Exclusive:
-    """Holds the lock when there is no earlier contender.
+    """The rule of a plain lock or a writer: a contender holds the lock when there is no earlier contender.
 
-    It watches only the contender right before it, so that a release wakes only one program.
+    Each contender watches only the contender right before it, so that a release wakes only one program.
     """
 
     label: str = "write"
@@ -99,13 +101,13 @@ class Exclusive:
         return _deletion_of(ahead[-1]) if ahead else None
 
     def holds_if(self, prefix: bytes, fence: int) -> Compare | None:
-        """All keys of the lock were created at the fence or later."""
+        """Returns the condition that no key of the lock was created before the contender's own key."""
         return Prefix(prefix).create_revision >= fence
 
 
 @dataclass(frozen=True)
 class Shared:
-    """Holds the lock when there is no earlier writer."""
+    """The rule of a reader: a contender holds the lock when there is no earlier writer."""
 
     label: str = "read"
 
@@ -116,13 +118,13 @@ class Shared:
         return _deletion_of(writers[-1]) if writers else None
 
     def holds_if(self, prefix: bytes, fence: int) -> Compare | None:
-        """None: a condition can't ignore the earlier readers."""
+        """Returns None, because a condition can't ignore the earlier readers."""
         return None
 
 
 @dataclass(frozen=True)
 class Permits:
-    """Has a permit when there are fewer than `permits` earlier contenders."""
+    """The rule of a semaphore: a contender has a permit when there are fewer than `permits` earlier contenders."""
 
     permits: int
 
@@ -134,7 +136,7 @@ class Permits:
     def wait_for(self, prefix: bytes, ahead: Sequence[KeyValue]) -> Wait | None:
         """Waits until enough of the earlier contenders are gone, whichever they are.
 
-        Raises InvalidArgument if one of them uses a different number of permits.
+        Raises InvalidArgument if an earlier contender uses a different number of permits.
         """
         for kv in ahead:
             found = kv.key[len(prefix) :].partition(b"-")[0].decode(errors="backslashreplace")
@@ -147,7 +149,7 @@ class Permits:
         return Wait(prefix, True, frozenset(kv.key for kv in ahead), self.permits - 1)
 
     def holds_if(self, prefix: bytes, fence: int) -> Compare | None:
-        """None: a condition can't count keys."""
+        """Returns None, because a condition can't count keys."""
         return None
 
 

@@ -1,11 +1,12 @@
 """The keys of queues, and which free item a program tries to take.
 
-    /queues/<name>/items/<number>                          an item; its value is the key's
-    /queues/<name>/claims/<number>                         the item is claimed; the key belongs to a session
-    /priority-queues/<name>/items/<priority>-<number>      the same with priorities, six digits
-    /priority-queues/<name>/claims/<priority>-<number>
+    /queues/<name>/items/<number>                          an item; the key's value is the item's value
+    /queues/<name>/claims/<number>                         a claim on that item, owned by the claimer's session
+    /priority-queues/<name>/items/<priority>-<number>      an item of a priority queue; the priority has six digits
+    /priority-queues/<name>/claims/<priority>-<number>     a claim on that item
 
-Numbers have ten digits and come from the sequence of the parent key, so the keys have the order of the queue.
+The numbers have ten digits, and the cluster assigns them in sequence (`put` with `sequence`). So the keys sort in the
+order of the queue.
 """
 
 from __future__ import annotations
@@ -22,9 +23,12 @@ __all__ = ["QueueItem"]
 
 PRIORITY_MAX = 999_999
 SPREAD_MAX = 32
-"""When many programs take at once, each tries a random one of at most this number of items."""
+"""When many programs take items at once, each picks at random from at most this many items at the queue's head."""
 PAUSE_S = 0.001
-"""For each item after the first that a program chooses from: about the time of one failed attempt."""
+"""About the duration of one failed attempt to take an item.
+
+`Spread.pause_s` returns up to this much time for each item, after the first, that the program chooses from.
+"""
 
 
 @dataclass(frozen=True)
@@ -32,14 +36,14 @@ class QueueItem:
     """An item of a queue."""
 
     id: str
-    """Its place in the order of the queue; unique in the queue, also over time."""
+    """The id of the item, which gives its place in the queue. The queue never uses an id twice."""
     value: bytes
     priority: int | None = None
-    """Its priority in a priority queue; else None."""
+    """The priority of the item in a priority queue; None in a plain queue."""
 
     @property
     def text(self) -> str:
-        """The value as UTF-8 text; raises UnicodeDecodeError if it is not."""
+        """The value as UTF-8 text; raises UnicodeDecodeError if the value is not valid UTF-8."""
         return self.value.decode()
 
 
@@ -69,7 +73,7 @@ class Layout:
         return [id for id in map(self.id_of, items) if id not in claimed]
 
     def brings_items(self, batch: EventBatch) -> bool:
-        """Whether the changes may have made an item available: a new one, or one whose claim was released."""
+        """Returns whether a batch may have made an item available, by adding the item or by releasing its claim."""
         items, claims = self.items.encode(), self.claims.encode()
         gone = {self.id_of(e.key) for e in batch.events if not e.is_put and e.key.startswith(items)}
         return any(
@@ -88,17 +92,17 @@ def item(id: str, value: bytes, *, with_priority: bool) -> QueueItem:
 
 
 def priority_prefix(priority: int) -> str:
-    """Returns what comes before the number of an item; raises InvalidArgument for an invalid priority."""
+    """Returns the part of an item's id before its number; raises InvalidArgument for an invalid priority."""
     if validation.whole(priority, "priority") > PRIORITY_MAX:
         raise InvalidArgument(f"priority is {priority}, more than {PRIORITY_MAX}")
     return f"{priority:06}-"
 
 
 class Spread:
-    """Chooses which item to try, so that programs that take from the same queue rarely try the same one.
+    """Chooses which item to try, so that programs that take from the same queue rarely try the same item.
 
-    A program that takes alone always gets the first item. After another program was faster, it chooses randomly among
-    the first two items, then among four, and so on; after each success, among half as many.
+    A program without competitors always gets the first item. After losing an item to another program, it chooses at
+    random among the first two items. Each further loss doubles that number, and each success halves it.
     """
 
     def __init__(self) -> None:
@@ -113,6 +117,6 @@ class Spread:
         return random.uniform(0.0, PAUSE_S) * (self._width - 1)
 
     def note(self, taken: bool) -> None:
-        """Called after each attempt."""
+        """Records whether an attempt got its item, and adjusts the number of items to choose from."""
         width = self._width // 2 if taken else self._width * 2
         self._width = min(max(width, 1), SPREAD_MAX)

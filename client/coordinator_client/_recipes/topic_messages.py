@@ -1,6 +1,7 @@
 """Messages of topics, and their keys: `/topics/<name>/<number>`.
 
-Numbers have ten digits and come from the sequence of the parent key, so the keys have the order of the messages.
+The numbers have ten digits, and the cluster assigns them in sequence (`put` with `sequence`). So the keys sort in the
+order of the messages.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from coordinator_client._model.values import EventBatch, KeyValue
 __all__ = ["TopicMessage"]
 
 SLACK = 10
-"""Old messages are deleted when there are more than the limit by one part in this many."""
+"""Old messages are deleted in batches, so a topic may exceed its limit of count or age by 1/SLACK of that limit."""
 
 
 @dataclass(frozen=True)
@@ -21,14 +22,14 @@ class TopicMessage:
     """A message of a topic."""
 
     id: str
-    """Its number in the topic; later messages have greater ones."""
+    """The number of the message in the topic. Later messages have greater numbers."""
     value: bytes
     revision: int
-    """Where to continue after it: `topic.read(after=message.revision)`."""
+    """The revision of the message. To continue after this message, call `topic.read(after=message.revision)`."""
 
     @property
     def text(self) -> str:
-        """The value as UTF-8 text; raises UnicodeDecodeError if it is not."""
+        """The value as UTF-8 text; raises UnicodeDecodeError if the value is not valid UTF-8."""
         return self.value.decode()
 
 
@@ -39,7 +40,7 @@ def message_of(kv: KeyValue) -> TopicMessage:
 
 
 def new_messages(batch: EventBatch, after: int) -> Iterator[TopicMessage]:
-    """Yields the messages in a batch that are later than a revision, in order."""
+    """Yields the messages in a batch that were published after the revision `after`, in order."""
     kvs = batch.kvs if batch.snapshot else [event.kv for event in batch.events if event.is_put]
     for kv in kvs:
         if kv.mod_revision > after:
@@ -47,6 +48,6 @@ def new_messages(batch: EventBatch, after: int) -> Iterator[TopicMessage]:
 
 
 def first_kept(id: str, keep: int) -> int | None:
-    """Returns the number of the oldest message to keep after a new one; None: there is nothing to delete yet."""
+    """Returns the number of the oldest message to keep after message `id` was added; None if no deletion is due."""
     number = int(id)
     return number - keep + 1 if number > keep and number % max(keep // SLACK, 1) == 0 else None
