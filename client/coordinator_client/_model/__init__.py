@@ -1,1 +1,4 @@
-"""The values that calls take and return, and the state of watches and sessions, for both clients."""
+"""The types that calls take and return, and the state of watches and sessions.
+
+The blocking and the asyncio client share this package.
+"""

@@ -13,7 +13,7 @@ from coordinator_common import validation
 __all__ = ["CacheChange"]
 
 SINGLE_MOVES_MAX = 64
-"""Up to this number of added and deleted keys, the sorted list is changed in place; for more, it is sorted again."""
+"""For up to this many added and deleted keys, the sorted list is edited in place. For more, it is sorted again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,17 +22,17 @@ class CacheChange:
 
     key: bytes
     kv: KeyValue | None
-    """The current key; None: it was deleted."""
+    """The current key and value; None if the key was deleted."""
     prev: KeyValue | None
-    """The key as the reader knew it before; None: it did not."""
+    """The key and value that the reader knew before; None if the key is new to the reader."""
     revision: int
-    """The revision of the cache with the change."""
+    """The revision of the cache after the change."""
     cause: Cause = Cause.UNSPECIFIED
-    """Why it was deleted. UNSPECIFIED if the deletion was not received because history was compacted."""
+    """Why the key was deleted. It is UNSPECIFIED if the cache missed the delete event because history was compacted."""
 
 
 class SortedKeys:
-    """All keys with a prefix, sorted, as of one revision; updated with the batches of a snapshot watch."""
+    """All keys with a prefix, sorted, as of one revision. They are updated from a watch that starts with a snapshot."""
 
     def __init__(self, prefix: bytes) -> None:
         self.prefix = prefix
@@ -61,7 +61,7 @@ class SortedKeys:
     def range(
         self, start: bytes, *, prefix: bool, range_end: bytes | None, limit: int
     ) -> tuple[KeyValue, ...]:
-        """Returns keys in ascending order: one, those that start with it, or those in [start, range_end)."""
+        """Returns keys in order: the key `start`, all keys with that prefix, or the keys in [start, range_end)."""
         if not start.startswith(self.prefix):
             raise self._outside("key", start)
         if prefix:
@@ -81,7 +81,7 @@ class SortedKeys:
 
     def apply(self, batch: EventBatch) -> list[CacheChange]:
         """Applies a snapshot, all events of one revision, or a progress mark; returns the changes."""
-        # A snapshot can be older only if it is from another cluster.
+        # A snapshot's revision is taken even if it is lower, which only happens if it comes from another cluster.
         self.revision = batch.revision if batch.snapshot else max(self.revision, batch.revision)
         self._changing = True
         changes = self._apply_snapshot(batch) if batch.snapshot else self._apply_events(batch)

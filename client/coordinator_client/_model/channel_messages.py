@@ -1,4 +1,4 @@
-"""Channels and their messages, as programs get them."""
+"""The types that describe publish/subscribe channels and their messages."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ class ChannelMessage:
     """The name of the channel."""
     value: bytes
     pattern: bytes | None = None
-    """The pattern because of which it came; None: the program has subscribed to the channel itself."""
+    """The subscribed pattern that matched the channel; None if the program subscribed to the channel by name."""
 
     @property
     def text(self) -> str:
-        """The value as UTF-8 text; raises UnicodeDecodeError if it is not."""
+        """The value as text; raises UnicodeDecodeError if the value is not valid UTF-8."""
         return self.value.decode()
 
 
@@ -34,9 +34,9 @@ class ChannelInfo:
 
     name: bytes
     subscribers: int
-    """Without those who get its messages because of a pattern."""
+    """The number of subscribers, not counting clients that only get the channel's messages through a pattern."""
     rate: float
-    """Messages per second, averaged over some ten seconds."""
+    """Messages per second, averaged over about ten seconds."""
 
 
 def read_messages(response: channel_pb2.SubscribeResponse) -> Iterator[ChannelMessage]:
@@ -48,7 +48,7 @@ def read_messages(response: channel_pb2.SubscribeResponse) -> Iterator[ChannelMe
 
 
 def names(given: Iterable[str | bytes], argument: str) -> tuple[bytes, ...]:
-    """Returns the names of channels, or patterns, as bytes; raises InvalidArgument."""
+    """Returns channel names or patterns as bytes, without duplicates; raises InvalidArgument if one is invalid."""
     if isinstance(given, str | bytes) or not isinstance(given, Iterable):
         raise InvalidArgument(f"{argument} is {validation.shown(given)}, not a sequence of names")
     return tuple(dict.fromkeys(validation.to_bytes(name, argument) for name in given))

@@ -70,11 +70,11 @@ class Compare:
     operand: int | bytes | bool
 
     def message(self) -> kv_pb2.Compare:
-        """Returns the condition for the API."""
+        """Returns the condition as a protobuf message."""
         return kv_pb2.Compare(**self.fields())
 
     def fields(self) -> dict[str, Any]:
-        """Returns the fields of the message."""
+        """Returns the fields of the condition's protobuf message."""
         return {
             "selector": self.selector.selector,
             "operator": _OPERATORS[self.operator],
@@ -94,7 +94,7 @@ class Compare:
 class Target(Generic[_T]):
     """A property of keys that can be compared; the operators return a Compare."""
 
-    __hash__ = None  # type: ignore[assignment]  # equality makes a Compare, so there is no hash
+    __hash__ = None  # type: ignore[assignment]  # `==` returns a Compare, so there is no hash
 
     def __init__(self, of: Key, name: str) -> None:
         self._of = of
@@ -123,10 +123,10 @@ class Target(Generic[_T]):
         number = validation.whole(number, self._name, at_least=-validation.INT64_MAX - 1)
         return Compare(self._of, self._name, operator, number)
 
-    def __eq__(self, operand: object) -> Compare:  # type: ignore[override]  # the point of the class
+    def __eq__(self, operand: object) -> Compare:  # type: ignore[override]  # builds a condition, not a bool
         return self._compare("==", operand)
 
-    def __ne__(self, operand: object) -> Compare:  # type: ignore[override]  # the point of the class
+    def __ne__(self, operand: object) -> Compare:  # type: ignore[override]  # builds a condition, not a bool
         return self._compare("!=", operand)
 
     def __lt__(self, operand: _T) -> Compare:
@@ -155,30 +155,30 @@ class Key:
 
     @property
     def version(self) -> Target[int]:
-        """The number of writes since its creation; 0 if it does not exist."""
+        """The number of writes since the key was created; 0 if the key does not exist."""
         return Target(self, "version")
 
     @property
     def create_revision(self) -> Target[int]:
-        """The revision of its creation; 0 if it does not exist."""
+        """The revision at which the key was created; 0 if the key does not exist."""
         return Target(self, "create_revision")
 
     @property
     def mod_revision(self) -> Target[int]:
-        """The revision of its last change; 0 if it does not exist."""
+        """The revision of the key's last change; 0 if the key does not exist."""
         return Target(self, "mod_revision")
 
     @property
     def session(self) -> Target[int]:
-        """The session that owns it; 0: none. Can be compared with an open session or an id."""
+        """The session that owns the key; 0 if there is none. It can be compared with an open session or an id."""
         return Target(self, "session")
 
     def exists(self) -> Compare:
-        """The key exists; for a prefix or span: at least one key does."""
+        """Returns the condition that the key exists, or for a prefix or span, that at least one key in it exists."""
         return Compare(self, "exists", "==", True)
 
     def missing(self) -> Compare:
-        """No such key exists."""
+        """Returns the condition that the key does not exist, or for a prefix or span, that no key in it exists."""
         return Compare(self, "exists", "==", False)
 
     def __eq__(self, other: object) -> bool:

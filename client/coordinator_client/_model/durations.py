@@ -1,4 +1,4 @@
-"""Lets arguments that are durations have two names: `ttl_s`, and the former one without the unit, `ttl`."""
+"""Lets a duration argument be passed under two names: `ttl_s`, and the former name without the unit, `ttl`."""
 
 from __future__ import annotations
 
@@ -14,20 +14,24 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 Class = TypeVar("Class", bound=type[Any])
 
 FORMER: Any = ...
-"""The default of a parameter under its former name, which is only in the signature so that type checkers accept it."""
+"""The default value of a parameter with a former name.
+
+Such a parameter is only in the signature so that type checkers accept the former name.
+"""
 
 
 def with_former_names(function: Function) -> Function:
-    """Decorates a function that has parameters such as `ttl` and `ttl_s`. It gets either argument as `ttl_s`."""
+    """Decorates a function with pairs of parameters such as `ttl` and `ttl_s`. Either argument arrives as `ttl_s`."""
     code = function.__code__
     names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
     return _renaming(function, {name: f"{name}_s" for name in names if f"{name}_s" in names})
 
 
 def with_unit_names(cls: Class) -> Class:
-    """Decorates a dataclass whose fields in `DURATIONS` lack the unit, so that they can be given and read with it.
+    """Decorates a dataclass, so that each field named in its `DURATIONS` can also be passed and read with `_s` added.
 
-    The fields keep their names, because programs use those with `dataclasses.replace` and `dataclasses.asdict`.
+    The fields keep their names without the unit, because programs use those names with `dataclasses.replace` and
+    `dataclasses.asdict`.
     """
     for name in cls.DURATIONS:
         setattr(cls, f"{name}_s", property(operator.attrgetter(name), doc=f"`{name}` in seconds."))
@@ -36,7 +40,7 @@ def with_unit_names(cls: Class) -> Class:
 
 
 def _renaming(function: Function, renamed: Mapping[str, str]) -> Function:
-    """Returns a function that passes arguments on under other names, and refuses one that has both of its names."""
+    """Wraps `function` so that arguments are renamed as in `renamed`. Passing both names raises InvalidArgument."""
     positional = function.__code__.co_varnames[: function.__code__.co_argcount]
 
     @functools.wraps(function)
@@ -47,7 +51,7 @@ def _renaming(function: Function, renamed: Mapping[str, str]) -> Function:
             if name in given:
                 raise InvalidArgument(f"{alias} and {name} are the same argument: give only one")
             named.pop(alias, None)
-            # The check is made here too, so that its message has the name that the program wrote.
+            # The value is validated here too, so that the error message has the name that the program wrote.
             named[name] = None if value is None else validation.wait(value, alias)
         return function(*arguments, **named)
 

@@ -1,17 +1,22 @@
-"""When the keep-alives of sessions are due, and what the answers mean. Does no input or output.
+"""Decides when the keep-alives of sessions are due, and evaluates the answers. Does no input or output.
 
-How long a session certainly lives is counted on the client's own clock. The cluster counts the TTL from when it
-received a keep-alive, the client from when it sent it, and only after it was confirmed. So the client's time always
-ends first: a program that stops working when its session is lost stops before the cluster deletes the session's keys.
-With a TTL of 9 s: sent at 3.0 s, confirmed at 3.4 s, the session certainly lives until 12.0 s.
+The client counts on its own clock how long a session is certain to live. The cluster counts the TTL from when it
+received a keep-alive. The client counts it from when it sent that keep-alive, and only once the keep-alive is
+confirmed. So the client's count always runs out first: a program that stops working when its session is lost stops
+before the cluster deletes the session's keys. For example, with a TTL of 9 s, a keep-alive that is sent at 3.0 s and
+confirmed at 3.4 s guarantees the session until 12.0 s.
 
-The next keep-alive is due after a third of the TTL, here at 6.0 s. The message then also contains the sessions whose
-last keep-alive is at least 1.5 s old, so the sessions of a program are soon kept alive together, however they were
-opened. The first keep-alive of a session with a disconnect grace is sent alone, so that opening many sessions does not
-look at all of them each time.
+The next keep-alive is due after a third of the TTL, here at 6.0 s. That message also renews all other sessions whose
+last keep-alive is at least a sixth of their TTL old, here 1.5 s. So a program's sessions soon share their messages,
+whenever they were opened.
 
-Sessions with the same TTL that were confirmed together have the same times from then on. So only one of them is
-scheduled, and the others follow it until anything else happens.
+A session with a disconnect grace ends soon after its stream breaks. Its first keep-alive ties it to the stream, and is
+sent at once. That message does not take other sessions along, so that opening many sessions does not scan all of them
+each time.
+
+Sessions with the same TTL that were confirmed together have the same due times from then on. So only the first of them
+is scheduled, and the others are its followers. The group is split up again on any irregular event, such as a failed
+stream or a removed session.
 """
 
 from __future__ import annotations
@@ -25,11 +30,12 @@ from coordinator_client._process.clock import LAST_LOOK_S, PauseAwareTimeout, ov
 from coordinator_client.pb import session_pb2
 
 EARLY_SHARE = 1 / 6
-"""A keep-alive may be sent early, together with others, by this share of the TTL."""
+"""A keep-alive may be sent early by up to this fraction of the TTL, so that it can share a message with others."""
 MANY_CLIENTS_SHARE = 1 / 3 - 1 / 40
-"""The most of the TTL between the answer of a node with many clients and the next keep-alive. Such a node answers in
-rounds, a fortieth of the TTL apart. Counted from the answer, the keep-alives of a round arrive together again, which
-costs the node less than being woken for each.
+"""The longest time, as a fraction of the TTL, from the answer of a node with many clients to the next keep-alive.
+
+Such a node answers in rounds that are a fortieth of the TTL apart. If all clients count from the answer, the clients of
+one round send their next keep-alives together again. That costs the node less than being woken for each keep-alive.
 """
 
 
@@ -42,7 +48,7 @@ class Lifetime:
         self.ttl_s = ttl_s
         self._confirmed_s = confirmed_s
         self.ends_s = confirmed_s + ttl_s
-        """Until when the session certainly lives."""
+        """The time until which the session is certain to live."""
         self.sent_s = confirmed_s
         """When the last keep-alive was sent."""
 
@@ -69,20 +75,20 @@ class Lifetime:
 
     @property
     def ends_at_best_s(self) -> float:
-        """Until when it lives if the last keep-alive is confirmed."""
+        """The time until which the session will live if the last keep-alive that was sent is confirmed."""
         return self.sent_s + self.ttl_s
 
     def remaining_s(self, now_s: float) -> float:
-        """How long the session still certainly lives; 0 when that time is over."""
+        """Returns how much longer the session is certain to live; 0 when that time is over."""
         return max(0.0, self.ends_s - now_s)
 
     def until_next_s(self, now_s: float) -> float:
-        """How long it takes until the next keep-alive is due."""
+        """Returns the time until the next keep-alive is due."""
         return max(0.0, min(self.sent_s + self.ttl_s / 3, self.ends_s) - now_s)
 
 
 class PresumedLifetime(Lifetime):
-    """That of a session which may have ended. It gets one TTL for its first confirmation."""
+    """The lifetime of a session that may already have ended. The client waits one TTL for its first confirmation."""
 
     def __init__(self, ttl_s: float, now_s: float, on_confirmed: Callable[[], None]) -> None:
         super().__init__(ttl_s, now_s)
@@ -91,7 +97,7 @@ class PresumedLifetime(Lifetime):
         """Whether no keep-alive was confirmed yet."""
 
     def confirmed(self, sent_s: float, ttl_s: float) -> None:
-        """The first confirmation replaces the presumed time, even if its keep-alive was sent before that."""
+        """Records a confirmation. The first one replaces the presumed end of the session, even by an earlier time."""
         first, self.presumed = self.presumed, False
         if first:
             self._confirmed_s = sent_s
@@ -101,7 +107,7 @@ class PresumedLifetime(Lifetime):
 
 
 class _Entry:
-    """One session."""
+    """The scheduling state of one session."""
 
     __slots__ = (
         "added_after",
@@ -117,25 +123,25 @@ class _Entry:
 
     def __init__(self, life: Lifetime, due_s: float, tied: bool, added_after: int) -> None:
         self.added_after = added_after
-        """The number of the last message before it was added."""
+        """The sequence number of the last message that was sent before the session was added."""
         self.life = life
         self.due_s = due_s
         """When the next keep-alive is due."""
         self.pending = False
         """Whether a keep-alive was sent and not answered yet."""
         self.last_look_s = 0.0
-        """If its TTL passed during a pause of the program: until when the answer to that keep-alive may be read."""
+        """The deadline for reading a pending answer, if the TTL ran out while the program was paused; otherwise 0."""
         self.repeat = False
-        """Whether another keep-alive is due as soon as that one is answered."""
+        """Whether another keep-alive is due as soon as the pending one is answered."""
         self.tied = tied
         self.untied = tied
         """Whether the first keep-alive, which ties the session to its stream, is still to be sent at once and alone."""
         self.queued_s = math.inf
-        """The time of its valid entry in the heap."""
+        """The time of the session's current item in the heap; infinity if it has none."""
 
     @property
     def lost_s(self) -> float:
-        """When the session is lost without an answer."""
+        """The time at which the session counts as lost, unless an answer arrives."""
         return max(self.life.ends_s, self.last_look_s)
 
 
@@ -152,31 +158,37 @@ class _Request:
 
 
 class KeepAliveSchedule:
-    """The sessions of one stream. All times are in seconds, on one monotonic clock."""
+    """Schedules the keep-alives of the sessions on one stream. All times are in seconds, on one monotonic clock."""
 
     def __init__(self) -> None:
         self._entries: dict[int, _Entry] = {}
-        """By session id, like all others here."""
+        """The scheduled sessions. This and the other dictionaries are keyed by session id."""
         self._requests: deque[_Request] = deque()
         """Unanswered messages, the oldest first."""
         self._sent_count = 0
         self._heap: list[tuple[float, int]] = []
-        """When to look at which session. An item is outdated if its time is not the session's `queued_s`."""
+        """A heap of (time to look at a session, session id).
+
+        An item is outdated if its time differs from the session's `queued_s`.
+        """
         self._ready: dict[int, _Entry] = {}
         """Sessions for which something has to be done now."""
         self._followers: dict[int, dict[int, _Entry]] = {}
-        """By the session that they follow. They are not in `_entries`, and only their lifetimes are current."""
+        """The followers of each scheduled session: sessions that share its schedule, as the module describes.
+
+        Followers are not in `_entries`. Of a follower's entry, only `life` is kept up to date.
+        """
 
     def __len__(self) -> int:
         return len(self._entries) + sum(map(len, self._followers.values()))
 
     @property
     def unanswered(self) -> bool:
-        """Whether a message is not answered yet."""
+        """Whether any message is still unanswered."""
         return bool(self._requests)
 
     def waited_s(self, now_s: float) -> float:
-        """Returns the age of the oldest unanswered message; 0: there is none."""
+        """Returns the age of the oldest unanswered message; 0 if there is none."""
         return now_s - self._requests[0].sent_s if self._requests else 0.0
 
     def ids(self) -> list[int]:
@@ -191,7 +203,7 @@ class KeepAliveSchedule:
         return found
 
     def _join(self, ids: list[int]) -> None:
-        """Lets sessions that were just confirmed together follow the first one with their TTL."""
+        """Groups sessions that were just confirmed together by TTL. In each group, the others follow the first."""
         first_ids: dict[float, int] = {}
         for session_id in ids:
             first_id = first_ids.setdefault(self._entries[session_id].life.ttl_s, session_id)
@@ -201,7 +213,7 @@ class KeepAliveSchedule:
                 followers |= self._followers.pop(session_id, {})
 
     def _separate(self) -> None:
-        """Schedules each session by itself again."""
+        """Dissolves all groups of followers, so that each session is scheduled by itself again."""
         joined, self._followers = self._followers, {}
         for first_id, followers in joined.items():
             first = self._entries[first_id]
@@ -213,10 +225,10 @@ class KeepAliveSchedule:
                 self._queue(session_id, entry)
 
     def add(self, session_id: int, life: Lifetime, now_s: float, tied: bool = True) -> bool:
-        """Adds a session with a new id; returns whether it is the next one for which something has to be done.
+        """Adds a session whose id is not in the schedule yet. Returns whether it needs attention before all others.
 
-        `tied`: the session ends soon after its stream breaks. Its first keep-alive, which ties it to a stream, is due
-        now.
+        `tied` means that the session has a disconnect grace, so it ends soon after its stream breaks. Its first
+        keep-alive, which ties it to a stream, is then due at once.
         """
         before_s = self._next_s()
         due_s = now_s if tied else now_s + life.until_next_s(now_s)
@@ -231,14 +243,14 @@ class KeepAliveSchedule:
         self._ready.pop(session_id, None)
 
     def _queue(self, session_id: int, entry: _Entry) -> None:
-        """Notes when something has to be done next for a session."""
+        """Puts a session into the heap, at the time when its next keep-alive is due or it would be lost."""
         next_s = entry.lost_s if entry.pending else min(entry.due_s, entry.life.ends_s)
         if next_s != entry.queued_s:
             entry.queued_s = next_s
             heapq.heappush(self._heap, (next_s, session_id))
 
     def _next_s(self) -> float:
-        """Returns when something has to be done for the next session."""
+        """Returns the earliest time at which a session needs attention; infinity if there is no such time."""
         heap = self._heap
         while heap:
             at_s, session_id = heap[0]
@@ -258,14 +270,15 @@ class KeepAliveSchedule:
                 self._ready[session_id] = entry
 
     def _requeue(self, session_id: int, entry: _Entry) -> None:
-        """Called when everything was done for a session that was ready."""
+        """Moves a session from `_ready` back to the heap, after it has been dealt with."""
         self._ready.pop(session_id, None)
         self._queue(session_id, entry)
 
     def due(self, now_s: float, spread_s: float = 0.0) -> list[int]:
-        """Returns the sessions whose keep-alives the caller has to send now, in one message; they count as sent.
+        """Returns the sessions whose keep-alives the caller has to send now, in one message, and marks them as sent.
 
-        `spread_s`: the answer may take this much longer, as long as half of the time is left for other nodes.
+        `spread_s` extends the timeout for the answer, but only so far that half of each session's remaining time is
+        left for trying other nodes.
         """
         self._collect_ready(now_s)
         due: dict[int, _Entry] = {}
@@ -306,12 +319,12 @@ class KeepAliveSchedule:
     ) -> list[int]:
         """Called with the answer to the oldest unanswered message; returns the sessions that have ended.
 
-        `many_clients`: the node has many clients.
+        `many_clients` says that the node has many clients and answers in rounds; see `MANY_CLIENTS_SHARE`.
         """
         if not self._requests:
             return []
         request = self._requests.popleft()
-        # None: it has ended.
+        # The TTL is None for a session that has ended.
         ttls_ms = {result.id: result.ttl_ms if result.alive else None for result in results}
         for first_id, followers in self._followers.items():
             ttl_ms = ttls_ms.get(first_id)
@@ -324,7 +337,9 @@ class KeepAliveSchedule:
         for session_id in filter(self._entries.__contains__, request.ids):
             entry = self._entries[session_id]
             if request.number <= entry.added_after:
-                continue  # It was lost and resumed since. So old a confirmation could end it again at once.
+                # The session was lost and resumed after this message was sent. Counted from so old a keep-alive, its
+                # lifetime could be over at once.
+                continue
             entry.pending, entry.last_look_s = False, 0.0
             if session_id not in ttls_ms:
                 entry.due_s = now_s + entry.life.pause_s
@@ -354,7 +369,11 @@ class KeepAliveSchedule:
         return wait_s
 
     def tie_again(self, now_s: float) -> None:
-        """Called when an earlier stream may have renewed the sessions last, which tied them to that one."""
+        """Makes a keep-alive due for each session with a disconnect grace, to tie the session to the current stream.
+
+        This is needed when a keep-alive on an earlier stream may have arrived last, which would have tied the sessions
+        to that stream.
+        """
         self._separate()
         for session_id, entry in self._entries.items():
             if entry.tied:
@@ -362,14 +381,14 @@ class KeepAliveSchedule:
                 self._queue(session_id, entry)
 
     def renew_all(self, now_s: float) -> None:
-        """Makes a keep-alive due for every session, after the answer to any that is under way."""
+        """Makes a keep-alive due for every session. If one is under way, the next is due after its answer."""
         self._separate()
         for session_id, entry in self._entries.items():
             entry.due_s, entry.repeat = min(entry.due_s, now_s), True
             self._queue(session_id, entry)
 
     def confirmed_since(self, since_s: float) -> bool:
-        """Returns whether a keep-alive that was sent since then was confirmed for every session."""
+        """Returns whether every session has a confirmed keep-alive that was sent at or after `since_s`."""
         lives = (entry.life for entry in self._entries.values())
         return all(life.ends_s >= since_s + life.ttl_s for life in lives)
 
@@ -381,8 +400,8 @@ class KeepAliveSchedule:
     def failed(self, now_s: float, wait_s: float = 0.0, *, broke: bool = False) -> None:
         """Called when the stream has ended. All sessions need a keep-alive on another stream.
 
-        They wait for `wait_s`, or a third of their time. `broke`: the cluster may have noticed that the stream ended,
-        so those with a disconnect grace don't wait at all.
+        Each session waits for `wait_s` first, but for at most a third of its remaining time. `broke` means that the
+        cluster may have noticed the end of the stream, so sessions with a disconnect grace don't wait at all.
         """
         self._separate()
         self._requests.clear()
@@ -412,7 +431,7 @@ class KeepAliveSchedule:
         return lost and self._with_followers(lost)
 
     def wait_s(self, now_s: float) -> float | None:
-        """Returns in how many seconds something has to be done; None: not before an answer arrives."""
+        """Returns the seconds until something has to be done; None if nothing is due before an answer arrives."""
         if self._ready:
             return 0.0
         wait_s = self._next_s() - now_s

@@ -1,4 +1,4 @@
-"""The operations of a transaction: what `Txn.then` and `Txn.otherwise` take."""
+"""The operations of a transaction, which are passed to `Txn.then` and `Txn.otherwise`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Owner(Protocol):
 
 
 LEASE_ID_MIN = -(1 << 63)
-"""The lowest session id: those that etcd's clients open as leases may be negative."""
+"""The lowest session id. Sessions that etcd's clients open as leases may have negative ids."""
 
 
 def owner_id(session: Owner | int | None, name: str = "session", at_least: int = 0) -> int:
@@ -45,7 +45,7 @@ def owner_id(session: Owner | int | None, name: str = "session", at_least: int =
         shown = validation.shown(session)
         raise InvalidArgument(f"{name} is {shown}, neither a session nor a session id") from None
     if number == 0 and not isinstance(session, int):
-        # With the id 0, the key would stay after the session ends.
+        # A session that is not open has the id 0, which means no owner. The key would then outlive the session.
         raise InvalidArgument(f"{name} is not open: open it first")
     return validation.whole(number, name, at_least)
 
@@ -61,7 +61,7 @@ class Put:
     prev: bool = False
 
     def message(self) -> kv_pb2.PutRequest:
-        """Returns the request for the API."""
+        """Returns the operation as a protobuf request."""
         return kv_pb2.PutRequest(**self.fields())
 
     def fields(self) -> dict[str, Any]:
@@ -72,7 +72,7 @@ class Put:
 def put_fields(
     key: str | bytes, value: str | bytes, session: Owner | int | None, sequence: bool, prev: bool
 ) -> dict[str, Any]:
-    """Returns the fields of a put's request. Leaves out those with their default, as each takes time to set."""
+    """Returns the fields of a put request. Leaves out fields with default values, as each field takes time to set."""
     key = validation.to_bytes(key, "key")
     if not key:
         raise InvalidArgument("the key is empty")
@@ -93,7 +93,7 @@ class Get:
     key: str | bytes
 
     def message(self) -> kv_pb2.RangeRequest:
-        """Returns the request for the API."""
+        """Returns the operation as a protobuf request."""
         return kv_pb2.RangeRequest(selector=selector(self.key))
 
 
@@ -109,7 +109,7 @@ class Range:
     count_only: bool = False
 
     def message(self) -> kv_pb2.RangeRequest:
-        """Returns the request for the API."""
+        """Returns the operation as a protobuf request."""
         return kv_pb2.RangeRequest(
             selector=selector(self.key, prefix=self.prefix, range_end=self.range_end),
             limit=validation.whole(self.limit, "limit"),
@@ -128,7 +128,7 @@ class Delete:
     prev: bool = False
 
     def message(self) -> kv_pb2.DeleteRangeRequest:
-        """Returns the request for the API."""
+        """Returns the operation as a protobuf request."""
         return kv_pb2.DeleteRangeRequest(
             selector=selector(self.key, prefix=self.prefix, range_end=self.range_end),
             prev_kv=validation.flag(self.prev, "prev"),
@@ -136,7 +136,7 @@ class Delete:
 
 
 NESTED_DEPTH_MAX = 32
-"""The limit for nested transactions, as a protobuf message has at most 100 levels, and each one needs 3."""
+"""The deepest nesting of transactions. A protobuf message has at most 100 levels, and each transaction needs 3."""
 
 
 @dataclass(frozen=True)
@@ -148,7 +148,7 @@ class Nested:
     otherwise: tuple[Operation, ...] = ()
 
     def message(self, depth: int = 1) -> kv_pb2.TxnRequest:
-        """Returns the request for the API; `depth` is the number of nested transactions up to this one."""
+        """Returns the transaction as a protobuf request. `depth` is its level of nesting, starting at 1."""
         if depth > NESTED_DEPTH_MAX:
             raise InvalidArgument(f"more than {NESTED_DEPTH_MAX} transactions within each other")
         for name in ("when", "then", "otherwise"):
@@ -157,7 +157,8 @@ class Nested:
         for compare in self.when:
             if not isinstance(compare, Compare):
                 raise InvalidArgument(f"when has {validation.shown(compare)}, not a compare")
-        # Protobuf copies messages that become part of another one, by encoding them. Fields are set at once.
+        # The parts are passed as dictionaries of fields, which protobuf sets directly. It would copy a finished message
+        # by encoding it, which is slower.
         return kv_pb2.TxnRequest(
             compares=[compare.fields() for compare in self.when],
             success=[_wrap(operation, depth) for operation in self.then],

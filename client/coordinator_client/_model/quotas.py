@@ -1,4 +1,4 @@
-"""Quotas and usage: their values, and the methods of the API."""
+"""The types for quotas and usage, and the API methods that return them."""
 
 from __future__ import annotations
 
@@ -21,34 +21,37 @@ class Quota:
     """The limits of a prefix or of a user."""
 
     prefix: bytes
-    """Empty for a user."""
+    """The prefix that the quota applies to; empty if it is the quota of a user."""
     user: str
-    """Empty for a prefix."""
+    """The user that the quota applies to; empty if it is the quota of a prefix."""
     limits: Mapping[str, int]
-    """By the names of the arguments of `Client.set_quota`."""
+    """The limits, keyed by the names of the arguments of `Client.set_quota`."""
     used: Mapping[str, int]
-    """By the same names, except for `writes_per_s`. Watches are those on the member that answered."""
+    """The amounts in use, keyed like `limits`, but without `writes_per_s`.
+
+    Watches are only counted on the member that answered.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """What a user holds of the limits that all share."""
+    """How much one user consumes of the resources that all users share."""
 
     user: str
-    """Empty: all callers without a log-in."""
+    """The name of the user; empty for the total of all callers without a login."""
     keys: int
-    """Those that the user wrote last."""
+    """The number of keys whose last write was made by the user."""
     sessions: int
     space_bytes: int
-    """What these keys, sessions and their stored results count in the size of the state."""
+    """How much the user's keys, sessions and stored write results add to the size of the state."""
     watches: int
-    """On the member that answered, like the following ones."""
+    """The user's watches on the member that answered. The following fields also count only that member."""
     subscriptions: int
     streams: int
-    """Including calls in progress and long polls."""
+    """The user's open streams, including calls in progress and long polls."""
     connections: int
     writes: int
-    """Since the member started."""
+    """The user's writes through the member that answered, since that member started."""
 
 
 def quota_of(message: pb.Quota) -> Quota:

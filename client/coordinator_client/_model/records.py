@@ -1,4 +1,4 @@
-"""The values that describe sessions, members and accounts. Use them through `values`, which loads this module."""
+"""The types for sessions, members and accounts. Import them from `values`, which loads this module lazily."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ class SessionRecord:
     open_revision: int
     """The revision when the session was opened."""
     keys: tuple[bytes, ...] = ()
-    """The keys that it owns; only if a single session was requested. Not all, if they don't fit into one reply."""
+    """The keys that the session owns. They are only filled in if a single session was requested.
+
+    The list is incomplete if the keys don't fit into one reply.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,28 +36,33 @@ class Member:
     name: str
     peer_address: str
     client_address: str
-    """host:port for clients; empty if not known."""
+    """The host:port at which the member serves clients; empty if unknown."""
     leader: bool
     connected: bool
-    """Whether the member that answered is connected to it; True for itself."""
+    """Whether the member that answered is connected to this member. It counts as connected to itself."""
     voter: bool = True
-    """False: a learner, which receives all entries and does not vote."""
+    """Whether the member votes. False means that it is a learner, which receives all entries but does not vote."""
     lag: int | None = None
-    """The number of committed entries that it has not applied yet; None: not requested, or not known."""
+    """The number of committed entries that the member has not applied yet; None if not requested or unknown."""
     join_secret: str = field(default="", repr=False)
-    """From `add_member` only: what its node must be started with, as `--join-secret`; empty: nothing."""
+    """The secret that the new member's node must be started with, as `--join-secret`.
+
+    Only `add_member` returns it. It is empty if no secret is needed.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
-    """A problem of the cluster that the member that answered knows about."""
+    """A problem of the cluster, as reported by the member that answered."""
 
     kind: str
-    """`diverged`, `disagreement`, `forked-history`, `shrunk-log`, `clone`, `space-quota`, `disk`, `raised-no-space` or
-    `raised-corrupt`.
+    """The kind of the problem.
+
+    It is one of `diverged`, `disagreement`, `forked-history`, `shrunk-log`, `clone`, `space-quota`, `disk`,
+    `raised-no-space` and `raised-corrupt`.
     """
     member_id: int
-    """The member with the problem; 0: the whole cluster."""
+    """The id of the member with the problem; 0 if the problem concerns the whole cluster."""
     message: str
 
 
@@ -67,9 +75,9 @@ class MemberStatus:
     name: str
     version: str
     role: str
-    """`follower`, `candidate`, `leader` or `learner`."""
+    """The member's Raft role: `follower`, `candidate`, `leader` or `learner`."""
     leader_id: int
-    """0 while no leader is known."""
+    """The id of the leader; 0 while no leader is known."""
     leader_name: str
     term: int
     commit_index: int
@@ -83,32 +91,32 @@ class MemberStatus:
     session_count: int
     watch_count: int
     digest: str = ""
-    """In hexadecimal; empty if not requested."""
+    """A hash of the member's state, in hexadecimal; empty if not requested."""
     uptime_s: float = 0.0
     state_size_bytes: int = 0
-    """The size of keys, history, sessions and results."""
+    """The total size of the keys, their history, the sessions, and the results that are stored for retried writes."""
     history_size_bytes: int = 0
     state_size_bytes_max: int = 0
-    """Above this size, writes that add to the state are refused."""
+    """The limit for `state_size_bytes`. Above it, writes that add to the state are refused."""
     disk_free_bytes: int | None = None
-    """None: not known."""
+    """The free space on the member's disk; None if unknown."""
     alarms: tuple[Alarm, ...] = ()
     endpoint: str = field(default="", compare=False)
     """The endpoint that was called."""
     format: int | None = None
-    """The format of the state and the journal that is in use; None: the member is too old to say."""
+    """The format version of the state and the journal that is in use; None if the member is too old to report it."""
     format_max: int | None = None
-    """The newest format that the member knows."""
+    """The newest format version that the member supports."""
     format_held: bool = False
-    """Whether the member holds back the switch to that format; see `Client.finalize_upgrade`."""
+    """Whether the member holds back the cluster's switch to `format_max`; see `Client.finalize_upgrade`."""
     certificate_expiry: datetime | None = None
-    """When the first of the certificates and authorities that the member uses expires; None: it reports none."""
+    """The earliest expiry time of the certificates and CAs that the member uses; None if it reports none."""
     backup_time: datetime | None = None
-    """When the member took its newest scheduled backup; None: it has none."""
+    """When the member took its newest scheduled backup; None if it has no such backup."""
     staleness_s: float | None = None
-    """How long ago the member last had applied everything that the cluster had committed; None: not known."""
+    """The seconds since the member last had applied everything that the cluster had committed; None if unknown."""
     trouble: str = ""
-    """What is wrong with it, such as `disk-hangs` or `cut-off`; empty: nothing."""
+    """The member's health condition, such as `disk-hangs` or `cut-off`; empty if nothing is wrong."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,11 +126,14 @@ class Permission:
     access: Access
     key: bytes
     range_end: bytes = b""
-    """Empty: only `key`; one zero byte: all keys from `key` on; else the keys in [key, range_end)."""
+    """The end of the range [key, range_end).
+
+    Empty means only `key`, and a single zero byte means all keys from `key` on.
+    """
 
     @property
     def prefix(self) -> bool:
-        """Whether it is for all keys that start with `key`."""
+        """Whether the permission covers all keys that start with `key`."""
         return self.range_end == prefix_end(self.key)
 
 
@@ -141,7 +152,7 @@ class User:
     name: str
     roles: tuple[str, ...]
     has_password: bool
-    """False: it can only use a client certificate."""
+    """Whether the user has a password. Without one, the user can only log in with a client certificate."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,40 +161,40 @@ class AuthStatus:
 
     enabled: bool
     user: str
-    """Empty if the client did not log in and has no certificate."""
+    """The caller's user name; empty if the client did not log in and has no certificate."""
     roles: tuple[str, ...]
     revision: int
-    """Raised by each change of users and roles."""
+    """A counter that increases with each change of users and roles."""
 
 
 @dataclass(frozen=True, slots=True)
 class ApiToken:
-    """A token that acts as a user until it is revoked, or the user is deleted."""
+    """A token that authenticates as a user until the token is revoked or the user is deleted."""
 
     id: str
     user: str
     description: str
     created: datetime | None
     secret: str = field(repr=False)
-    """What programs send as their token; empty unless it was just created."""
+    """The secret that programs send as their token; empty unless the token was just created."""
 
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """A log-in of a user."""
+    """The token that a user gets from a login."""
 
     token: str = field(repr=False)
     ttl_s: float
-    """How many seconds it is valid, unless the password is changed."""
+    """How many seconds the token is valid, unless the password is changed."""
 
 
 @dataclass(frozen=True, slots=True)
 class AccessExplanation:
-    """Whether a user may access keys; true if so."""
+    """The answer to whether a user may access certain keys. The object is truthy if the access is allowed."""
 
     allowed: bool
     reason: str
-    """The role that allows it, or what is missing."""
+    """Names the role that allows the access, or the permission that is missing."""
 
     def __bool__(self) -> bool:
         return self.allowed
@@ -196,12 +207,12 @@ class SavedSnapshot:
     path: str
     cluster_id: int
     member_id: int
-    """The member that sent it."""
+    """The member that sent the snapshot."""
     index: int
-    """The index of the last log entry that it contains."""
+    """The index of the last log entry that the snapshot contains."""
     term: int
     revision: int
-    """The newest revision that it contains."""
+    """The newest revision that the snapshot contains."""
     size_bytes: int
     checksum: str
     """The BLAKE2b-128 hash at the end of the file, in hexadecimal."""

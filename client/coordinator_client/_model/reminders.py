@@ -9,7 +9,10 @@ from typing import Protocol, TypeVar
 from coordinator_common.logs import log as _log
 
 UNOPENED_S_MAX = 2.0
-"""After this time, the warning is given about an object that programs keep without reading it."""
+"""How long an object may stay unopened before a timer logs the warning.
+
+The timer is for objects that programs keep without ever reading them, such as registrations.
+"""
 
 
 class Reminder:
@@ -21,13 +24,13 @@ class Reminder:
     def __init__(self, thing: object, message: str, pending: dict[Reminder, str]) -> None:
         self._pending = pending
         pending[self] = message
-        # This also runs at the end of the program.
+        # The finalizer runs when the object is dropped, and also at the end of the program.
         self._finalizer = weakref.finalize(thing, self.give)
         self.cancel_timer: Callable[[], None] = lambda: None
-        """Set if a timer gives the warning, too."""
+        """Cancels the timer that would log the warning. It does nothing if there is no timer."""
 
     def cancel(self) -> str | None:
-        """Prevents the warning; returns its message unless it was given or cancelled before."""
+        """Prevents the warning. Returns its message, or None if the warning was already logged or cancelled."""
         self._finalizer.detach()
         self.cancel_timer()
         return self._pending.pop(self, None)
@@ -48,14 +51,17 @@ Thing = TypeVar("Thing", bound=_Openable)
 class Reminders:
     """The warnings about the objects that one client has made, and that are not open yet.
 
-    Each is given when the program uses or drops the object, closes the client, or ends.
+    A warning is logged when the program uses or drops the unopened object, closes the client, or ends.
     """
 
     def __init__(self) -> None:
         self._pending: dict[Reminder, str] = {}
 
     def add(self, thing: Thing, call: str, effect: str) -> Thing:
-        """Returns an object, which now has a reminder. `call`: what made it. `effect`: of not opening it."""
+        """Attaches a reminder to `thing`, and returns `thing`.
+
+        In the warning, `call` names the call that made the object, and `effect` is the consequence of not opening it.
+        """
         message = (
             f"the result of {call} was not opened, so {effect}: "
             "use it as a context manager (`with` or `async with`), or call its open()"

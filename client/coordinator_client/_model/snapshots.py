@@ -15,7 +15,7 @@ from coordinator_common.files.private import check_target as check_target
 
 _TRAILER_MAGIC = b"\xc0End"
 _TRAILER_SIZE = 20
-"""The magic bytes, and the BLAKE2b hash (16 bytes) of everything before them."""
+"""The size of the file's trailer: the magic bytes, and the BLAKE2b hash (16 bytes) of everything before them."""
 
 
 class SnapshotDamaged(CoordinatorError):
@@ -23,7 +23,10 @@ class SnapshotDamaged(CoordinatorError):
 
 
 class IncomingSnapshot:
-    """Receives the parts of one file. Methods raise OSError. `finish` and `discard` remove the temporary file."""
+    """Receives the parts of one snapshot file.
+
+    Its methods may raise OSError. After `finish` or `discard`, the temporary file is gone.
+    """
 
     def __init__(self, path: Path, about: pb.SnapshotAbout) -> None:
         self._path = path
@@ -33,7 +36,7 @@ class IncomingSnapshot:
         self._tail = b""
         self._file = private.create(self._temporary)
         self.received = 0
-        """Bytes."""
+        """The number of bytes received so far."""
 
     @property
     def complete(self) -> bool:

@@ -12,11 +12,11 @@ import msgspec
 from coordinator_client import _names
 from coordinator_common import lazy
 
-# Programs for 0.1.0 may import it from here.
+# This name is re-exported because programs written for 0.1.0 may import it from here.
 from coordinator_common.prefixes import prefix_end as prefix_end
 
 if TYPE_CHECKING:
-    from coordinator_client._model.records import *  # noqa: F403  the same names as below
+    from coordinator_client._model.records import *  # noqa: F403  the names that the else branch exports lazily
 else:
     __all__ = f"{_names.VALUES} {_names.RECORDS}".split()
     _, __getattr__, __dir__ = lazy.exports(globals(), {"._model.records": _names.RECORDS})
@@ -30,7 +30,8 @@ LISTING_TRUTH = (
 class KeyValue(msgspec.Struct, frozen=True, gc=False):
     """One version of one key.
 
-    Ranges make thousands of these, so this is a struct of msgspec, which takes a fraction of a dataclass's time.
+    A range read creates thousands of these objects. So this class is a msgspec struct, which is created in a fraction
+    of the time of a dataclass.
     """
 
     __dataclass_fields__: ClassVar[dict[str, Field[Any]]]
@@ -38,17 +39,17 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False):
     key: bytes
     value: bytes
     create_revision: int
-    """The revision at which the key was created, after the last delete if there was one."""
+    """The revision at which the key was created. If it was deleted and created again, the latest creation counts."""
     mod_revision: int
-    """The revision of its last change."""
+    """The revision of the key's last change."""
     version: int
-    """The number of writes since its creation; 1 for a new key."""
+    """The number of writes since the key was created; 1 for a new key."""
     session: int = 0
-    """The session that owns the key, which is deleted when the session ends; 0: none."""
+    """The id of the session that owns the key; 0 if there is none. The key is deleted when that session ends."""
 
     @property
     def text(self) -> str:
-        """The value as UTF-8 text; raises UnicodeDecodeError if it is not."""
+        """The value as text; raises UnicodeDecodeError if the value is not valid UTF-8."""
         return self.value.decode()
 
     @property
@@ -117,9 +118,12 @@ class Event:
     cause: Cause = Cause.UNSPECIFIED
     """Why the key was deleted."""
     author: str = field(default="", compare=False)
-    """The user, or the name in the client's certificate; `system` for the cluster itself; empty: not known."""
+    """Who made the change: the user, or the name in the client's certificate.
+
+    It is `system` for the cluster itself, and empty if unknown.
+    """
     time: datetime | None = field(default=None, compare=False)
-    """When it happened, by the cluster's time; None: not known."""
+    """When the change happened, by the cluster's clock; None if unknown."""
 
     @property
     def key(self) -> bytes:
@@ -128,23 +132,23 @@ class Event:
 
     @property
     def is_put(self) -> bool:
-        """Whether the key was written; False: it was deleted."""
+        """True if the key was written, False if it was deleted."""
         return self.type is EventType.PUT
 
 
 @dataclass(frozen=True, slots=True)
 class KeyVersion:
-    """A write or a delete of a key in its history."""
+    """One entry in the history of a key: a write or a delete."""
 
     kv: KeyValue
-    """For a delete, only `key` and `mod_revision` are valid."""
+    """The key and its value. For a delete, only `key` and `mod_revision` are valid."""
     deleted: bool = False
     cause: Cause = Cause.UNSPECIFIED
     """Why the key was deleted."""
     author: str = ""
-    """As in `Event`."""
+    """Who made the change, as in `Event.author`; empty if unknown."""
     time: datetime | None = None
-    """As in `Event`."""
+    """When the change happened, by the cluster's clock; None if unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,17 +157,20 @@ class EventBatch:
 
     revision: int
     events: tuple[Event, ...] = ()
-    """In the order of the changes; empty for a snapshot and for a progress mark."""
+    """The events in the order of the changes; empty for a snapshot and for a progress mark."""
     snapshot: bool = False
-    """True: `kvs` are all matching keys as of `revision`, and replace everything received before."""
+    """Whether this is a snapshot: `kvs` then has all matching keys as of `revision`, and replaces all earlier state."""
     kvs: tuple[KeyValue, ...] = ()
     """The keys of a snapshot, in ascending order."""
     progress: bool = False
-    """True: there is no new event; all events up to `revision` have been returned."""
+    """Whether this is a progress mark: it has no events, and says that all events up to `revision` were returned."""
 
 
 def apply_batch(kvs: dict[bytes, KeyValue], batch: EventBatch) -> dict[bytes, KeyValue]:
-    """Returns the keys of a watch after a batch. Changes `kvs`, the keys before, unless it is a snapshot."""
+    """Returns the watched keys after a batch, given the keys before it in `kvs`.
+
+    `kvs` is changed in place, unless the batch is a snapshot.
+    """
     if batch.snapshot:
         kvs = {kv.key: kv for kv in batch.kvs}
     for event in batch.events:
@@ -191,7 +198,7 @@ _act_as_dataclass(PutResult)
 
 @dataclass(frozen=True, slots=True)
 class DeleteResult:
-    """The result of a delete; true if it deleted any key."""
+    """The result of a delete. The object is truthy if any key was deleted."""
 
     deleted: int
     revision: int
@@ -204,10 +211,10 @@ class DeleteResult:
 
 @dataclass(frozen=True, slots=True)
 class RangeResult:
-    """Keys as they were at one revision; true if any matched."""
+    """Keys as they were at one revision. The object is truthy if any key matched."""
 
     kvs: tuple[KeyValue, ...]
-    """In ascending order of the key."""
+    """The returned keys, in ascending order."""
     count: int
     """The number of matching items after `start_after`, not limited by `limit`."""
     more: bool
@@ -215,9 +222,9 @@ class RangeResult:
     revision: int
     """The revision that was read."""
     children: tuple[bytes, ...] = ()
-    """With a delimiter: the parts of the keys up to and including it, without duplicates."""
+    """If a delimiter was given: the distinct key prefixes that end at the delimiter, like the folders in a listing."""
     cluster_id: int = field(default=0, compare=False, repr=False)
-    """The cluster that `revision` belongs to; 0 within a transaction."""
+    """The id of the cluster that `revision` belongs to; 0 for a range within a transaction."""
 
     def __bool__(self) -> bool:
         return self.count > 0 or bool(self.kvs or self.children)
@@ -230,22 +237,22 @@ class RangeResult:
 
 @dataclass(frozen=True, slots=True)
 class TxnResult:
-    """The result of a transaction; true if all conditions were met."""
+    """The result of a transaction. The object is truthy if all conditions were met."""
 
     succeeded: bool
     """Whether all conditions were met, so that the operations of `then` were executed."""
     revision: int
     responses: tuple[KeyValue | RangeResult | PutResult | DeleteResult | TxnResult | None, ...] = ()
-    """One result for each executed operation, in order; that of a Get is the KeyValue, or None."""
+    """One result for each executed operation, in order. A Get returns a KeyValue, or None for a missing key."""
     cluster_id: int = field(default=0, compare=False, repr=False)
-    """The cluster that `revision` belongs to; 0 for a nested transaction."""
+    """The id of the cluster that `revision` belongs to; 0 for a nested transaction."""
 
     def __bool__(self) -> bool:
         return self.succeeded
 
 
 class Access(enum.Enum):
-    """What a permission allows."""
+    """The kind of access that a permission grants."""
 
     READ = "read"
     WRITE = "write"

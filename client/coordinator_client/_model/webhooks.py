@@ -1,4 +1,4 @@
-"""Webhooks: their values, and the methods of the API."""
+"""The types for webhooks, and the API methods that manage them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ TEST = method_of(pb.TestWebhookRequest, pb.TestWebhookResponse)
 DELETE = method_of(pb.DeleteWebhookRequest, pb.DeleteWebhookResponse)
 
 TARGET_TIMEOUT_S = 10.0
-"""How long nodes wait for a target by default."""
+"""How long nodes wait by default for the answer of a webhook's target."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,13 +27,13 @@ class WebhookDelivery:
 
     time: datetime | None
     revision: int
-    """It has the changes up to this revision."""
+    """The request contained the changes up to this revision."""
     attempts: int
     duration_s: float
     status: int | None
-    """That of the answer, if there was one."""
+    """The HTTP status of the target's answer; None if there was no answer."""
     error: str
-    """Empty: it was accepted."""
+    """Why the attempt failed; empty if the target accepted the request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,24 +46,24 @@ class Webhook:
     key: bytes | None
     service: str | None
     owner: str
-    """It delivers what this user may read."""
+    """The user who owns the webhook. The webhook only delivers changes that this user may read."""
     state: str
-    """`active`, `paused`, or `failing`: the last request failed, and is sent again."""
+    """`active`, `paused` or `failing`. `failing` means that the last request failed and is being retried."""
     gone: bool
-    """Whether it is paused because its target answered 410."""
+    """Whether the webhook is paused because its target answered 410 (Gone)."""
     revision: int
-    """Everything up to it is delivered; possibly more, for about a second."""
+    """All changes up to this revision are delivered. The number may lag behind the deliveries by about a second."""
     behind: int
-    """How many revisions are newer, if there is something to deliver."""
+    """How many revisions are newer than `revision`, if there is something to deliver."""
     error: str
     """Why the last request failed."""
     failing_since: datetime | None
     retry: datetime | None
-    """Until when it waits because of `Retry-After`."""
+    """The time until which the webhook waits because its target sent `Retry-After`; None if it does not wait."""
     deliveries: tuple[WebhookDelivery, ...]
     """The last requests, newest first."""
     secret: str = field(default="", repr=False)
-    """The key of the signatures; only `Client.create_webhook` returns it."""
+    """The key with which the requests are signed. Only `Client.create_webhook` returns it."""
 
 
 def delivery_of(message: pb.WebhookDelivery) -> WebhookDelivery:
