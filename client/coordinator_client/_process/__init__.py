@@ -1,1 +1,1 @@
-"""What the library needs of its process: a clock, and working after a fork and with gevent."""
+"""Adapts the library to the process that it runs in: clocks, forks, signals, finalizers, uWSGI and gevent."""

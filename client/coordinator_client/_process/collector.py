@@ -1,9 +1,10 @@
 """Tells whether the garbage collector is running finalizers in this thread.
 
-The collector starts at almost any allocation, so a finalizer may interrupt the client while that holds any lock.
+A collection can start at almost any allocation, so a finalizer may interrupt the client while the client holds a lock.
 
-The callbacks for `gc` are made of functions written in C. In one written in Python, a signal handler could run, and the
-collector would drop its exception. Each callback gets the phase, `start` or `stop`, and a new dictionary, `info`.
+The callbacks in `gc.callbacks` are composed of functions written in C. In a callback written in Python, a signal
+handler could run, and the collector would drop the handler's exception. `gc` calls each callback with the phase,
+`start` or `stop`, and a new dictionary, `info`.
 """
 
 from __future__ import annotations
@@ -18,34 +19,38 @@ from coordinator_client._process import greenlets
 
 
 class _Running(set[str]):
-    """A set that is not empty during a collection. A callback assigns its `info` to `start` and `stop`."""
+    """A set that is not empty during a collection.
+
+    A callback assigns `info` to the attribute that the phase names. Assigning to `start` adds the keys of `info` to the
+    set, and assigning to `stop` removes them again.
+    """
 
     start = property(fset=set.update)
     stop = property(fset=set.difference_update)
 
 
 running = _Running()
-"""This is true while any thread collects. Testing it costs almost nothing."""
+"""Truthy while a collection runs in any thread. Testing it costs almost nothing."""
 _latest: dict[str, dict[str, Any]] = {}
-"""For each phase, this has the `info` that `gc` last passed to its callbacks, in whichever thread."""
+"""The `info` that `gc` last passed to its callbacks, in any thread, by phase."""
 _local: Any = None
-"""Its attributes `start` and `stop` have the `info` of the last collection that ran in the current thread."""
+"""A thread-local object. Its attributes `start` and `stop` hold the `info` of the thread's last collection."""
 
 
 def current() -> dict[str, Any] | None:
-    """Returns a dictionary that belongs to the collection that runs in this thread; None if none does."""
+    """Returns the `info` dictionary of the collection that is running in this thread; None if none is running here."""
     collection = _latest.get("start") if running else None
     return collection if getattr(_local, "start", None) is collection else None
 
 
 def follow_threads() -> None:
-    """Begins to watch the collector. It must be called again if threads were replaced by greenlets since."""
+    """Starts to record in which thread the collector runs. Call it again after greenlets have replaced threads."""
     global _local
     if type(_local) is not threading.local:
         _local = threading.local()
         gc.callbacks.append(callback := functools.partial(setattr, _local))
         if greenlets.uses_greenlets():
-            # The callback asks for the current greenlet, which fails while Python shuts down.
+            # With greenlets, the callback looks up the current greenlet, which fails while Python shuts down.
             atexit.register(gc.callbacks.remove, callback)
 
 

@@ -1,11 +1,13 @@
-"""Resets the client's objects in a process that was forked from one that uses them.
+"""Resets the client's objects in a child process after a fork.
 
-Only the thread that forks continues in the child. Connections, sessions, the numbers of writes and threads belong to
-the process that made them, so each object that has any of these is registered here. In the child, `restart_in_child` is
-called for all of them, in the order in which they were created. The parent is not affected.
+Only the thread that forks continues in the child. Connections, sessions, threads and the sequence numbers of writes
+belong to the process that made them, so each object that has any of these is registered here. In the child,
+`restart_in_child` is called for all registered objects, in the order in which they were created. The parent is not
+affected.
 
-After `os.fork`, that happens before anything else runs. A fork in C, as by uWSGI, runs no hooks of Python. So every
-public method and property of the client's objects first looks at a mark that no child inherits (`Checked`).
+After `os.fork`, a hook does this reset before anything else runs. But a fork by C code, such as uWSGI's, runs none of
+Python's hooks. So every public method and property of the client's objects first checks `mark`, a flag that a child
+does not inherit (see `Checked`).
 """
 
 from __future__ import annotations
@@ -28,14 +30,17 @@ from coordinator_client._process import uwsgi
 _log = logging.getLogger("coordinator_client")
 
 INHERITED = "it belongs to the process that this one was forked from"
-"""Why something is lost in a child process."""
+"""The reason that messages give for why an object, such as a session, can't be used in a child process."""
 
 MADV_WIPEONFORK = 18
-"""Since Linux 4.14: a child gets these pages filled with zeros."""
+"""The `madvise` flag with which a child gets the pages filled with zeros. It exists since Linux 4.14."""
 
 
 class _ProcessId:
-    """A mark for systems that can't wipe memory. It costs a system call, and misses a child with its parent's id."""
+    """An implementation of `mark` that compares process ids, for systems without `MADV_WIPEONFORK`.
+
+    Each check costs a system call, and a child that has the same process id as its parent goes unnoticed.
+    """
 
     _marked = 0
 
@@ -47,7 +52,7 @@ class _ProcessId:
 
 
 def _make_mark() -> mmap.mmap | _ProcessId:
-    """Returns something whose first item, once it is set, is true only in this process."""
+    """Returns an object whose item 0, once it is set, is true in this process and false in any forked child."""
     if sys.platform == "linux":
         with contextlib.suppress(OSError):
             page = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE)
@@ -72,7 +77,10 @@ def _checked(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class Checked:
-    """Makes the public methods and properties of a subclass call `check` first. For coroutines, see `io_async`."""
+    """A base class that wraps the public methods and properties of each subclass, so that they call `check` first.
+
+    Coroutines are not wrapped; `io_async.Affinity` checks for a fork on their behalf.
+    """
 
     _wrap_method = staticmethod(_checked)
 
@@ -104,13 +112,16 @@ def _checked_getter(getter: Callable[[Any], Any]) -> Callable[[Any], Any]:
 
 
 def check() -> None:
-    """Restarts all objects if this process is a child in which that has not happened yet."""
+    """Resets all registered objects if this process is a forked child in which that has not happened yet."""
     if not mark[0]:
         _restart()
 
 
 def unnoticed() -> bool:
-    """Returns whether `check` has something to do. For finalizers, which must not wait."""
+    """Returns whether this is a forked child whose objects are not reset yet.
+
+    Finalizers use this instead of `check`, because they must not wait for the reset.
+    """
     return not mark[0]
 
 
@@ -118,7 +129,7 @@ class Forkable(Protocol):
     """An object that belongs to one process."""
 
     def restart_in_child(self) -> None:
-        """Drops what belongs to the parent, without closing it. This must not wait for other threads."""
+        """Drops the parent's resources, without closing them. This must not wait for other threads."""
         ...
 
 
@@ -139,7 +150,7 @@ _abandoned: list[object] = []
 _generation = 0
 _process_id = os.getpid()
 _restarts: dict[int, _Restart] = {}
-"""The one in progress, by process id: a child must not wait for the one that its parent was in."""
+"""The reset in progress, by process id, so that a child does not wait for a reset that its parent had under way."""
 
 
 def register(owner: Forkable) -> None:
@@ -148,15 +159,15 @@ def register(owner: Forkable) -> None:
 
 
 def register_lock(lock: Forkable) -> None:
-    """Like `register`, but these are called first, so that all others can use their locks."""
+    """Like `register`, for an object with a lock. Such objects are reset first, so that others can use the locks."""
     _add(_locks, lock)
 
 
 def _add(registered: dict[int, _Reference], owner: Forkable) -> None:
-    check()  # What a child creates is its own.
+    check()  # Any pending reset comes first: it must not reset the child's own new object.
     # Unlike a WeakSet, a dict can be changed in one step, which a fork can't interrupt.
     number = next(_numbers)
-    # In a callback that is written in Python, the exception of a signal handler would be dropped.
+    # The callback is a C function, because a callback written in Python would drop the exception of a signal handler.
     registered[number] = weakref.ref(owner, functools.partial(registered.pop, number))
 
 
@@ -168,7 +179,7 @@ def generation() -> int:
 
 
 def abandon(*things: object) -> None:
-    """Keeps objects of the parent's connections forever.
+    """Keeps references to objects of the parent's connections for ever, so that the child never deletes them.
 
     When gRPC's objects are deleted, they cancel calls, and for that they acquire locks. A thread that held one of these
     locks at the fork does not exist here and will never release it.
@@ -177,7 +188,7 @@ def abandon(*things: object) -> None:
 
 
 class Descriptor:
-    """The number of an open socket."""
+    """The file descriptor of an open socket."""
 
     def __init__(self, number: int) -> None:
         self._number = number
@@ -186,15 +197,16 @@ class Descriptor:
     def _identify(self) -> tuple[int, int] | None:
         try:
             status = os.fstat(self._number)
-        except OSError:  # It is closed, or this is Windows.
+        except OSError:  # The descriptor is closed, or this is Windows.
             return None
         return status.st_dev, status.st_ino
 
     def drop(self) -> None:
-        """Gives up a child's share in a connection of its parent, so that it ends when the parent closes it.
+        """Drops the child's reference to a socket of its parent, so that the connection ends when the parent closes it.
 
-        The number stays in use, because objects that belong to the parent may close it later. If the child has closed
-        it before the fork was noticed, it may stand for another file by now, and is left alone.
+        The descriptor is redirected to the null device instead of closed, because objects inherited from the parent may
+        still close it later. If the child closed the descriptor before the fork was noticed, its number may stand for
+        another file by now, and is left alone.
         """
         if self._identity is not None and self._identity == self._identify():
             nothing = os.open(os.devnull, os.O_RDWR)
@@ -203,7 +215,7 @@ class Descriptor:
 
 
 def _restart() -> None:
-    """Restarts all objects, once. Other threads that use one of them meanwhile wait here."""
+    """Resets all registered objects, once per fork. Other threads that use any of the objects meanwhile wait here."""
     global _generation, _process_id
     restart = _restarts.setdefault(os.getpid(), _Restart())
     with restart.lock:
@@ -238,4 +250,5 @@ def _after_fork() -> None:
 
 if hasattr(os, "register_at_fork"):  # not on Windows, which has no forks
     os.register_at_fork(after_in_child=_after_fork)
-    uwsgi.after_fork(check)  # So views follow changes before the first request.
+    # With this hook, the views in a uWSGI worker follow changes even before the worker's first request.
+    uwsgi.after_fork(check)

@@ -1,4 +1,4 @@
-"""Whether the program runs under gevent or eventlet."""
+"""Detects whether the program runs under gevent or eventlet."""
 
 import sys
 

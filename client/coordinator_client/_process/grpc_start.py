@@ -1,16 +1,16 @@
 """Starts gRPC so that it also works in forked processes and with gevent.
 
 gRPC reads its settings from the environment once, when a process creates its first channel. By default, the threads
-that wait for answers take turns in polling the sockets. A forked process inherits the list of these threads, although
-it does not have them, and then hangs or crashes. With the setting `pollset_alternative`, only gRPC's own threads poll,
-and gRPC starts them again after a fork.
+that wait for answers take turns in polling the sockets. A forked child inherits the list of these threads, although the
+threads don't exist there, and then hangs or crashes. With the setting `pollset_alternative`, only gRPC's own threads
+poll, and gRPC starts them again after a fork.
 
-One problem remains: Python threads that waited for an answer at the fork. In the child, gRPC still wakes them, through
-a condition variable on their stacks. The C library gives the stacks of threads that no longer exist to new threads that
-need the same size or less, and gRPC crashes after one of them has overwritten the condition variable. So the stacks of
-Python's threads are made slightly smaller than those of gRPC's threads, which then do not fit. Measured with grpcio
-1.86 and stacks of 8 MiB, beside an asyncio client: one in four child processes crashed without this, and at most one in
-a hundred with it. Other stack sizes do not help.
+One problem remains: Python threads that were waiting for an answer at the fork. In the child, gRPC still tries to wake
+them, through a condition variable on their stacks. The C library reuses the stacks of these vanished threads for new
+threads that need the same size or less. Once a new thread has overwritten the condition variable, gRPC crashes. So the
+stacks of Python's threads are made slightly smaller than the default, and gRPC's new threads can't reuse them. This was
+measured with grpcio 1.86 and stacks of 8 MiB, beside an asyncio client: one in four child processes crashed without the
+smaller stacks, and at most one in a hundred with them. Other stack sizes do not help.
 
 With gevent, gRPC has to wait in gevent's own thread pool. Otherwise one greenlet that waits for an answer blocks all
 others.
@@ -41,7 +41,7 @@ OFF = ("0", "f", "false", "n", "no")
 
 
 class _Start:
-    """Whether gRPC was started, in this process or before it was forked."""
+    """Starts gRPC once, and remembers whether that happened in this process or in a parent before a fork."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -55,13 +55,13 @@ class _Start:
         forks.register_lock(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`."""
+        """Replaces the lock, and notes which parts of gRPC the parent had used; see `forks`."""
         self._lock = threading.Lock()
         self._inherited = self._started
         self._aio_inherited = self._aio_used
 
     def prepare(self) -> None:
-        """Starts gRPC if necessary; call this before creating a channel. Raises NotUsableHere."""
+        """Starts gRPC if necessary; call this before creating a channel. Raises NotUsableHere if gRPC can't work."""
         forks.check()
         if self._inherited and not self._fork_support:
             raise NotUsableHere(
@@ -91,7 +91,7 @@ class _Start:
 
 
 def _read_settings() -> None:
-    """Makes gRPC read its settings now, with ours added."""
+    """Makes gRPC read its settings now, with `pollset_alternative` added, and then restores the environment."""
     before = os.environ.get(EXPERIMENTS)
     if before is not None and POLLING in before:
         return

@@ -1,10 +1,12 @@
-"""Lets another thread work for a caller of the blocking client that must not do the work itself.
+"""Runs work of the blocking client in another thread, when it would be unsafe to run it in the caller's thread.
 
-There are two such callers. The main thread may be stopped or aborted by a signal handler at any point (`signals`). A
-finalizer may have interrupted code that holds a lock which the work needs (`collector`).
+It is unsafe for two kinds of callers. The main thread may be interrupted or aborted by a signal handler at any point
+(see `signals`); work that is moved out of it is called shielded. A finalizer that the garbage collector runs may have
+interrupted code that holds a lock which the work needs (see `collector`).
 
-Work for the main thread never calls the program's own code, because the caller may hold a lock that the code needs,
-such as that of an import or a log handler. So the caller emits the work's log records, and calls validators itself.
+Shielded work never calls the program's own code, because the waiting caller may hold a lock that this code needs, such
+as the lock of an import or of a log handler. So the caller itself emits the work's log records, and calls the program's
+validators.
 """
 
 from __future__ import annotations
@@ -29,16 +31,25 @@ Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 
 FINISH_S_MAX = 0.1
-"""An exception waits this long for shielded work, so that whoever cleans up finds short work done."""
+"""If an exception interrupts the wait for shielded work, it is delayed by up to this time.
+
+So the code that cleans up after the exception usually finds the work finished.
+"""
 LOOK_S = 0.25
-"""The main thread looks this often whether a handler has forked, which leaves shielded work in the parent."""
+"""How often the waiting main thread checks whether a signal handler has forked the process.
+
+A child would otherwise wait for ever, because the thread that does the shielded work only exists in the parent.
+"""
 IDLE_S_MAX = 2.0
 """The thread that works for the main thread ends if it gets no work for this long."""
 FINALIZER_S_MAX = 0.5
-"""A finalizer waits this long for a call. After one such timeout, the same collection waits no more."""
+"""How long a finalizer waits for a call. After one timeout, no finalizer of the same garbage collection waits again."""
 
 _GIVING_BACK = {"__exit__": None, "cancel": None, "close": True, "release": True, "resign": True}
-"""A finalizer gets these results if it can't wait for the end of the method. An exception would skip its next steps."""
+"""The results that these methods return to a finalizer that can't wait for their end.
+
+They don't raise OutcomeUnknown, because an exception would skip the rest of the finalizer's clean-up.
+"""
 _UNDOING = {
     "__enter__": methodcaller("__exit__", None, None, None),
     "acquire": methodcaller("release"),
@@ -46,11 +57,18 @@ _UNDOING = {
     "open": methodcaller("close"),
     "try_acquire": methodcaller("release"),
 }
-"""These undo a method that succeeds after its finalizer has got an exception. Nobody else would give a lock back."""
+"""For each method that acquires something, the call that undoes it.
+
+The call is made if the method succeeds after the finalizer that called it has timed out with an exception. Otherwise
+nobody would release the lock, for example.
+"""
 
 
 def detach(work: Callable[[], object]) -> bool:
-    """Starts work in a new thread; returns False if there can be none. An exception could break `Thread.start`."""
+    """Starts work in a new thread; returns False if no thread can be started.
+
+    `threading.Thread` is avoided, because an exception from a signal handler could break its `start` midway.
+    """
     return _start_thread(functools.partial(contextvars.copy_context().run, work))
 
 
@@ -59,7 +77,7 @@ def _start_thread(work: Callable[[], object]) -> bool:
         try:
             work()
         finally:
-            # Before Python 3.13, `current_thread` leaves an entry for ever.
+            # Before Python 3.13, a call of `threading.current_thread` in this thread leaks an entry in `_active`.
             getattr(threading, "_active", {}).pop(_thread.get_ident(), None)
 
     if sys.is_finalizing():
@@ -68,7 +86,7 @@ def _start_thread(work: Callable[[], object]) -> bool:
         _thread.start_new_thread(run, ())
     except RuntimeError as error:
         if "new thread" not in str(error):
-            raise  # A signal handler has raised it.
+            raise  # A signal handler has raised this error.
         return False
     return True
 
@@ -92,7 +110,10 @@ class _Job(Generic[Result]):
         self.begun, self.ended = _thread.allocate_lock(), _locked()
 
     def run(self) -> threading.Lock | None:
-        """Does the work, and returns the lock to release for its caller; None if another thread has begun it."""
+        """Does the work, and returns the lock whose release wakes the waiting caller.
+
+        Returns None, and does nothing, if another thread has already begun the work.
+        """
         if not self.begun.acquire(blocking=False):
             return None
         try:
@@ -119,11 +140,11 @@ class _Job(Generic[Result]):
             self.emit_logs()
 
     def emit_logs(self) -> None:
-        """Emits what the work has logged so far, in this thread."""
+        """Emits, in the current thread, the log records that the work has produced so far."""
         while self._log_calls:
             try:
                 log_call = self._log_calls.popleft()
-            except IndexError:  # The other thread has taken it.
+            except IndexError:  # The other thread has just taken the last record.
                 return
             log_call()
 
@@ -133,12 +154,12 @@ class _Job(Generic[Result]):
         return bool(self._results or self._failures)
 
     def leave(self) -> None:
-        """Notes that the caller waits no longer."""
+        """Notes that the caller has stopped waiting, so the working thread emits its own log records from now on."""
         self._awaited = False
         self.emit_logs()
 
     def result(self) -> Result:
-        """Returns or raises what the work did."""
+        """Returns the work's result, or raises its exception."""
         self.leave()
         if self._failures:
             raise self._failures.pop()
@@ -149,14 +170,17 @@ class _Job(Generic[Result]):
 
 
 def shielded(work: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
-    """Makes the main thread wait while another one runs the function, so that no handler interrupts it.
+    """Decorates a function so that no signal handler can interrupt it.
 
-    The function must end by itself, and its caller must hold no mutex.
+    If the main thread calls the function, another thread runs it while the main thread waits.
+
+    The function must not need an interrupt in order to end, and its caller must hold no mutex.
     """
 
     @functools.wraps(work)
     def call(*arguments: Arguments.args, **named: Arguments.kwargs) -> Result:
-        # While objects restart after a fork, other threads wait for this one.
+        # Just after a fork, the work runs in this thread: another thread would wait for this one to finish resetting
+        # the client's objects.
         if not signals.interruptible() or forks.unnoticed():
             return work(*arguments, **named)
         job = None
@@ -164,7 +188,7 @@ def shielded(work: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
             job = _Job(lambda: work(*arguments, **named))
             _complete(job)
         except BaseException:
-            # Even work that has not begun is done, as it may have something to give back.
+            # The work is done even if it had not begun before the exception, because it may have to release something.
             _hurry(job or _Job(lambda: work(*arguments, **named)))
             raise
         return job.result()
@@ -176,7 +200,7 @@ def _complete(job: _Job[Any]) -> None:
     generation = forks.generation()
     uwsgi.expect_threads()
     while True:
-        # This is repeated if the idle thread had just ended.
+        # The job is handed over again if the chosen idle thread had just ended without taking it.
         if not job.begun.locked() and not _hand_over(job):
             job.run_and_end()
         if signals.wait(job.ended, LOOK_S):
@@ -193,7 +217,7 @@ def _hurry(job: _Job[Any]) -> None:
 
 
 class _Helper:
-    """A thread that works for the main thread. Starting one for each call would double the call's CPU time."""
+    """A reusable thread that works for the main thread. Starting a thread for each call would double its CPU time."""
 
     def __init__(self) -> None:
         self.generation = forks.generation()
@@ -201,7 +225,7 @@ class _Helper:
         self._wake = _locked()
 
     def put(self, job: _Job[Any] | None) -> None:
-        """Adds a job. None ends the thread."""
+        """Queues a job. Passing None makes the thread end."""
         self._jobs.append(job)
         signals.release(self._wake)
 
@@ -212,7 +236,7 @@ class _Helper:
         return self._jobs.popleft()
 
     def serve(self) -> None:
-        """Does jobs until it is dismissed, or has been idle for long."""
+        """Runs jobs until the helper is dismissed, or has been idle for `IDLE_S_MAX`."""
         _helpers.add(self)
         while job := self._next():
             # The job is dropped before the caller wakes, so that its arguments are freed in the caller's thread.
@@ -231,11 +255,14 @@ class _Helper:
 
 _helpers: set[_Helper] = set()
 _idle: list[_Helper] = []
-"""Only the main thread takes helpers from here. A handler's call needs a further one if it interrupts another call."""
+"""The idle helpers. Only the main thread takes helpers from this list.
+
+There can be several, because a signal handler that calls the client during another call needs a second helper.
+"""
 
 
 def _hand_over(job: _Job[Any]) -> bool:
-    """Gives a job to an idle thread, or else to a new one; returns False if there can be none."""
+    """Gives a job to an idle helper, or else to a new one; returns False if no thread can be started."""
     for helper in _idle[-1:]:
         del _idle[-1:]
         if helper.generation == forks.generation() and not sys.is_finalizing():
@@ -247,7 +274,7 @@ def _hand_over(job: _Job[Any]) -> bool:
 
 
 def dismiss_helpers() -> None:
-    """Ends the helpers after their present jobs, so that a program which has closed its client can fork safely."""
+    """Ends the helpers after their current jobs, so that a program that has closed its client can fork safely."""
     for helper in _helpers.copy():
         if helper.generation == forks.generation():
             helper.put(None)
@@ -257,7 +284,10 @@ def dismiss_helpers() -> None:
 
 
 def public(method: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
-    """Wraps a public method of the blocking client: it notices a fork, and never runs in a finalizer's own thread."""
+    """Wraps a public method of the blocking client, so that it first checks for a fork.
+
+    If a finalizer calls the method, the wrapper runs it in another thread.
+    """
     running, mark = collector.running, forks.mark
 
     @functools.wraps(method)
@@ -272,11 +302,11 @@ def public(method: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
 
 
 _finalizing: dict[int, int] = {}
-"""For each thread that works for a finalizer, this has the finalizer's own thread."""
+"""Maps the id of each thread that works for a finalizer to the id of the finalizer's own thread."""
 
 
 def caller() -> int:
-    """Returns this thread's id, or the id of a finalizer's thread while this thread makes that finalizer's call."""
+    """Returns the current thread's id. In a thread that works for a finalizer, returns the finalizer's thread id."""
     ident = threading.get_ident()
     return _finalizing.get(ident, ident)
 
@@ -298,7 +328,7 @@ def _call_for_finalizer(
     if not detach(job.run_and_end):
         job.run_and_end()
     ended = False
-    # gevent and eventlet raise an exception if their hub, in which the collector also runs, tries to wait.
+    # The collector may run in the hub (the event loop) of gevent or eventlet, where any wait raises an exception.
     with contextlib.suppress(Exception):
         ended = job.ended.acquire(timeout=collection.get("wait_s", FINALIZER_S_MAX))
     if ended:

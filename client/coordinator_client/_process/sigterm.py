@@ -1,7 +1,8 @@
-"""Drains the registrations of a program on SIGTERM, and then ends the program, if it has asked for that.
+"""Implements `drain_on_sigterm`: on SIGTERM, it drains the program's registrations and then ends the program.
 
-The signal handler only starts a thread, so the interrupted code, which may be the program's server, goes on. That
-thread drains and deregisters, and then sends SIGTERM again: only a handler can end what the main thread is doing.
+The signal handler only starts a thread, so the interrupted code, which may be the program's server, keeps running. That
+thread drains and deregisters the instances. Then it sends SIGTERM again, because only a signal handler can stop the
+main thread.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ if TYPE_CHECKING:
 _log = logging.getLogger("coordinator_client")
 
 ANSWER_TIMEOUT_S = 1.5
-"""How long the cluster may take to confirm the drain, and then the deregistration."""
+"""How long to wait for the cluster to confirm the drain. The same timeout applies to the deregistration."""
 POLL_S = 0.02
 
 Handler = Callable[[int, FrameType | None], object]
@@ -52,7 +53,7 @@ class Drainable(Protocol):
 _registrations: weakref.WeakKeyDictionary[Drainable, asyncio.AbstractEventLoop | None] = (
     weakref.WeakKeyDictionary()
 )
-"""The registrations that were opened, each with its event loop if it is one of the asyncio client."""
+"""The registrations that were opened. Each maps to its event loop, or to None if it belongs to the blocking client."""
 
 
 def track(registration: Drainable) -> None:
@@ -64,14 +65,14 @@ def track(registration: Drainable) -> None:
 def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> None:
     """Makes SIGTERM drain all registrations of this process, deregister them, and end the program with status 0.
 
-    Call it once in the main thread; with asyncio, in the main coroutine and without `await`. The program runs on during
-    the drain, and a second SIGTERM cuts the drain short. Then `SystemExit` is raised in the main thread, or the task
-    that made this call is cancelled, so `finally` clauses and `with` blocks run. If SIGTERM already had a handler, that
-    is called instead, and has to end the program. docs/guides/deploy-a-service.md is the guide.
+    Call it once in the main thread; with asyncio, in the main coroutine and without `await`. The program keeps running
+    during the drain, and a second SIGTERM cuts the drain short. Then `SystemExit` is raised in the main thread, or the
+    task that made this call is cancelled, so `finally` clauses and `with` blocks run. If SIGTERM already had a handler,
+    that handler is called instead, and has to end the program. docs/guides/deploy-a-service.md is the guide.
 
-    `drain_s`: how many seconds to drain registrations that have no `drain_s` of their own. All are deregistered
-    together, after the longest time. `exit_timeout_s`: how many seconds the program then has to end, before it is ended
-    with status 1. Raises NotUsableHere in any other thread than the main one.
+    `drain_s` is how many seconds to drain registrations that have no `drain_s` of their own. All registrations are
+    deregistered together, after the longest of their drain times. `exit_timeout_s` is how many seconds the program then
+    has to end, before it is ended by force with status 1. Raises NotUsableHere outside the main thread.
     """
     validation.wait(drain_s, "drain_s")
     validation.wait(exit_timeout_s, "exit_timeout_s")
@@ -90,7 +91,10 @@ def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> N
 
 @functools.cache
 def _block_during_forks() -> None:
-    """Blocks SIGTERM until a forked child has the program's own handler again. Python drops signals until then."""
+    """Installs hooks that block SIGTERM during a fork, until the child has the program's own handler back.
+
+    Python would drop a signal that reaches the child so early.
+    """
     masks = threading.local()
 
     def block() -> None:
@@ -100,18 +104,21 @@ def _block_during_forks() -> None:
         signal.pthread_sigmask(signal.SIG_SETMASK, masks.before)
 
     if hasattr(os, "register_at_fork"):
-        # A child runs the hook of `forks` first, as that is older.
+        # A child runs the hook of `forks`, which puts the handler back, before `restore`: it was registered earlier.
         os.register_at_fork(before=block, after_in_parent=restore, after_in_child=restore)
 
 
 def _running_loop() -> asyncio.AbstractEventLoop | None:
-    # Most blocking programs never load asyncio.
+    # This avoids importing asyncio, which most blocking programs never load.
     find = getattr(sys.modules.get("asyncio"), "_get_running_loop", None)
     return None if find is None else find()
 
 
 def _take_handler_of_loop() -> Handler | None:
-    """Removes and returns the handler of `loop.add_signal_handler`, which the loop would call before the drain."""
+    """Removes and returns the SIGTERM handler that the program installed with `loop.add_signal_handler`, if any.
+
+    If the handler stayed, the event loop would call it before the drain.
+    """
     loop = _running_loop()
     if loop is None or sys.platform == "win32":
         return None
@@ -137,10 +144,11 @@ class _Shutdown:
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: a child has not asked for this handler."""
+        """Puts the earlier handler back in a forked child, which has not asked for this handler; see `forks`."""
         earlier = self.earlier or signal.SIG_DFL
         if signal.getsignal(signal.SIGTERM) is self:
-            with contextlib.suppress(ValueError):  # Another thread has noticed a fork in C.
+            # Only the main thread can set a handler, but after a fork by C code, any thread may get here first.
+            with contextlib.suppress(ValueError):
                 signal.signal(signal.SIGTERM, earlier)
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
@@ -157,7 +165,7 @@ class _Shutdown:
         elif callable(self.earlier):
             self.earlier(number, frame)
         elif self._ending:
-            # The default action would do nothing in the first process of a container.
+            # Exit explicitly, because SIGTERM's default action does nothing in the first process of a container.
             os._exit(128 + number)
         else:
             self._ending = True
@@ -192,24 +200,24 @@ class _Shutdown:
         found = _open_registrations()
         answered = [_start(each, functools.partial(each.set_state, "draining")) for each in found]
         _wait(ANSWER_TIMEOUT_S, lambda: self._hurried or all(each() for each in answered))
-        # Also if the cluster has not confirmed the drain: calls are in progress all the same.
+        # Wait for the drain time even if the cluster has not confirmed the drain, because calls are still in progress.
         drain_s = max((each._drain_s or self._drain_s for each in found), default=0.0)
         _wait(drain_s, lambda: self._hurried)
         answered = [
             _start(each, functools.partial(each._deregister, ANSWER_TIMEOUT_S))
-            for each in _open_registrations()  # The program may have opened more.
+            for each in _open_registrations()  # The program may have opened more by now.
         ]
         _wait(ANSWER_TIMEOUT_S, lambda: all(each() for each in answered))
 
 
 def _open_registrations() -> list[Drainable]:
-    # Unlike an iteration, `keyrefs` can't be disturbed by another thread that registers.
+    # Unlike an iteration over the dictionary, `keyrefs` is safe while another thread adds a registration.
     known = [reference() for reference in _registrations.keyrefs()]
     return [each for each in known if each is not None and not each._stop.is_set()]
 
 
 def _start(registration: Drainable, call: Callable[[], Any]) -> Callable[[], bool]:
-    """Makes a call of a registration in the background; returns a function that tells whether it has ended."""
+    """Runs a method of a registration in the background; returns a function that tells whether the call has ended."""
     ended, loop = threading.Event(), _registrations[registration]
 
     @contextlib.contextmanager
@@ -235,7 +243,10 @@ def _start(registration: Drainable, call: Callable[[], Any]) -> Callable[[], boo
 
 
 def _wait(timeout_s: float, condition: Callable[[], bool]) -> None:
-    """Polls, because a signal handler can't safely take the lock of an event."""
+    """Waits until `condition` holds or the time is over.
+
+    It polls, because a signal handler can't safely take the lock inside a `threading.Event`.
+    """
     deadline_s = time.monotonic() + timeout_s
     while not condition() and time.monotonic() < deadline_s:
         time.sleep(POLL_S)

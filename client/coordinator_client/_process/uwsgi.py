@@ -1,8 +1,9 @@
-"""What the client does about uWSGI, which forks in C, and by default without Python's preparations.
+"""Keeps the client working under uWSGI, which forks from C code, by default without running Python's fork hooks.
 
-If one of our threads holds the GIL at such a fork, or waits for it, the worker hangs before any code of ours can run.
-So the first thread in a master turns these preparations on. Where that is not possible, calls let their threads come to
-rest: they are busiest just after their start, which is when uWSGI forks.
+If one of the client's threads holds the GIL at such a fork, or waits for it, the worker hangs before any code of the
+client can run. So the client turns uWSGI's option for the fork hooks on when it starts its first thread in the master
+process. Where that is not possible, a call that has started threads only returns once they are idle. Threads are
+busiest just after their start, which is also when uWSGI forks.
 """
 
 from __future__ import annotations
@@ -24,11 +25,15 @@ _log = logging.getLogger("coordinator_client")
 OFF = (b"0", b"false", b"no", b"off")
 """The values that turn an option off."""
 HOOKS = "py-call-uwsgi-fork-hooks"
-"""The option for Python's preparations, since 2.0.21."""
+"""The option that makes uWSGI run Python's fork hooks. It exists since uWSGI 2.0.21."""
 AGAINST_HOOKS = (HOOKS, "py-call-osafterfork", "mule", "mules", "mount")
-"""With these options, the user has decided, or the hooks do harm: they crash mules, and delete further interpreters."""
+"""If any of these options is set, the client does not turn the hooks on.
+
+With the first two, the user has already decided. With the others, the hooks do harm: they crash uWSGI's mules
+(background workers), and delete the additional interpreters of mounted applications.
+"""
 REST_S = 0.05
-"""Threads are at rest once they have not run for so long."""
+"""Threads count as idle once they have used almost no CPU time for this long."""
 REST_S_MAX = 1.0
 BUSY_S_MIN = 0.000_1
 
@@ -40,7 +45,7 @@ def _module() -> Any:
 
 
 def require_threads(what: str) -> None:
-    """Raises NotUsableHere if threads only run while a request is served, as by default before 2.0.27."""
+    """Raises NotUsableHere if uWSGI only lets threads run during requests, which is its default before 2.0.27."""
     if not getattr(_module(), "has_threads", True):
         raise NotUsableHere(
             f"{what} needs a background thread, and uWSGI runs none here: start it with --enable-threads"
@@ -48,7 +53,7 @@ def require_threads(what: str) -> None:
 
 
 def after_fork(call: Callable[[], None]) -> None:
-    """Calls a function at the start of each worker, unless the program replaces this hook."""
+    """Makes uWSGI call a function at the start of each worker, unless the program later replaces `post_fork_hook`."""
     if (uwsgi := _module()) is None:
         return
     earlier = getattr(uwsgi, "post_fork_hook", None)
@@ -70,7 +75,10 @@ def _will_fork_unprepared() -> bool:
 
 
 def _turn_hooks_on() -> bool:
-    """Returns whether that was possible. uWSGI must still be loading the application, which its main thread does."""
+    """Turns uWSGI's option for the fork hooks on, and returns whether that was possible.
+
+    It is only possible while uWSGI is still loading the application, which it does in the master's main thread.
+    """
     uwsgi = _module()
     loading = (
         uwsgi.masterpid() == os.getpid() and threading.current_thread() is threading.main_thread()
@@ -86,13 +94,16 @@ def _turn_hooks_on() -> bool:
 
 
 def expect_threads() -> None:
-    """Must be called before the main thread lets another one work for it, which can't turn the hooks on."""
+    """Turns the fork hooks on if necessary. Must be called before the main thread hands work to another thread.
+
+    That work may start more threads, and only the main thread can turn the hooks on.
+    """
     if _will_fork_unprepared():
         _turn_hooks_on()
 
 
 def note_thread() -> None:
-    """Must be called when a thread is started."""
+    """Turns the fork hooks on if necessary, or warns if that is impossible. Must be called when a thread is started."""
     global _threads_started
     if _will_fork_unprepared() and not _turn_hooks_on():
         _threads_started = True
@@ -101,7 +112,7 @@ def note_thread() -> None:
 
 @functools.cache
 def _warn() -> None:
-    # A master also forks later, and has released the GIL then.
+    # Only the master is warned: it also forks workers later on, at times when it has released the GIL.
     if _module().masterpid() == os.getpid():
         _log.warning(
             "the client runs threads in the master of uWSGI, so workers may hang when they are forked: start uWSGI "
@@ -110,7 +121,10 @@ def _warn() -> None:
 
 
 def resting(method: Callable[..., Any]) -> Callable[..., Any]:
-    """Returns a method that, before such a fork, only returns when the threads that it has started are at rest."""
+    """Wraps a method so that it only returns once the threads that it has started are idle.
+
+    Returns the method unchanged, unless uWSGI will fork this process without running Python's fork hooks.
+    """
     if not _will_fork_unprepared():
         return method
 
