@@ -1,1 +1,1 @@
-"""Instances, their checks, and balancing calls over them, for both clients."""
+"""Service instances, their health checks, and load balancing, for both the blocking and the asyncio client."""

@@ -48,24 +48,31 @@ Load = Callable[[Instance], int]
 
 
 class Policy(Protocol):
-    """Chooses one of several instances. A balancer calls it while it holds its lock, and with at least one instance."""
+    """A load-balancing policy, which chooses one of several instances.
+
+    A balancer calls its policy while it holds its own lock, and always with at least one instance.
+    """
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
-        """Returns one of `among`, which is the same object as long as nothing changes. `key`: see `Balancer.pick`."""
+        """Returns one of the instances in `among`.
+
+        `among` is the same object in each call as long as the instances don't change. `load` returns the number of
+        calls under way on an instance, and `key` is the argument of `Balancer.pick`.
+        """
         ...
 
 
 class RoundRobin:
-    """One after the other."""
+    """Chooses the instances one after the other."""
 
     def __init__(self) -> None:
-        # Random, so that not all clients start with the same instance.
+        # `restart_in_child` sets the count at random, so that not all clients start with the same instance.
         self._count = 0
         self.restart_in_child()
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: child processes start with different instances, too."""
+        """Chooses a random starting point, so that forked children start with different instances, too; see `forks`."""
         self._count = random.randrange(1 << 16)
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
@@ -75,7 +82,10 @@ class RoundRobin:
 
 
 class Weighted:
-    """Each instance in proportion to its weight, evenly mixed; weight 0 only if there is no other."""
+    """Chooses each instance in proportion to its weight, evenly interleaved (smooth weighted round robin).
+
+    An instance with weight 0 is only chosen if all instances have weight 0.
+    """
 
     def __init__(self) -> None:
         self._credit: dict[str, int] = {}
@@ -86,7 +96,8 @@ class Weighted:
         total = sum(weights)
         if not total:
             weights, total = [1] * len(among), len(among)
-        # Limited, and none for weight 0, because old credit may come from other weights or removed instances.
+        # Old credit is clamped, and dropped for instances with weight 0, because it may have built up under other
+        # weights or beside instances that are gone.
         credit = {
             instance.id: max(-total, min(self._credit.get(instance.id, 0), total)) + weight
             for instance, weight in zip(among, weights, strict=True)
@@ -102,7 +113,7 @@ class Weighted:
 
 
 class LeastOutstanding:
-    """The instance with the fewest calls of this program under way, relative to its weight."""
+    """Chooses the instance with the fewest calls of this program under way, relative to its weight."""
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
         """See `Policy`."""
@@ -112,9 +123,11 @@ class LeastOutstanding:
 
 
 class PowerOfTwo:
-    """The less busy one of two random instances: almost as even as comparing all of them (Mitzenmacher 2001).
+    """Chooses the less busy of two random instances.
 
-    Unlike with LeastOutstanding, many clients do not choose the same instance at once.
+    That spreads the load almost as evenly as comparing all instances (Mitzenmacher 2001).
+
+    Unlike LeastOutstanding, this policy does not make many clients choose the same instance at once.
     """
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
@@ -123,18 +136,18 @@ class PowerOfTwo:
             return among[0]
         first, second = random.sample(among, 2)
         if not (_weight(first) or _weight(second)):
-            # Choose one with a weight, if there is any.
+            # Both instances have weight 0, so choose an instance with a weight above 0, if there is any.
             weighted = [instance for instance in among if _weight(instance)]
             return random.choice(weighted or among)
         return min(first, second, key=lambda instance: _pressure(instance, load))
 
 
 class ConsistentHash:
-    """The same key always goes to the same instance. A new or removed instance moves few keys (Karger 1997).
+    """Always sends the same key to the same instance. Adding or removing an instance moves few keys (Karger 1997).
 
-    An instance's id determines its keys. If it was registered without an id, its address and port do, so it gets the
-    same keys after a restart. Calls without a key, or with an empty one, go to random instances, and the first of them
-    logs a warning.
+    An instance's id determines which keys it gets. If it was registered without an id, its address and port are used
+    instead, so it gets the same keys after a restart. Calls without a key, or with an empty one, go to random
+    instances, and the first such call logs a warning.
     """
 
     def __init__(self) -> None:
@@ -168,7 +181,8 @@ class ConsistentHash:
                 for instance in placed
                 for number in range(max(1, round(RING_POINTS * scale * _weight(instance))))
             ),
-            # Two runs at one address have the same points, and the newer one gets the calls.
+            # If an instance has restarted at the same address and both runs are still listed, they have the same
+            # points. The newer run then gets the calls.
             key=lambda point: (point[0], -point[1].create_revision, point[1].id),
         )
         self._points = [point for point, _ in ring]
@@ -177,10 +191,13 @@ class ConsistentHash:
 
 
 class ZoneFirst:
-    """Instances of one zone if there are enough, else all. Another policy chooses one of them."""
+    """Prefers the instances of one zone, and uses all instances if that zone has too few.
+
+    Another policy, `then`, chooses among the preferred instances.
+    """
 
     def __init__(self, zone: str, then: Policy | None = None, *, at_least: int = 1) -> None:
-        """`at_least`: with fewer instances in the zone, those of all zones are used."""
+        """If the zone has fewer than `at_least` instances, the instances of all zones are used."""
         self._zone = zone
         self._then = then or RoundRobin()
         self._at_least = validation.whole(at_least, "at_least", at_least=1)
@@ -197,24 +214,24 @@ class ZoneFirst:
 
 
 class _Record:
-    """What this program knows about an instance from its own calls."""
+    """The statistics of this program's own calls to one instance."""
 
     __slots__ = ("ejections", "failures", "outstanding", "until")
 
     def __init__(self) -> None:
         self.outstanding = 0
         self.failures = 0
-        """In a row."""
+        """The number of failed calls in a row."""
         self.ejections = 0
-        """In a row."""
+        """The number of ejections without a successful call in between."""
         self.until = 0.0
-        """It is ejected until this time."""
+        """The instance is ejected until this time."""
 
 
 class Call:
     """One call to an instance. As a context manager, it reports the result: an exception is a failure of the instance.
 
-    A cancellation or Ctrl-C, which are no `Exception`, is neither a success nor a failure.
+    A cancellation or Ctrl-C, which don't derive from `Exception`, counts as neither a success nor a failure.
     """
 
     def __init__(self, balancer: Balancer, instance: Instance) -> None:
@@ -223,11 +240,14 @@ class Call:
 
     @property
     def endpoint(self) -> str:
-        """address:port of the instance."""
+        """The instance's `address:port`."""
         return self.instance.endpoint
 
     def done(self, ok: bool | None = True) -> None:
-        """Reports the result of the call, without a block; None: not known. Only the first report counts."""
+        """Reports the result of a call that is not used in a `with` block. Only the first report counts.
+
+        `ok` is True for a success, False for a failure, and None if the result is unknown.
+        """
         balancer, self._balancer = self._balancer, None
         if balancer is not None:
             balancer.note(self.instance, ok)
@@ -247,8 +267,9 @@ class Call:
 class Balancer(forks.Checked):
     """Spreads calls over the healthy instances of a service. Thread-safe; never waits.
 
-    Instances are healthy if they are passing or warning. Those whose calls fail for this program are ejected for a
-    while. If no instance is healthy, the spare ones get the calls (`Instance.spare`).
+    Instances are healthy if they are passing or warning. An instance is ejected for a while if this program's calls to
+    it fail. If no instance is healthy, the calls go to spare instances, with which the cluster has only lost contact
+    (`Instance.spare`).
     """
 
     def __init__(
@@ -261,10 +282,12 @@ class Balancer(forks.Checked):
         ejection: Ejection | None = Ejection(),  # frozen  # noqa: B008  # frozen
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """`instances`: returns all instances, like `ServiceView.instances`; the same object while nothing changes.
+        """`instances` is a function that returns all instances, such as `ServiceView.instances`.
 
-        `tag`, `zone`: only use instances with these. `ejection`: None never ejects an instance. A policy must not be
-        used by several balancers.
+        It must return the same object as long as nothing changes.
+
+        If `tag` or `zone` is given, only instances with that tag or in that zone are used. With `ejection=None`, no
+        instance is ever ejected. A policy must not be used by several balancers.
         """
         self._instances = instances
         self._policy = policy or RoundRobin()
@@ -272,18 +295,18 @@ class Balancer(forks.Checked):
         self._ejection = ejection
         self._clock = clock
         self._lock = threading.RLock()
-        """It is reentrant, because a finalizer may end a `Call` while its thread holds this lock."""
+        """The lock is reentrant, because a finalizer may end a `Call` while its thread holds this lock."""
         self._records: dict[tuple[object, ...], _Record] = {}
         self._seen: Sequence[Instance] | None = None
         self._healthy: tuple[Instance, ...] = ()
         """The healthy instances, or the spare ones if there are none."""
         self._candidates: tuple[Instance, ...] = ()
         self._fresh_until = 0.0
-        """When the pause of the next ejected instance ends, and the candidates change."""
+        """The time at which the next ejection ends, so that `_candidates` must be computed again."""
         forks.register_lock(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: calls that are under way belong to the parent."""
+        """Forgets the statistics in a forked child, as the calls under way belong to the parent; see `forks`."""
         self._lock = threading.RLock()
         self._records = {}
         self._seen = None
@@ -291,10 +314,10 @@ class Balancer(forks.Checked):
     def pick(
         self, key: str | bytes = b"", *, avoid: Callable[[Instance], bool] | None = None
     ) -> Call:
-        """Returns a call to the chosen instance. `key`: what a ConsistentHash chooses by, such as the id of a user.
+        """Chooses an instance, and returns a `Call` to it. Raises NoInstance if no instance is healthy.
 
-        `avoid`: for which instances it returns True, these get the call only if there is no other. Raises NoInstance if
-        no instance is healthy.
+        `key` is the value that ConsistentHash hashes, such as the id of a user. An instance for which `avoid` returns
+        True only gets the call if there is no other instance.
         """
         wanted = validation.to_bytes(key, "key")
         with self._lock:
@@ -319,7 +342,7 @@ class Balancer(forks.Checked):
             return self._refresh()
 
     def note(self, instance: Instance, ok: bool | None) -> None:
-        """Records the result of a call; `Call` does this."""
+        """Records the result of a call. `Call.done` calls this method."""
         with self._lock:
             record = self._record(instance)
             record.outstanding = max(0, record.outstanding - 1)
@@ -367,7 +390,8 @@ class Balancer(forks.Checked):
                 if identity in known or record.outstanding
             }
             if self._ejection is not None:
-                # If other instances were removed, too many may be ejected now: end the earliest pauses.
+                # If instances were removed, the ejected ones may now exceed `share_max`. End the ejections that would
+                # end first.
                 ejected = sorted(self._ejected(now), key=lambda record: record.until)
                 for record in ejected[: max(0, len(ejected) - self._ejected_max(self._ejection))]:
                     record.until = 0.0
@@ -394,7 +418,10 @@ class Balancer(forks.Checked):
 
 
 def _identity(instance: Instance) -> tuple[object, ...]:
-    """Returns what tells the runs of an instance apart. One that replaces a listed run keeps its `create_revision`."""
+    """Returns a value that tells the runs of an instance apart, that is, its processes before and after a restart.
+
+    `create_revision` is not enough, because a run that replaces a still listed run keeps the old `create_revision`.
+    """
     ports = instance.port, *instance.ports.values()
     return instance.id, instance.create_revision, instance.address, ports, instance.version
 

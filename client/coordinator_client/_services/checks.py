@@ -1,7 +1,7 @@
 """Health checks of instances, and their results; docs/guides/health.md describes them.
 
 /services/<service>/instances/<id>         the definition contains the checks, by name, under `checks`
-/services/<service>/checks/<id>/<check>    the result of one of them
+/services/<service>/checks/<id>/<check>    the result of one check
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ DEREGISTER_S_MAX = 30 * INTERVAL_S_MAX
 @with_unit_names
 @dataclass(frozen=True, kw_only=True)
 class Check:
-    """What all checks have in common. Creating one raises InvalidArgument for an invalid field.
+    """The base class of all health checks. Creating a check raises InvalidArgument if a field is invalid.
 
     All times are in seconds.
     """
@@ -37,7 +37,7 @@ class Check:
     DURATIONS: ClassVar[tuple[str, ...]] = ("deregister_critical_after",)
 
     deregister_critical_after: float | None = None
-    """The instance is removed after the check has been critical for this time; None: never."""
+    """The instance is removed after the check has been critical for this time. None means that it is never removed."""
     if TYPE_CHECKING:
         deregister_critical_after_s: float | None = None
 
@@ -75,11 +75,11 @@ class _ActiveCheck(Check):
     interval: float = 10.0
     """The time from one run to the next."""
     timeout: float = 2.0
-    """A run that takes longer fails; at most a minute."""
+    """A run of the check fails if it takes longer than this. The maximum is one minute."""
     failures_before_critical: int = 2
     """After this number of failed runs in a row, the check is critical."""
     successes_before_passing: int = 1
-    """After this number of successful runs in a row, it is passing."""
+    """After this number of successful runs in a row, the check is passing."""
     initial: str = "starting"
     """The result before the first run. With `starting`, the instance is not healthy before a run has succeeded."""
     if TYPE_CHECKING:
@@ -101,7 +101,8 @@ class _ActiveCheck(Check):
                 value = validation.flag(value, item.name)
             fields[item.name] = dict(value) if isinstance(value, Mapping) else value
         try:
-            # The times are left out, as their names in JSON end with `_ms`. The address does not matter.
+            # `parse_check` ignores the durations, because it expects their names to end with `_ms`; they were validated
+            # above. The address and ports given here are placeholders.
             rules.parse_check(fields, "localhost", 1, 1)
         except rules.InvalidCheck as error:
             raise InvalidArgument(str(error)) from None
@@ -115,7 +116,10 @@ class HttpCheck(_ActiveCheck):
     KIND = "http"
 
     url: str = "/"
-    """`http://…` or `https://…`, or a path, which is requested from the instance's address and port over HTTP."""
+    """The URL to request, `http://…` or `https://…`.
+
+    A plain path is requested from the instance's address and port over HTTP.
+    """
     method: str = "GET"
     headers: Mapping[str, str] = field(default_factory=dict)
     """Further headers of the request, such as `Host`. Everyone who may discover the service can read them."""
@@ -124,7 +128,7 @@ class HttpCheck(_ActiveCheck):
     body_contains: str = ""
     """A text that the body must contain. The cluster only reads the start of a long body."""
     tls_verify: bool = True
-    """Whether the certificate of an `https` address must be valid. Nodes trust the authorities in `SSL_CERT_FILE`."""
+    """Whether the certificate of an `https` address must be valid. Nodes trust the CAs in `SSL_CERT_FILE`."""
 
 
 @with_unit_names
@@ -135,9 +139,9 @@ class TcpCheck(_ActiveCheck):
     KIND = "tcp"
 
     host: str | None = None
-    """The host to connect to; None: the instance's address."""
+    """The host to connect to; None means the instance's address."""
     port: int | None = None
-    """None: the instance's port."""
+    """The port to connect to; None means the instance's port."""
 
 
 @with_unit_names
@@ -148,19 +152,19 @@ class GrpcCheck(_ActiveCheck):
     KIND = "grpc"
 
     service: str = ""
-    """The service to check; empty: the whole server."""
+    """The name of the gRPC service to check; empty means the whole server."""
     host: str | None = None
-    """The host to connect to; None: the instance's address."""
+    """The host to connect to; None means the instance's address."""
     port: int | None = None
-    """None: the instance's port."""
+    """The port to connect to; None means the instance's port."""
     tls: bool = False
-    """Whether to use TLS. For a private authority, set `GRPC_DEFAULT_SSL_ROOTS_FILE_PATH` on the nodes."""
+    """Whether to use TLS. For a private CA, set `GRPC_DEFAULT_SSL_ROOTS_FILE_PATH` on the nodes."""
 
 
 @with_unit_names
 @dataclass(frozen=True)
 class TtlCheck(Check):
-    """Passes as long as the program reports that at least every `ttl_s` seconds; see `Registration.report`."""
+    """Passes as long as the program reports success at least every `ttl_s` seconds; see `Registration.report`."""
 
     KIND = "ttl"
     DURATIONS = (*Check.DURATIONS, "ttl")
@@ -184,7 +188,7 @@ def _seconds(value: float, name: str, most: float, least: float = 0.001) -> None
 
 
 def definitions_of(checks: Mapping[str, Check]) -> dict[str, dict[str, Any]]:
-    """Returns checks as JSON for a definition; raises InvalidArgument."""
+    """Returns checks as JSON for an instance's definition; raises InvalidArgument if `checks` is invalid."""
     if not isinstance(checks, Mapping):
         raise InvalidArgument(
             f"checks is {validation.shown(checks)}, not a mapping of names to checks"

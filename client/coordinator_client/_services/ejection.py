@@ -1,4 +1,7 @@
-"""The rule by which a balancer ejects instances. Views name it as a default, without loading `balancing.py`."""
+"""The rule by which a balancer ejects instances (outlier detection).
+
+It has its own module so that service views can use it as a default argument without loading `balancing.py`.
+"""
 
 from __future__ import annotations
 
@@ -10,15 +13,24 @@ from coordinator_common import validation
 
 @dataclass(frozen=True)
 class Ejection:
-    """When an instance whose calls fail gets no more calls for a while, although it is healthy for the cluster."""
+    """The rule for ejecting an instance whose calls fail.
+
+    An ejected instance gets no calls from this balancer for a while, although the cluster lists it as healthy.
+    """
 
     failures: int = 5
-    """After this number of failed calls in a row."""
+    """An instance is ejected after this number of failed calls in a row."""
     pause_s: float = 10.0
-    """For how long; if it then fails again at once, two times, three times… as long."""
+    """How long an ejection lasts.
+
+    If the instance fails again right afterwards, the next ejection lasts twice as long, then three times, and so on.
+    """
     pause_s_max: float = 300.0
     share_max: float = 0.5
-    """The largest share of the instances that is ejected at once; of two or more, always at least one can be."""
+    """The largest fraction of the instances that may be ejected at once.
+
+    If there are two or more instances, any fraction above 0 lets at least one be ejected.
+    """
 
     def __post_init__(self) -> None:
         validation.whole(self.failures, "failures", at_least=1)

@@ -1,6 +1,6 @@
 """Decides whether an HTTP request is sent again after a failure, and after which pause. Does no input or output.
 
-Needs httpx, so only the transports import it.
+This module needs httpx, so only the HTTP transports import it.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ __all__ = ["Attempts", "blames_instance", "retry_after_s"]
 IDEMPOTENT = frozenset({"GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE"})
 """The idempotent methods: RFC 9110, section 9.2.2."""
 PAUSE_S = 0.05
-"""The pause before all instances are tried once more; it doubles each time."""
+"""The pause after every instance has been tried, before the next round of attempts. It doubles with each round."""
 PAUSE_S_MAX = 1.0
 REFUSED_STREAM = 7
 """An error code of HTTP/2: the server did not start to process the request."""
 
 
 class Attempts:
-    """The attempts for one request."""
+    """Tracks the attempts to send one request, and decides whether there is another attempt."""
 
     def __init__(
         self,
@@ -43,12 +43,12 @@ class Attempts:
         self._rounds = 0
 
     def after_error(self, error: httpx.TransportError, others: bool) -> float | None:
-        """Returns how many seconds to wait before the next attempt; None: do not try again.
+        """Returns how many seconds to wait before the next attempt; None if the request must not be tried again.
 
-        `others`: whether there are instances that the request was not sent to yet.
+        `others` says whether there are instances that the request was not sent to yet.
         """
         if _never_sent(error):
-            # If only the certificate is wrong, waiting does not help.
+            # If the instance's certificate is not trusted, another instance may help, but waiting does not.
             distrusted = isinstance(_reason(error), ssl.SSLCertVerificationError)
             return self._pause(others) if others or not distrusted else None
         if not isinstance(
@@ -60,7 +60,7 @@ class Attempts:
         return self._pause(others) if self._count() else None
 
     def after_refusal(self, retry_after_s: float, others: bool) -> float | None:
-        """Like `after_error`, after an instance answered that it accepts no requests now."""
+        """Like `after_error`, but for an instance that has answered that it accepts no requests now."""
         if not self.repeatable:
             return None
         pause_s = self._pause(others, 0.0 if others else retry_after_s)
@@ -80,7 +80,11 @@ class Attempts:
 
 
 def is_idempotent(request: httpx.Request) -> bool:
-    """Whether the request can be repeated without harm, as the program says or else by its method."""
+    """Returns whether the request can be repeated without harm.
+
+    The request's `idempotent` extension decides if the program has set it. Otherwise the request needs an idempotent
+    method or an `Idempotency-Key` header.
+    """
     said = request.extensions.get("idempotent")
     if said is not None:
         return bool(said)
@@ -88,7 +92,7 @@ def is_idempotent(request: httpx.Request) -> bool:
 
 
 def blames_instance(error: httpx.TransportError) -> bool:
-    """Whether the instance caused the error, not this program."""
+    """Returns whether the error is the instance's fault rather than this program's."""
     return not isinstance(
         error, httpx.PoolTimeout | httpx.LocalProtocolError | httpx.UnsupportedProtocol
     )
@@ -108,9 +112,9 @@ def retry_after_s(response: httpx.Response) -> float | None:
 
 
 def _can_replay(request: httpx.Request) -> bool:
-    """Whether its body is in memory. Others can be read only once."""
+    """Returns whether the request's body is in memory. A streamed body can be read only once."""
     try:
-        request.content  # noqa: B018  raises
+        request.content  # noqa: B018  raises unless the body is in memory
     except httpx.RequestNotRead:
         return False
     return True

@@ -1,8 +1,10 @@
-"""The settings of a service (docs/reference/keys.md): its proxies, which callers use in place of its instances.
+"""Reads and writes the settings of a service (docs/reference/keys.md).
+
+The settings list the service's proxies, which callers use in place of its instances.
 
     /services/<service>/settings   a JSON object, owned by no session
 
-Writing keeps the fields that this version does not know.
+A write preserves any fields that this version of the client does not know.
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ def read_proxies(service: str, kv: KeyValue | None) -> tuple[Instance, ...]:
 
 
 def make_proxies(service: str, given: Iterable[str | Instance]) -> tuple[Instance, ...]:
-    """Returns proxies of a service, given as host:port or instances; raises InvalidArgument."""
+    """Converts proxies, each given as host:port or as an Instance, to instances; raises InvalidArgument if invalid."""
     if isinstance(given, str | bytes | Instance) or not isinstance(given, Iterable):
         raise InvalidArgument(f"proxies is {validation.shown(given)}, not a sequence")
     found: dict[str, Instance] = {}
@@ -76,7 +78,7 @@ def make_proxies(service: str, given: Iterable[str | Instance]) -> tuple[Instanc
 def with_proxies(settings: KeyValue | None, proxies: Iterable[Instance]) -> bytes | None:
     """Returns the value of the settings key with these proxies; None if no settings are left.
 
-    Raises RequestRefused if the current value can't be read, so that nothing is lost.
+    Raises RequestRefused if the current value can't be parsed, so that it is not overwritten and lost.
     """
     fields: dict[str, Any] | None = (
         {} if settings is None else validation.json_object(settings.value)

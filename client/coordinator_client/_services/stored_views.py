@@ -1,8 +1,8 @@
-"""Keys in a file, so that a program can start with the last known instances or settings when no node is reachable.
+"""Stores keys in a file, so that a program can start with its last known instances or settings if no node answers.
 
-The file contains one JSON object with its format and version, and all keys as of one revision. So the program that
-reads it applies its own filters to them. The file is always replaced as a whole: a reader gets either the old or
-the new content. If several programs use the same file, the last write counts.
+The file contains one JSON object with its format and version, and all keys as of one revision. The keys are stored
+unfiltered, and each program that reads the file applies its own filters. The file is always replaced as a whole: a
+reader gets either the old or the new content. If several programs use the same file, the last write wins.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ FORMAT = "coordinator-view"
 VERSION = 1
 FILE_SIZE_BYTES_MAX = 64 * 1024 * 1024
 LEFT_AFTER_S = 600.0
-"""A temporary file that is older was left by a program that was killed."""
+"""A temporary file that is older than this is assumed to be left over from a program that was killed."""
 
 _NUMBERS = ("create_revision", "mod_revision", "version", "session")
 
@@ -52,15 +52,15 @@ class StoredView:
     revision: int
     kvs: tuple[KeyValue, ...]
     time_s: float = field(default=0.0, compare=False)
-    """When it was written, since 1970; 0: not known."""
+    """When the file was written, in seconds since 1970; 0 if unknown."""
 
     def batch(self) -> EventBatch:
-        """Returns the keys like the snapshot of a watch."""
+        """Returns the keys in the form of a watch's snapshot."""
         return EventBatch(self.revision, snapshot=True, kvs=self.kvs)
 
 
 class KeyCopy:
-    """The current keys of a service, updated with the batches of a snapshot watch."""
+    """The current keys of a service. They are updated from a watch that starts with a snapshot."""
 
     def __init__(self, service: str) -> None:
         self._service = service
@@ -78,7 +78,7 @@ class KeyCopy:
 
 
 def path_of(path: str | os.PathLike[str]) -> Path:
-    """Returns the absolute path of the file; raises InvalidArgument if it can't be written there."""
+    """Returns the absolute path of the file; raises InvalidArgument unless it can be a file in an existing folder."""
     try:
         found = Path(path).absolute()
         fine = (
@@ -116,9 +116,9 @@ def encode(view: StoredView) -> bytes:
 
 
 def decode(service: str, content: bytes, prefixes: Sequence[str] = ()) -> StoredView:
-    """Returns the view in the content of a file; raises Unusable.
+    """Parses the content of a file; raises Unusable if it is damaged or is not a view of `service`.
 
-    `prefixes`: with what the keys begin; by default, those of a service.
+    Every key must begin with one of `prefixes`. The default is the prefix of the service's keys.
     """
     try:
         fields: Any = json.loads(content)
@@ -157,7 +157,10 @@ def _bytes(text: str) -> bytes:
 
 
 def load(path: Path, service: str, prefixes: Sequence[str] = ()) -> StoredView | None:
-    """Returns the keys in a file; None if there is no file, or (with a warning) if it can't be used. See `decode`."""
+    """Returns the view in a file, or None if there is no file. See `decode` for the arguments.
+
+    If the file can't be used, this logs a warning and returns None.
+    """
     _tidy(path)
     try:
         content = _read(path)

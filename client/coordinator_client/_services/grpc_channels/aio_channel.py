@@ -1,9 +1,9 @@
-"""A grpc.aio.Channel over the instances of a service.
+"""A grpc.aio.Channel that balances calls over the instances of a service.
 
-grpc.aio returns the object of a call at once, but here a call may first have to wait for an instance. The only call
-objects of grpc.aio that can wait are those of channels with interceptors. So a call is made on the `facade`, a channel
-that never connects. Its interceptors wait for an instance, and then make the call there. A context variable tells them
-how.
+grpc.aio returns a call object at once, but here a call may first have to wait for an instance. In grpc.aio, only the
+call objects of channels with interceptors can delay their start. So a call is made on the `facade`, a channel with
+interceptors that never connects. The interceptors wait for an instance, and then make the real call on that instance's
+sub-channel. The function that does this is passed to them in the context variable `_begin`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from coordinator_common.grpc_channel import open_channel
 __all__ = ["BalancedChannel", "grpc_channel"]
 
 NOTICE_S = 0.5
-"""How long to wait after a failed call until another task has noticed that its connection was lost."""
+"""How long a failed call waits for another task to notice that the call's connection was lost."""
 NOWHERE = "ipv4:127.0.0.1:9"
 """The target of a channel that never connects."""
 SHUTDOWN = grpc.ChannelConnectivity.SHUTDOWN
@@ -55,11 +55,14 @@ def grpc_channel(
 ) -> Channel:
     """Returns a channel whose calls are balanced over the healthy instances of an open view; any stub works on it.
 
-    `policy`, `tag`, `zone`, `ejection`: see `ServiceView.balancer`. `port`: the name of one of the instances' further
-    ports; instances without a TCP port of that name get no calls. `hash_key`: the metadata entry of a call that a
-    ConsistentHash uses. `drain_s`: how many seconds calls may continue after their instance was removed or drains;
-    None: without limit. `credentials` (by default none: insecure), `options` and `compression` are used for the
-    connection to each instance. Raises InvalidArgument. Belongs to the running event loop; close it before the view.
+    For `policy`, `tag`, `zone` and `ejection`, see `ServiceView.balancer`. `port` names one of the instances' further
+    ports; instances without a TCP port of that name get no calls. `hash_key` names the metadata entry of a call that
+    ConsistentHash uses as the key. `drain_s` is how many seconds calls may continue after their instance was removed or
+    began to drain; None means no limit. `credentials`, `options` and `compression` are used for the connection to each
+    instance. Without `credentials`, the connections are insecure.
+
+    Raises InvalidArgument for an invalid argument. The channel belongs to the running event loop. Close the channel
+    before you close the view.
     """
     table = SubchannelTable(
         view.service, policy=policy, tag=tag, zone=zone, ejection=ejection, port=port
@@ -74,7 +77,7 @@ def grpc_channel(
 
 
 class BalancedChannel(Channel):
-    """See `grpc_channel`."""
+    """The channel that `grpc_channel` returns."""
 
     def __init__(
         self,
@@ -86,14 +89,14 @@ class BalancedChannel(Channel):
     ) -> None:
         self.hash_key = hash_key
         self.facade = open_channel(NOWHERE, None, aio=True, interceptors=interceptors())
-        """Creates the objects of calls that may have to wait; see the description of this module."""
+        """The channel that creates the call objects for calls that may have to wait; see the module's docstring."""
         self._view = view
         self._table = table
         self._connect = connect
         self._drain_s = drain_s
         self._closed = False
         self._changed = asyncio.Event()
-        """Set, and replaced by a new one, when anything changes."""
+        """An event that is set, and replaced by a new event, whenever the sub-channels or their states change."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._retired: set[Subchannel] = set()
         self._refresh()
@@ -108,7 +111,10 @@ class BalancedChannel(Channel):
             raise grpc.aio.UsageError("Channel is closed.")  # the same text as in grpcio
 
     def obtain_now(self, key: str | bytes) -> Pick | None:
-        """Assigns a call to a connected instance, if there is one; then call `finish`. Raises UsageError if closed."""
+        """Assigns a call to a connected instance, or returns None if there is none. Raises UsageError after `close`.
+
+        The caller must pass the returned pick to `finish` when the call has ended.
+        """
         self.check_open()
         self._refresh()
         return self._table.pick(key)
@@ -116,7 +122,7 @@ class BalancedChannel(Channel):
     async def obtain(
         self, key: str | bytes, deadline_s: float | None, wait_for_ready: bool | None
     ) -> Pick:
-        """Assigns a call to a connected instance, and waits for one like a gRPC channel; then call `finish`.
+        """Like `obtain_now`, but waits for an instance to connect, under the same rules as any gRPC channel.
 
         Raises AioRpcError with UNAVAILABLE, DEADLINE_EXCEEDED, or CANCELLED if the channel is closed meanwhile.
         """
@@ -139,7 +145,7 @@ class BalancedChannel(Channel):
             self._notify()
 
     async def is_lost(self, pick: Pick, deadline_s: float | None) -> bool:
-        """Whether a failed call has lost its connection; waits shortly, as that may be noticed later."""
+        """Returns whether a failed call has lost its connection. Waits briefly, as a loss may be noticed late."""
         give_up_s = time.monotonic() + NOTICE_S
         if deadline_s is not None:
             give_up_s = min(give_up_s, deadline_s)
@@ -187,10 +193,10 @@ class BalancedChannel(Channel):
                 self._refresh()
 
     async def _watch(self, subchannel: Subchannel) -> None:
-        # Raised when the channel is closed meanwhile.
+        # grpcio raises UsageError if the sub-channel is closed meanwhile.
         with contextlib.suppress(grpc.aio.UsageError):
             while not subchannel.retired:
-                # With `try_to_connect`, it connects again after the connection was lost.
+                # `try_to_connect` makes the sub-channel connect again after its connection was lost.
                 state = subchannel.channel.get_state(try_to_connect=True)
                 if state is SHUTDOWN:
                     return
@@ -209,7 +215,7 @@ class BalancedChannel(Channel):
     # --- grpc.aio.Channel -----------------------------------------------------------------------
 
     def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:
-        """Returns READY if an instance is connected. The channel connects in any case."""
+        """Returns READY if an instance is connected. The channel connects regardless of `try_to_connect`."""
         return SHUTDOWN if self._closed else self._table.state
 
     async def wait_for_state_change(self, last_observed_state: grpc.ChannelConnectivity) -> None:
@@ -240,7 +246,7 @@ class BalancedChannel(Channel):
         return StreamStream(self, *arguments, **named)
 
     async def close(self, grace: float | None = None) -> None:
-        """Accepts no more calls, and ends those under way, after `grace` seconds if that is given."""
+        """Stops accepting calls, and cancels the calls under way, after `grace` seconds if that is given."""
         if self._closed:
             return
         self._closed = True
@@ -309,7 +315,7 @@ def interceptors() -> Sequence[grpc.aio.ClientInterceptor]:
 
 
 class _Calls(MethodCalls[BalancedChannel]):
-    """What the four kinds of calls have in common."""
+    """The base class of the four kinds of multi-callables."""
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
         super().__init__(*arguments, **named)
@@ -359,7 +365,7 @@ class _UnaryRequest(_Calls):
                 raise
 
     async def _is_unsent(self, pick: Pick, call: Any, options: CallOptions) -> bool:
-        """Whether the call was not sent, so that another instance may get it; waits until that is known."""
+        """Returns whether the call was never sent, so that another instance may get it. Waits until that is known."""
         if not await self._has_failed(pick, call):
             return False
         code, details = await call.code(), await call.details()
@@ -394,7 +400,10 @@ class UnaryStream(_UnaryRequest, grpc.aio.UnaryStreamMultiCallable):  # type: ig
 
 
 class _StreamRequest(_Calls):
-    """Calls with a stream of requests, which can't be repeated. If an instance is connected, grpcio makes the call."""
+    """Calls with a stream of requests, which can't be repeated.
+
+    If an instance is connected, the call starts directly on its sub-channel, without the facade.
+    """
 
     def __call__(self, request_iterator: Any = None, *arguments: Any, **named: Any) -> Any:
         """Returns the call; see grpc.aio."""

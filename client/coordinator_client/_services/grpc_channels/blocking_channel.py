@@ -1,4 +1,7 @@
-"""A grpc.Channel over the instances of a service. Each call chooses an instance, and is then made by grpcio."""
+"""A grpc.Channel that balances calls over the instances of a service.
+
+The channel only chooses an instance for each call. grpcio then makes the call on that instance's sub-channel.
+"""
 
 from __future__ import annotations
 
@@ -35,12 +38,12 @@ _log = logging.getLogger("coordinator_client")
 UNSUBSCRIBED_S = 0.25
 """How long it takes grpcio to notice that a channel has no subscribers any more; see `_wait_unwatched`."""
 UNWATCHED_S_MAX = 5.0
-"""The same on a machine that is too busy to run that thread."""
+"""The longest wait for grpcio to notice that a channel has no subscribers, which can take long on a busy machine."""
 NOTICE_S = 0.5
-"""How long to wait after a failed call until another thread has noticed that its connection was lost."""
+"""How long a failed call waits for another thread to notice that the call's connection was lost."""
 JOIN_S = 5.0
 WAIT_S_MAX = 3600.0
-"""A longer wait consists of several."""
+"""The longest single wait on a condition. A longer wait is split into several."""
 
 
 def grpc_channel(
@@ -59,11 +62,13 @@ def grpc_channel(
 ) -> Channel:
     """Returns a channel whose calls are balanced over the healthy instances of an open view; any stub works on it.
 
-    `policy`, `tag`, `zone`, `ejection`: see `ServiceView.balancer`. `port`: the name of one of the instances' further
-    ports; instances without a TCP port of that name get no calls. `hash_key`: the metadata entry of a call that a
-    ConsistentHash uses. `drain_s`: how many seconds calls may continue after their instance was removed or drains;
-    None: without limit. `credentials` (by default none: insecure), `options` and `compression` are used for the
-    connection to each instance. Raises InvalidArgument. Close it before the view.
+    For `policy`, `tag`, `zone` and `ejection`, see `ServiceView.balancer`. `port` names one of the instances' further
+    ports; instances without a TCP port of that name get no calls. `hash_key` names the metadata entry of a call that
+    ConsistentHash uses as the key. `drain_s` is how many seconds calls may continue after their instance was removed or
+    began to drain; None means no limit. `credentials`, `options` and `compression` are used for the connection to each
+    instance. Without `credentials`, the connections are insecure.
+
+    Raises InvalidArgument for an invalid argument. Close the channel before you close the view.
     """
     table = SubchannelTable(
         view.service, policy=policy, tag=tag, zone=zone, ejection=ejection, port=port
@@ -79,7 +84,7 @@ def grpc_channel(
 
 
 class BalancedChannel(Channel, forks.Checked):
-    """See `grpc_channel`. Thread-safe."""
+    """The channel that `grpc_channel` returns. It is thread-safe."""
 
     def __init__(
         self,
@@ -108,7 +113,7 @@ class BalancedChannel(Channel, forks.Checked):
         return f"coordinator-channel-{self._view.service}"
 
     def restart_in_child(self) -> None:
-        """See `forks`: the child makes its own connections, with its first call."""
+        """Abandons the parent's connections in a forked child, which connects at its first call; see `forks`."""
         forks.abandon(self._watchers, self._retired)
         self._table.restart_in_child()
         self._begin()
@@ -117,7 +122,7 @@ class BalancedChannel(Channel, forks.Checked):
 
     def _begin(self) -> None:
         self._changed = threading.Condition()
-        """Its lock protects all attributes."""
+        """A condition that is notified of every change. Its lock protects the channel's attributes."""
         self._watchers: dict[Subchannel, Callable[[grpc.ChannelConnectivity], None]] = {}
         self._retired: dict[Subchannel, threading.Timer | None] = {}
         self._delivery = threading.RLock()
@@ -125,7 +130,10 @@ class BalancedChannel(Channel, forks.Checked):
     # --- for calls ------------------------------------------------------------------------------
 
     def obtain_now(self, key: str | bytes) -> Pick | None:
-        """Assigns a call to a connected instance, if there is one; then call `finish`. Raises ValueError if closed."""
+        """Assigns a call to a connected instance, or returns None if there is none. Raises ValueError after `close`.
+
+        The caller must pass the returned pick to `finish` when the call has ended.
+        """
         with self._changed:
             if self._closed:
                 raise ValueError(
@@ -141,10 +149,11 @@ class BalancedChannel(Channel, forks.Checked):
         wait_for_ready: bool | None,
         is_canceled: Callable[[], bool] = lambda: False,
     ) -> Pick:
-        """Assigns a call to a connected instance, and waits for one like a gRPC channel; then call `finish`.
+        """Like `obtain_now`, but waits for an instance to connect, under the same rules as any gRPC channel.
 
-        `is_canceled`: whether the call was canceled; see `wake`. Raises FailedCall with UNAVAILABLE, DEADLINE_EXCEEDED,
-        or CANCELLED, also if the channel is closed meanwhile; ValueError after `close`.
+        `is_canceled` returns whether the call was cancelled; `wake` makes this method ask it again. Raises FailedCall
+        with UNAVAILABLE, DEADLINE_EXCEEDED or CANCELLED. CANCELLED is also the result if the channel is closed during
+        the wait. Raises ValueError if the channel was closed before.
         """
         with self._changed:
             while (pick := self.obtain_now(key)) is None:
@@ -164,7 +173,7 @@ class BalancedChannel(Channel, forks.Checked):
             return pick
 
     def wake(self) -> None:
-        """Makes all waiting `obtain` check again whether they were cancelled."""
+        """Makes all threads that wait in `obtain` check again whether their calls were cancelled."""
         with self._changed:
             self._changed.notify_all()
 
@@ -175,7 +184,7 @@ class BalancedChannel(Channel, forks.Checked):
                 self._close_after(pick.subchannel, UNSUBSCRIBED_S)
 
     def is_lost(self, pick: Pick, deadline_s: float | None) -> bool:
-        """Whether a failed call has lost its connection; waits shortly, as that may be noticed later."""
+        """Returns whether a failed call has lost its connection. Waits briefly, as a loss may be noticed late."""
         remaining_s = NOTICE_S if deadline_s is None else deadline_s - time.monotonic()
         with self._changed:
             return self._changed.wait_for(lambda: pick.lost, min(remaining_s, NOTICE_S))
@@ -243,9 +252,9 @@ class BalancedChannel(Channel, forks.Checked):
     def subscribe(
         self, callback: Callable[[grpc.ChannelConnectivity], None], try_to_connect: bool = False
     ) -> None:
-        """Calls `callback` with the state now and when it changes: READY while an instance is connected.
+        """Calls `callback` with the state, now and at each change. The state is READY while an instance is connected.
 
-        The channel connects in any case.
+        The channel connects regardless of `try_to_connect`.
         """
         with self._delivery:
             self._subscribers.append((callback, []))
@@ -323,14 +332,14 @@ def _ignore(state: grpc.ChannelConnectivity) -> None:
 # --- calls ----------------------------------------------------------------------------------------
 
 CANCELED = "Locally cancelled by application!"
-"""The same text as in grpcio."""
+"""The details of a cancelled call, in the same words as in grpcio."""
 
 Invoke = Callable[[Any], Any]
 """A function that makes a call with the multi-callable of a sub-channel."""
 
 
 class _Calls(MethodCalls[BalancedChannel]):
-    """What the four kinds of calls have in common."""
+    """The base class of the four kinds of multi-callables."""
 
     REPEATABLE = False
     """Whether the request can be sent again."""
@@ -368,7 +377,10 @@ class _Calls(MethodCalls[BalancedChannel]):
         options: CallOptions,
         is_canceled: Callable[[], bool] = lambda: False,
     ) -> tuple[Any, Pick | None]:
-        """Starts a call as soon as an instance is connected; returns the call and its sub-channel."""
+        """Starts a call as soon as an instance is connected, and returns the call and its pick.
+
+        If no instance can be called, returns a FailedCall and None.
+        """
         try:
             pick = self._obtain(options, is_canceled)
         except FailedCall as failure:
@@ -376,7 +388,7 @@ class _Calls(MethodCalls[BalancedChannel]):
         return self._start(pick, invoke), pick
 
     def begin_now(self, invoke: Invoke, options: CallOptions) -> tuple[Any, Pick] | None:
-        """Starts a call if an instance is connected."""
+        """Starts a call and returns it with its pick, if an instance is connected; otherwise returns None."""
         pick = self._channel.obtain_now(options.key(self._channel.hash_key))
         return None if pick is None else (self._start(pick, invoke), pick)
 
@@ -386,22 +398,22 @@ class _Calls(MethodCalls[BalancedChannel]):
         except BaseException:
             self._channel.finish(pick, None)
             raise
-        # A weak reference, because grpcio ends a call when the program no longer refers to it.
+        # The reference is weak, because grpcio ends a call when the program drops it. A strong one would prevent that.
         report = partial(self._report, pick, weakref.ref(call))
         if not call.add_callback(report):
             report()
         return call
 
     def wake(self) -> None:
-        """Makes all waiting `begin` check whether they were cancelled."""
+        """Makes all threads that wait in `begin` check whether their calls were cancelled."""
         self._channel.wake()
 
     def is_unsent(self, error: grpc.RpcError, pick: Pick, options: CallOptions) -> bool:
-        """Whether a failed call was not sent, so that another instance may get it; may wait shortly."""
+        """Returns whether a failed call was never sent, so that another instance may get it. May wait briefly."""
         return self.seems_unsent(error, pick) and self._channel.is_lost(pick, options.deadline_s)
 
     def seems_unsent(self, error: Any, pick: Pick) -> bool:
-        """The same as far as its status shows; does not wait."""
+        """Like `is_unsent`, but judges only by the call's status, and does not wait."""
         return self.REPEATABLE and never_left(error.code(), error.details(), pick.subchannel.target)
 
     def _report(self, pick: Pick, reference: Callable[[], Any]) -> None:
@@ -411,7 +423,7 @@ class _Calls(MethodCalls[BalancedChannel]):
 
 
 class _UnaryResponse(_Calls):
-    """Calls with one response, which can be made in three ways."""
+    """Calls with one response. They can be made directly, with `with_call`, or with `future`."""
 
     def __call__(self, request: Any, *arguments: Any, **named: Any) -> Any:
         """Returns the response; see grpc."""
@@ -440,7 +452,7 @@ class _StreamResponse(_Calls):
     """Calls with a stream of responses."""
 
     def __call__(self, request: Any, *arguments: Any, **named: Any) -> Any:
-        """Returns an iterator over the responses; see grpc. This already waits if no instance is connected."""
+        """Returns an iterator over the responses; see grpc. This call itself blocks while waiting for an instance."""
         options = CallOptions(*arguments, **named)
 
         def begin(is_canceled: Callable[[], bool] = lambda: False) -> tuple[Any, Pick | None]:
@@ -454,7 +466,7 @@ class _StreamResponse(_Calls):
 class _UnsentStream:
     """A stream of responses that is requested from another instance if the request did not reach the first one.
 
-    Everything except iteration and `cancel` is done by the call of grpcio.
+    All methods except iteration and `cancel` are delegated to grpcio's call object.
     """
 
     def __init__(
@@ -467,7 +479,7 @@ class _UnsentStream:
         self._options = options
         self._begin = begin
         self._lock = threading.Lock()
-        """Makes sure that `cancel` also cancels a call that is just replacing another one."""
+        """A lock that makes sure that `cancel` also reaches a new call that is just replacing the failed one."""
         self._canceled = False
         self._call, self._pick = begin(self._is_canceled)
 
@@ -550,10 +562,11 @@ class StreamStream(_StreamResponse, grpc.StreamStreamMultiCallable):  # type: ig
 
 
 def _wait_unwatched(channels: Sequence[grpc.Channel]) -> None:
-    """Returns when grpcio has stopped watching the state of channels without subscribers.
+    """Waits until grpcio has stopped polling the state of channels that have no subscribers any more.
 
-    Its thread for that checks five times a second whether there are subscribers, and fails with a traceback if the
-    channel is closed before. Only a private attribute shows whether it runs; without that, the usual time must do.
+    grpcio's polling thread checks five times a second whether there are still subscribers. It fails with a traceback if
+    the channel is closed before the thread has stopped. Only a private attribute shows whether the thread still runs.
+    If that attribute is missing, this function sleeps for the time that the thread usually needs.
     """
     watched: list[Any] = [getattr(channel, "_connectivity_state", None) for channel in channels]
     if not all(hasattr(state, "polling") for state in watched):

@@ -11,7 +11,7 @@ __all__ = ["CallOptions"]
 
 
 class CallOptions:
-    """The arguments of a multi-callable; the timeout starts now."""
+    """The options that the program passes with one gRPC call. The timeout starts when this object is created."""
 
     def __init__(
         self,
@@ -30,8 +30,8 @@ class CallOptions:
     def arguments(self) -> dict[str, Any]:
         """Returns the arguments for the multi-callable of a sub-channel.
 
-        `wait_for_ready` is False: the call has already waited until an instance was connected. If that connection is
-        lost at this moment, another instance gets the call.
+        `wait_for_ready` is always False, because the call has already waited until an instance was connected. If that
+        connection is lost just now, the call should fail at once, so that another instance gets it.
         """
         remaining_s = None if self.deadline_s is None else self.deadline_s - time.monotonic()
         return {
@@ -43,7 +43,7 @@ class CallOptions:
         }
 
     def key(self, name: str | None) -> str | bytes:
-        """Returns the key for a ConsistentHash: the value of the metadata entry with that name; empty without one."""
+        """Returns the key for ConsistentHash: the value of the metadata entry `name`; empty if there is none."""
         for key, value in (self.metadata or ()) if name is not None else ():
             if key == name:
                 return value if isinstance(value, bytes) else str(value)

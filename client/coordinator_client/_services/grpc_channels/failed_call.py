@@ -11,7 +11,7 @@ __all__ = ["FailedCall"]
 
 
 class FailedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-arg]  # generic in its stub only
-    """No instance could be called. Like the objects of grpcio, it is an error, a call, a future and a stream."""
+    """A call for which no instance was available. Like grpcio's calls, it is also an error, a future and a stream."""
 
     def __init__(self, code: grpc.StatusCode, details: str) -> None:
         super().__init__(f"{code.name}: {details}")
@@ -19,31 +19,31 @@ class FailedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-ar
         self._details = details
 
     def code(self) -> grpc.StatusCode:
-        """UNAVAILABLE, DEADLINE_EXCEEDED or CANCELLED."""
+        """Returns the status code, such as UNAVAILABLE, DEADLINE_EXCEEDED or CANCELLED."""
         return self._code
 
     def details(self) -> str:
-        """A sentence for people."""
+        """Returns a readable description of the failure."""
         return self._details
 
     def debug_error_string(self) -> str:
-        """Code and details in one line."""
+        """Returns the code and the details in one line."""
         return str(self)
 
     def initial_metadata(self) -> tuple[Any, ...]:
-        """Empty."""
+        """Returns no metadata, as no server has answered."""
         return ()
 
     def trailing_metadata(self) -> tuple[Any, ...]:
-        """Empty."""
+        """Returns no metadata, as no server has answered."""
         return ()
 
     def is_active(self) -> bool:
-        """Never."""
+        """Returns False, as the call has ended."""
         return False
 
     def time_remaining(self) -> float:
-        """None."""
+        """Returns 0, as the call has ended."""
         return 0.0
 
     def add_callback(self, callback: Callable[[], None]) -> bool:
@@ -59,23 +59,23 @@ class FailedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-ar
         return self._code is grpc.StatusCode.CANCELLED
 
     def running(self) -> bool:
-        """Never."""
+        """Returns False, as the call has ended."""
         return False
 
     def done(self) -> bool:
-        """Always."""
+        """Returns True, as the call has ended."""
         return True
 
     def result(self, timeout: float | None = None) -> NoReturn:
-        """Raises itself."""
+        """Raises this object as the call's error."""
         raise self
 
     def exception(self, timeout: float | None = None) -> Self:
-        """Returns itself."""
+        """Returns this object as the call's error."""
         return self
 
     def traceback(self, timeout: float | None = None) -> Any:
-        """Returns where it was raised, if it was."""
+        """Returns the traceback of this error; None if it was never raised."""
         return self.__traceback__
 
     def add_done_callback(self, fn: Callable[[Any], None]) -> None:

@@ -22,7 +22,7 @@ Invoke = Callable[[Any], Any]
 
 
 class Calls(Protocol):
-    """What starts the calls: one of the multi-callables in `blocking_channel`."""
+    """The interface through which a `LateFuture` starts calls; `blocking_channel`'s multi-callables implement it."""
 
     def begin(
         self, invoke: Invoke, options: CallOptions, is_canceled: Callable[[], bool]
@@ -36,16 +36,16 @@ class Calls(Protocol):
         """Whether a failed call looks as if it was not sent; does not wait."""
 
     def is_unsent(self, error: Any, pick: Pick, options: CallOptions) -> bool:
-        """Whether a failed call was not sent; may wait shortly."""
+        """Whether a failed call was never sent; may wait briefly."""
 
     def wake(self) -> None:
-        """Makes all waiting `begin` check whether they were cancelled."""
+        """Makes all threads that wait in `begin` check whether their calls were cancelled."""
 
 
 class LateFuture(grpc.Call, grpc.Future):  # type: ignore[type-arg]  # generic in its stub only
-    """Represents a call of grpcio, which starts at once if an instance is connected, and again if it was not sent.
+    """A future that wraps a grpcio call. If the call was never sent, the future starts it again on another instance.
 
-    If it has to wait, that happens in another thread; usually it does not.
+    Usually an instance is connected, and the call starts at once. Otherwise a separate thread waits for an instance.
     """
 
     def __init__(self, calls: Calls, options: CallOptions, invoke: Invoke) -> None:
@@ -95,7 +95,7 @@ class LateFuture(grpc.Call, grpc.Future):  # type: ignore[type-arg]  # generic i
         call.add_done_callback(lambda ended: self._handle_end(ended, pick))
 
     def _handle_end(self, call: Any, pick: Pick | None) -> None:
-        # Runs in a thread of grpcio, which must not be blocked.
+        # This method runs in a thread of grpcio, which must not be blocked.
         if pick is None or self._canceled or not self._calls.seems_unsent(call, pick):
             self._end()
         else:
@@ -140,16 +140,16 @@ class LateFuture(grpc.Call, grpc.Future):  # type: ignore[type-arg]  # generic i
         return True
 
     def cancelled(self) -> bool:
-        """Whether it was cancelled before it ended."""
+        """Whether the call was cancelled before it ended."""
         with self._changed:
             return self._canceled and (not self._done or self._call.cancelled())
 
     def running(self) -> bool:
-        """Whether it has not ended."""
+        """Whether the call has not ended yet."""
         return not self._done
 
     def done(self) -> bool:
-        """Whether it has ended."""
+        """Whether the call has ended."""
         return self._done
 
     def result(self, timeout: float | None = None) -> Any:
@@ -181,7 +181,7 @@ class LateFuture(grpc.Call, grpc.Future):  # type: ignore[type-arg]  # generic i
     # --- grpc.Call ------------------------------------------------------------------------------
 
     def add_callback(self, callback: Callable[[], None]) -> bool:
-        """Calls `callback` when the call has ended; returns False, and does not call it, if it has already."""
+        """Calls `callback` when the call ends. If the call has already ended, returns False and does not call it."""
         with self._changed:
             if self._done:
                 return False
@@ -189,7 +189,7 @@ class LateFuture(grpc.Call, grpc.Future):  # type: ignore[type-arg]  # generic i
             return True
 
     def is_active(self) -> bool:
-        """Whether it has not ended."""
+        """Whether the call has not ended yet."""
         return not self._done
 
     def time_remaining(self) -> Any:

@@ -1,4 +1,4 @@
-"""What the multi-callables of both balanced channels have in common."""
+"""The base class of the multi-callables (gRPC's objects for calling one method) of both balanced channels."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ ChannelT = TypeVar("ChannelT")
 
 
 class MethodCalls(Generic[ChannelT]):
-    """The calls of one method. The arguments are those of `grpc.Channel.unary_unary` and its like."""
+    """Makes the calls of one gRPC method. Takes the same arguments as `grpc.Channel.unary_unary` and its siblings."""
 
     KIND = ""
-    """The name of that method of a channel."""
+    """The name of the channel method that creates this kind of multi-callable, such as `unary_unary`."""
 
     def __init__(
         self,
@@ -27,7 +27,7 @@ class MethodCalls(Generic[ChannelT]):
         self._method = (method, request_serializer, response_deserializer)
 
     def _invocation(self, pick: Pick) -> Any:
-        """Returns the multi-callable of the sub-channel."""
+        """Returns the picked sub-channel's multi-callable for this method, and creates it on first use."""
         invocations = pick.subchannel.invocations
         invocation = invocations.get(self)
         if invocation is None:

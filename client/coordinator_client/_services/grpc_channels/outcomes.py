@@ -1,4 +1,4 @@
-"""What the status of a call shows: whether the instance failed, and whether another one may get the call."""
+"""Tells from the status of a call whether the instance failed, and whether the call may go to another instance."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ FAILURES = frozenset(
         grpc.StatusCode.DATA_LOSS,
     }
 )
-"""With one of these, the instance has failed; any other status is an answer."""
+"""The status codes that count as a failure of the instance. Any other status is a regular answer."""
 NOT_SERIALIZED = "Exception serializing request!"
-"""The details, with INTERNAL, when the program's own serializer failed."""
+"""The details of the INTERNAL status that grpcio reports when the program's own serializer has failed."""
 NOT_CONNECTED = "failed to connect to all addresses"
-"""How the details start when gRPC found no connection for a call."""
+"""The beginning of the status details when gRPC found no connection for a call."""
 
 
 def verdict(code: grpc.StatusCode | None, details: str | None = None) -> bool | None:
-    """Returns whether the instance worked; None if the status does not show that, such as for a cancelled call."""
+    """Returns whether the instance worked; None if the status does not tell, as for a cancelled call."""
     if code is None or code is grpc.StatusCode.CANCELLED:
         return None
     if code is grpc.StatusCode.INTERNAL and details == NOT_SERIALIZED:
@@ -32,14 +32,15 @@ def verdict(code: grpc.StatusCode | None, details: str | None = None) -> bool | 
 
 
 def never_left(code: grpc.StatusCode | None, details: str | None, target: str) -> bool:
-    """Whether the status looks like that of a call that was not sent because `target` did not accept a connection.
+    """Returns whether the status suggests that the call was never sent, because `target` accepted no connection.
 
-    A server may also return such a status of one of its own calls. So the caller must also check that the connection to
-    `target` is lost.
+    A server may also pass on such a status from a call that it made itself. So the caller must also check that the
+    connection to `target` is lost.
     """
     if code is not grpc.StatusCode.UNAVAILABLE or not details:
         return False
     host, _, port = target.rpartition(":")
-    # For a host name, the details contain its address instead, and IPv6 addresses are written differently.
+    # Only an IPv4 target appears literally in the details, so for other targets only the port is compared. A host name
+    # is replaced by its address, and IPv6 addresses are spelled differently.
     named = f":{target}:" if host.replace(".", "").isdigit() else f":{port}:"
     return details.startswith(NOT_CONNECTED) and named in details

@@ -1,6 +1,6 @@
-"""The sub-channels of a channel, their states, and which of them gets a call. Does no input or output.
+"""Tracks the sub-channels (one per instance) of a balanced channel, and picks one for each call.
 
-Not thread-safe: a channel holds its lock when it uses this module.
+This module does no input or output. It is not thread-safe: a channel holds its own lock while it uses the module.
 """
 
 from __future__ import annotations
@@ -30,30 +30,30 @@ class Subchannel:
 
     def __init__(self, instance: Instance, target: str) -> None:
         self.instance = instance
-        """As the view returned it last."""
+        """The instance as the view last returned it."""
         self.target = target
         self.state = grpc.ChannelConnectivity.IDLE
         self.failed = False
         """Whether the last attempt to connect failed."""
         self.losses = 0
-        """How often its connection was lost."""
+        """How often the connection was lost."""
         self.outstanding = 0
-        """Calls under way."""
+        """The number of calls under way."""
         self.retired = False
-        """Whether it gets no more calls."""
+        """Whether the sub-channel gets no new calls, because its instance is gone, has moved, or is not usable."""
         self.channel: Any = None
         """The real channel, a grpc.Channel or a grpc.aio.Channel."""
         self.invocations: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()
-        """Its multi-callables, by that of the balanced channel."""
+        """The real channel's multi-callables, keyed by the corresponding multi-callable of the balanced channel."""
 
     @property
     def pending(self) -> bool:
-        """Whether it is about to connect."""
+        """Whether the sub-channel is still connecting: it is not ready, and its last attempt has not failed."""
         return not self.failed and self.state is not READY
 
 
 class Pick:
-    """A call on a sub-channel."""
+    """The assignment of one call to a sub-channel."""
 
     def __init__(self, subchannel: Subchannel, call: Call) -> None:
         self.subchannel = subchannel
@@ -63,7 +63,7 @@ class Pick:
 
     @property
     def lost(self) -> bool:
-        """Whether the connection that it used is known to be lost."""
+        """Whether the connection that the call used is known to be lost."""
         return self.subchannel.losses != self.losses or self.subchannel.state is not READY
 
 
@@ -90,7 +90,7 @@ class SubchannelTable:
         self._balancer = Balancer(self._list_ready, policy, ejection=ejection, clock=clock)
 
     def restart_in_child(self) -> None:
-        """See `forks`: the sub-channels belong to the parent, and this process opens its own."""
+        """Abandons the parent's sub-channels in a forked child, which then opens its own; see `forks`."""
         forks.abandon(self._active)
         self._seen, self._active, self._ready = None, {}, None
 
@@ -101,7 +101,7 @@ class SubchannelTable:
 
     @property
     def pending(self) -> bool:
-        """Whether one is about to connect; calls wait for that, like on any gRPC channel."""
+        """Whether any sub-channel is still connecting. Calls then wait for it, as on any gRPC channel."""
         return any(subchannel.pending for subchannel in self._active.values())
 
     @property
@@ -121,7 +121,7 @@ class SubchannelTable:
         return f"no instance of {self._service} can be reached at {targets}"
 
     def update(self, instances: Sequence[Instance]) -> tuple[list[Subchannel], list[Subchannel]]:
-        """Sets the instances; returns the sub-channels that the caller has to open, and those that are retired now."""
+        """Sets the instances. Returns the new sub-channels, which the caller must open, and the newly retired ones."""
         if instances is self._seen:
             return [], []
         self._seen = instances
@@ -177,7 +177,7 @@ class SubchannelTable:
         return pick.subchannel.retired and not pick.subchannel.outstanding
 
     def _list_ready(self) -> tuple[Instance, ...]:
-        """Returns the same object as long as nothing changes, as `Balancer` requires."""
+        """Returns the connected instances. The result is the same object while nothing changes, as `Balancer` needs."""
         if self._ready is None:
             self._ready = tuple(
                 subchannel.instance
@@ -188,9 +188,10 @@ class SubchannelTable:
 
 
 def target_of(instance: Instance, port: str | None) -> str | None:
-    """Returns the address:port to call. `port`: the name of a further port; None if the instance has no such TCP port.
+    """Returns the address:port to call. `port` names one of the instance's further ports; None means its main port.
 
-    That is not an error: other instances may have the port.
+    Returns None if the instance has no TCP port of that name. That is not an error, as other instances may have the
+    port.
     """
     if port is None:
         return instance.endpoint

@@ -19,9 +19,9 @@ class View(Protocol):
         ...
 
     def instances(self) -> Sequence[Instance]:
-        """Returns the same object as long as nothing changes."""
+        """Returns the service's instances. The result is the same object as long as nothing changes."""
         ...
 
     def changes(self) -> Any:
-        """Returns an iterator that yields whenever something changes, and ends when it is closed."""
+        """Returns an iterator that yields whenever an instance changes, until the iterator is closed."""
         ...
