@@ -15,13 +15,13 @@ from coordinator_client import _moved, _names
 from coordinator_common import lazy as _lazy
 
 if typing.TYPE_CHECKING:
-    from coordinator_client._blocking import *  # noqa: F403  the same names, not a second list
+    from coordinator_client._blocking import *  # noqa: F403  the star avoids a second list of the names
     from coordinator_client._version import __version__ as __version__
 else:
     __all__, _get, __dir__ = _lazy.exports(globals(), _names.homes("_sync", "blocking_channel"))
 
     def __getattr__(name: str) -> object:
-        """Loads a part of the blocking client when its name is used, or a module such as `aio`."""
+        """Imports a public name of the blocking client, or a submodule such as `aio`, when it is first used."""
         if name == "__version__":
             return _lazy.Module("._version").__version__
         if name in __all__ or importlib.util.find_spec(f"{__name__}.{name}") is None:

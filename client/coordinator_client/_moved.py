@@ -58,11 +58,11 @@ A new name that begins with a dot is relative to `coordinator_client`. The modul
 """
 
 KEPT = "coordinator_client.cli"
-"""This module still exists as a file, although the modules below its name have moved."""
+"""The one old name that still exists as a file. Only its submodules have moved."""
 
 
 class MovedModules:
-    """A finder and loader for `sys.meta_path`. An old name gives the same module as the new one, not a copy."""
+    """A finder and loader for `sys.meta_path`. Importing an old name returns the moved module itself, not a copy."""
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
@@ -75,7 +75,7 @@ class MovedModules:
         new_name = importlib.util.resolve_name(f"{MOVED[first]}{dot}{rest}", PACKAGE)
         if importlib.util.find_spec(new_name) is None:
             return None
-        # `importlib.abc.Loader` takes long to import, and adds nothing.
+        # This class does not inherit from `importlib.abc.Loader`, which is slow to import and adds nothing.
         return ModuleSpec(name, self, loader_state=new_name)  # type: ignore[arg-type]  # see above
 
     def create_module(self, spec: ModuleSpec) -> None:
@@ -88,5 +88,6 @@ class MovedModules:
 
 def install() -> None:
     """Makes the old names importable."""
-    # First, as the usual finder would load the modules of a moved package a second time, under their old names.
+    # This finder must come first. Otherwise the standard finder would load the modules of a moved package a second
+    # time, under their old names.
     sys.meta_path.insert(0, MovedModules())

@@ -1,4 +1,4 @@
-"""The public names by the module that defines them. `aio.py` repeats them for type checkers."""
+"""Lists the library's public names by the module that defines them. `aio.py` repeats the list for type checkers."""
 
 VALUES = (
     "Access Cause DeleteResult Event EventBatch EventType KeyValue KeyVersion PutResult "
@@ -11,7 +11,10 @@ RECORDS = (
 
 
 def homes(client: str, channel: str) -> dict[str, str]:
-    """Returns the names of one variant. `client`: its package. `channel`: the module of its gRPC channel."""
+    """Returns a mapping from each module to its public names, for either the blocking or the asyncio client.
+
+    `client` is the package of that client (`_sync` or `_async`), and `channel` is the module of its gRPC channel.
+    """
     return {
         f".{client}.barrier": "Barrier DoubleBarrier",
         f".{client}.cache": "Cache CacheChanges",

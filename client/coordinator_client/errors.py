@@ -1,30 +1,30 @@
 """The exceptions of the client.
 
 CoordinatorError
-├── RequestRefused            the cluster or the client refused it; nothing was changed
+├── RequestRefused            the cluster or the client refused the request; nothing was changed
 │   ├── InvalidArgument       an argument is invalid; also a ValueError
 │   ├── NotFound
 │   │   └── SessionNotFound   the session was never opened, was closed, or has expired
 │   ├── AlreadyExists
 │   │   └── SessionExists     the requested session id is taken
-│   ├── Compacted             that history was compacted; has the compacted revision
+│   ├── Compacted             the requested history was compacted; carries the compacted revision
 │   ├── FutureRevision        the revision does not exist yet
-│   ├── FenceStale            a guarded write came after its lock was lost or released
+│   ├── FenceStale            a guarded (fenced) write came after its lock was lost or released
 │   ├── LimitExceeded         a limit of the cluster was reached
-│   ├── PermissionDenied      the user may not do this
-│   ├── LoginFailed           the password is wrong, or the cluster needs a user
-│   └── ClusterMismatch       the endpoint belongs to another cluster than before
+│   ├── PermissionDenied      the user lacks a permission that the request needs
+│   ├── LoginFailed           the password is wrong, or the cluster requires a login
+│   └── ClusterMismatch       the endpoint belongs to a different cluster than before
 ├── Unavailable               no node could serve the request in time; nothing was changed
-│   └── TlsMismatch           encryption or certificates of program and nodes do not match
+│   └── TlsMismatch           the TLS settings or certificates of the program and the nodes do not match
 ├── DeadlineExceeded          the timeout has passed; nothing was changed; also a TimeoutError
-│   └── LockTaken             others still hold the lock or all permits, or lead
+│   └── LockTaken             other clients still hold the lock, all permits, or the leadership
 ├── ReplyTooLarge             the request was applied, but its reply is too large to be sent
-├── PartlyDeleted             a delete in parts failed after some of them; has the number of deleted keys
-├── OutcomeUnknown            a write may have been applied, or may still be
-├── InvalidConfig             the configuration does not fit the program; also a ValueError
+├── PartlyDeleted             a delete that runs in several parts failed midway; carries the number of deleted keys
+├── OutcomeUnknown            a write may have been applied, or may still be applied
+├── InvalidConfig             the configuration does not fit the program's type for it; also a ValueError
 ├── NoInstance                no instance of a service can be called now
 ├── SessionLost               the session ended although the program still needed it
-├── NotUsableHere             it belongs to another process or event loop; also a RuntimeError
+├── NotUsableHere             the object belongs to another process or event loop; also a RuntimeError
 └── Closed                    the object was closed before or during the call
 """
 
@@ -68,20 +68,20 @@ class CoordinatorError(Exception):
     def __init__(self, message: str) -> None:
         super().__init__(message)
         self.message = message
-        """What is wrong, as a sentence."""
+        """A sentence that describes the error."""
 
 
 class RequestRefused(CoordinatorError):
-    """The request was refused and changed nothing. It would be refused again."""
+    """The request was refused and changed nothing. A retry would be refused, too."""
 
     def __init__(
         self, message: str, reason: str = "", details: Mapping[str, str] | None = None
     ) -> None:
         super().__init__(message)
         self.reason = reason
-        """A constant for programs, such as SESSION_NOT_FOUND; may be empty."""
+        """A machine-readable code for the refusal, such as SESSION_NOT_FOUND; may be empty."""
         self.details = dict(details or {})
-        """Further information that belongs to the reason."""
+        """Further details of the refusal. Their names depend on `reason`."""
 
 
 class InvalidArgument(RequestRefused, ValueError):
@@ -97,7 +97,7 @@ class SessionNotFound(NotFound):
 
 
 class AlreadyExists(RequestRefused):
-    """What the request would create already exists."""
+    """The request would create something that already exists."""
 
 
 class SessionExists(AlreadyExists):
@@ -124,7 +124,7 @@ class FutureRevision(RequestRefused):
 
 
 class FenceStale(RequestRefused):
-    """A guarded write was refused because the lock, permit or leadership is not held any more."""
+    """A guarded (fenced) write was refused because the lock, permit or leadership is not held any more."""
 
 
 class LimitExceeded(RequestRefused):
@@ -132,34 +132,37 @@ class LimitExceeded(RequestRefused):
 
 
 class PermissionDenied(RequestRefused):
-    """The user may not do this; `Client.explain_access` shows administrators why."""
+    """The user lacks a permission for the request. Administrators can find out which with `Client.explain_access`."""
 
 
 class LoginFailed(RequestRefused):
-    """The user name or the password is wrong, or the cluster needs a user and the client has none."""
+    """The user name or the password is wrong, or the cluster requires a login and the client has no credentials."""
 
 
 class ClusterMismatch(RequestRefused):
-    """The cluster is not the one that the request refers to: it was replaced, or the endpoint belongs to another."""
+    """The request reached a different cluster than expected.
+
+    Either the cluster was replaced, or the endpoint belongs to another cluster.
+    """
 
 
 class Unavailable(CoordinatorError):
     """No node could serve the request in time: nodes are down, or no leader is elected.
 
-    A write that ends with this was certainly not applied.
+    A write that raises this error was certainly not applied.
     """
 
 
 class TlsMismatch(Unavailable):
-    """The encryption or certificates of the program and the nodes do not match, so trying again is useless."""
+    """The TLS settings or certificates of the program and the nodes do not match, so trying again is useless."""
 
 
 class DeadlineExceeded(CoordinatorError, TimeoutError):
-    """The timeout of the call has passed. A write never ends with this (see OutcomeUnknown)."""
+    """The timeout of the call has passed. A write never raises this error (see OutcomeUnknown)."""
 
 
 class LockTaken(DeadlineExceeded):
-    """The time to wait for a lock, a permit or a leadership is over, and the cluster has answered that it is taken."""
+    """The wait for a lock, a permit or a leadership has timed out, and the cluster has answered that it is taken."""
 
 
 class ReplyTooLarge(CoordinatorError):
@@ -167,20 +170,24 @@ class ReplyTooLarge(CoordinatorError):
 
 
 class PartlyDeleted(CoordinatorError):
-    """A delete in parts failed after some of them succeeded; `__cause__` is why. Delete again to continue."""
+    """A delete that runs in several parts failed after some parts had succeeded.
+
+    `__cause__` is the error of the failed part. Delete again to continue.
+    """
 
     def __init__(self, message: str, deleted: int) -> None:
         super().__init__(message)
         self.deleted = deleted
-        """The number of deleted keys; if the cause is OutcomeUnknown, those of one more part may be deleted, too."""
+        """The number of deleted keys. If the cause is OutcomeUnknown, the failed part may have deleted more."""
 
 
 class OutcomeUnknown(CoordinatorError):
-    """A write was sent and its answer was lost: it may have been applied, or may still be.
+    """A write was sent and its answer was lost: the write may have been applied, or may still be applied.
 
-    Numbered writes, which are the default, end with this only at their deadline, or when their request session has
-    ended; they are never applied more than once. Before you write again, read the key, or use a condition, so that the
-    write can't be applied twice.
+    By default, the client numbers its writes within a request session, so that it can retry them and the cluster
+    applies each at most once. Such a write raises this error only at its deadline, or when the request session has
+    ended. Before you repeat the write yourself, read the key or use a condition, so that the write can't be applied
+    twice.
     """
 
 
@@ -201,7 +208,7 @@ class NoInstance(CoordinatorError):
 
 
 class NotUsableHere(CoordinatorError, RuntimeError):
-    """The object belongs to another process or event loop, or gRPC can't work in this one. Nothing was changed."""
+    """The object belongs to another process or event loop, or gRPC can't work in this process. Nothing was changed."""
 
 
 class Closed(CoordinatorError):

@@ -36,7 +36,7 @@ _REASONS = {str(reason.value): reason for reason in Reason}
 _CODES = {str(code.value): code for code in ErrorCode}
 _NOBODY = EvaluationContext()
 _FATAL = (errors.InvalidArgument, errors.LoginFailed, errors.PermissionDenied)
-"""Errors that do not end by themselves."""
+"""The errors that a retry does not fix."""
 
 _log = logging.getLogger("coordinator_client")
 
@@ -51,9 +51,9 @@ class FlagProvider(AbstractProvider):
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
     ) -> None:
-        """`cluster`: its endpoints, or a client, which the program closes itself.
+        """`cluster` is either the cluster's endpoints or a client. A program that passes a client closes it itself.
 
-        `keep_in`, `keep_wait_s`: as for `Client.flags`.
+        `keep_in` and `keep_wait_s` mean the same as for `Client.flags`.
         """
         super().__init__()
         self._cluster = cluster
@@ -63,16 +63,16 @@ class FlagProvider(AbstractProvider):
         self._flags: Flags | None = None
         self._closed = threading.Event()
         self._reporting = threading.RLock()
-        """Keeps the events about staleness in the order of their causes."""
+        """A lock that keeps the STALE and READY events in the order in which the flags became stale and current."""
 
     def get_metadata(self) -> Metadata:
         """Returns the name of the provider."""
         return Metadata("Coordinator")
 
-    # --- its life -------------------------------------------------------------------------------
+    # --- life cycle -----------------------------------------------------------------------------
 
     def initialize(self, evaluation_context: EvaluationContext) -> None:
-        """Reads the flags. If no node can be reached, it raises an error and keeps trying in the background."""
+        """Reads the flags. If no node can be reached, raises an error and keeps trying in the background."""
         self._closed.clear()
         try:
             self._open()
@@ -110,12 +110,13 @@ class FlagProvider(AbstractProvider):
                 return
 
     def shutdown(self) -> None:
-        """Ends the updates."""
+        """Stops following the changes of the flags."""
         self._closed.set()
         self._close()
 
     def _close(self) -> None:
-        with contextlib.suppress(ValueError):  # There is none, unless it started from the file.
+        # The handler was only added if the provider started with stale flags from the `keep_in` file.
+        with contextlib.suppress(ValueError):
             api.remove_handler(ProviderEvent.PROVIDER_READY, self._correct_ready)
         flags, self._flags = self._flags, None
         if flags is not None:
@@ -135,7 +136,10 @@ class FlagProvider(AbstractProvider):
                 self.emit_provider_ready(ProviderEventDetails())
 
     def _correct_ready(self, details: EventDetails) -> None:
-        """Reports flags from the file as stale. The SDK sets READY after `initialize`, whatever was reported before."""
+        """Reports the provider as stale again if its flags still come from the `keep_in` file.
+
+        The OpenFeature SDK sets the status to READY after `initialize`, whatever the provider has reported before.
+        """
         with self._reporting:
             flags = self._flags
             ours = details.provider_name == self.get_metadata().name
@@ -189,7 +193,7 @@ class FlagProvider(AbstractProvider):
         default_value: int,
         evaluation_context: EvaluationContext | None = None,
     ) -> FlagResolutionDetails[int]:
-        """Returns the value of a number flag, if it is whole."""
+        """Returns the value of a number flag, which must be a whole number."""
         return self._resolve(flag_key, default_value, evaluation_context)
 
     def resolve_float_details(
@@ -199,7 +203,7 @@ class FlagProvider(AbstractProvider):
         evaluation_context: EvaluationContext | None = None,
     ) -> FlagResolutionDetails[float]:
         """Returns the value of a number flag."""
-        # The default may be written as a whole number.
+        # The caller may have passed an int as the default.
         if isinstance(default_value, int):
             default_value = float(default_value)
         return self._resolve(flag_key, default_value, evaluation_context)

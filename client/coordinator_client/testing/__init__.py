@@ -14,7 +14,10 @@ __all__ = ["Node", "NodeError", "Nodes"]
 
 
 def __getattr__(name: str) -> object:
-    """Loads the client library when one of the names is used: pytest imports this package in every run of any tests."""
+    """Imports `nodes`, and with it the client library, only when one of its names is used.
+
+    The import is delayed because pytest loads this package as a plugin in every run, even for unrelated tests.
+    """
     if name not in (*__all__, "nodes"):
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     nodes = importlib.import_module(f"{__name__}.nodes")

@@ -26,17 +26,21 @@ __all__ = ["Node", "NodeError", "Nodes"]
 
 HOST = "127.0.0.1"
 PORTS = range(26_000, 32_000)
-"""Below the ports that operating systems use for outgoing connections."""
+"""The ports for nodes. They lie below the ephemeral ports that operating systems use for outgoing connections."""
 PORT_ATTEMPTS_MAX = 1_000
 START_TIMEOUT_S = 30.0
 END_TIMEOUT_S = 10.0
 POLL_S = 0.02
 START_ATTEMPTS_MAX = 3
-"""Another program may take a port after it was found free and before the node has started."""
+"""How often a start is tried. Another program may take a port that was found free before the node listens on it."""
 
 
 _STARTER = ThreadPoolExecutor(1, "coordinator-starter")
-"""Starts all nodes. On Linux, a process that ends with its parent ends with the thread that started it."""
+"""The one long-lived thread that starts all nodes.
+
+Nodes are set to die with their parent, and Linux takes the thread that started a process for its parent. So a node that
+a short-lived thread started would die with that thread.
+"""
 
 
 class NodeError(Exception):
@@ -49,11 +53,11 @@ class Node:
     def __init__(self, name: str, folder: Path, client: str, peer: str) -> None:
         self.name = name
         self.endpoint = client
-        """host:port for clients."""
+        """The host:port at which the node serves clients."""
         self.peer = peer
-        """host:port for the other nodes."""
+        """The host:port at which the other nodes reach this node."""
         self.folder = folder
-        """The folder with its data."""
+        """The node's data directory."""
         self._arguments: list[str] = []
         self._process: subprocess.Popen[bytes] | None = None
         self._paused = False
@@ -64,22 +68,22 @@ class Node:
 
     @property
     def running(self) -> bool:
-        """Whether its process exists, paused or not."""
+        """Whether the node's process exists, paused or not."""
         return self._process is not None and self._process.poll() is None
 
     @property
     def answers(self) -> bool:
-        """Whether it runs and is not paused."""
+        """Whether the node runs and is not paused."""
         return self.running and not self._paused
 
     @property
     def pid(self) -> int | None:
-        """The id of its process; None if it does not run."""
+        """The id of the node's process; None if the node does not run."""
         return self._process.pid if self._process is not None and self.running else None
 
     @property
     def log(self) -> str:
-        """Everything that it has logged."""
+        """Everything that the node has logged."""
         path = self.folder.with_suffix(".log")
         return path.read_text(errors="replace") if path.exists() else ""
 
@@ -88,7 +92,7 @@ class Node:
         self._arguments = list(arguments)
 
     def start(self) -> None:
-        """Starts it if it does not run, with its existing data. It may take a moment until it answers."""
+        """Starts the node with its existing data, unless it already runs. It may take a moment until it answers."""
         if self.running:
             return
         environment = {k: v for k, v in os.environ.items() if not k.startswith("COORDINATOR_")}
@@ -107,23 +111,23 @@ class Node:
         self._paused = False
 
     def pause(self) -> None:
-        """Suspends it (SIGSTOP), like a process that hangs."""
+        """Suspends the node (SIGSTOP), which simulates a process that hangs."""
         self._send(signal.SIGSTOP)
         self._paused = True
 
     def resume(self) -> None:
-        """Continues it after `pause`."""
+        """Lets the node continue after `pause`."""
         self._send(signal.SIGCONT)
         self._paused = False
 
     def kill(self) -> None:
-        """Kills it (SIGKILL), like a crash; everything that it acknowledged is on its disk."""
+        """Kills the node (SIGKILL), which simulates a crash. Everything that it acknowledged is on its disk."""
         if self.running:
             self._send(signal.SIGKILL)
             self._wait()
 
     def stop(self) -> None:
-        """Stops it (SIGTERM): it transfers its leadership, and its clients use other nodes."""
+        """Stops the node gracefully (SIGTERM): it transfers its leadership, and its clients move to other nodes."""
         if self.running:
             self.resume()
             self._send(signal.SIGTERM)
@@ -133,12 +137,12 @@ class Node:
                 self.kill()
 
     def restart(self) -> None:
-        """Stops it, and starts it again."""
+        """Stops the node, and starts it again."""
         self.stop()
         self.start()
 
     def check(self) -> None:
-        """Raises NodeError if it has ended unexpectedly."""
+        """Raises NodeError if the node was started and its process has ended."""
         if self._process is not None and not self.running:
             raise NodeError(
                 f"{self.name} ended with code {self._process.returncode}:\n{self._last_words()}"
@@ -161,13 +165,13 @@ class Node:
 
 
 class Nodes(Sequence[Node]):
-    """A cluster of nodes, or a single one. As a context manager, it starts them, and kills them at the end.
+    """A cluster of one or more nodes. As a context manager, it starts the nodes, and kills them at the end.
 
-    Raises NodeError if the server is not installed, or if they do not answer within half a minute.
+    Raises NodeError if the server is not installed, or if the nodes do not answer within half a minute.
     """
 
     def __init__(self, folder: Path, count: int = 3) -> None:
-        """`folder`: for data and logs; it must not contain those of another cluster."""
+        """`folder` receives the nodes' data and logs. It must not contain the files of another cluster."""
         if count < 1:
             raise NodeError("a cluster has at least one node")
         if importlib.util.find_spec("coordinator") is None:
@@ -182,7 +186,7 @@ class Nodes(Sequence[Node]):
     def __len__(self) -> int:
         return len(self._nodes)
 
-    def __getitem__(self, index: int) -> Node:  # type: ignore[override]  # of one node, no slices
+    def __getitem__(self, index: int) -> Node:  # type: ignore[override]  # slices are not supported
         return self._nodes[index]
 
     def __iter__(self) -> Iterator[Node]:
@@ -190,7 +194,7 @@ class Nodes(Sequence[Node]):
 
     @property
     def endpoints(self) -> list[str]:
-        """The addresses of all nodes for clients."""
+        """The addresses at which the nodes serve clients."""
         return [node.endpoint for node in self._nodes]
 
     def connect(self, *, timeout_s: float = 5.0) -> Client:
@@ -240,7 +244,7 @@ class Nodes(Sequence[Node]):
         self.wait_ready()
 
     def clear(self) -> None:
-        """Closes all sessions and deletes all keys. Revisions continue."""
+        """Closes all sessions and deletes all keys. The revision is not reset."""
         with self.connect(timeout_s=START_TIMEOUT_S) as client:
             for session in client.sessions():
                 with contextlib.suppress(SessionNotFound):
@@ -307,9 +311,9 @@ class Nodes(Sequence[Node]):
 def find_free_ports(count: int) -> list[int]:
     """Returns ports of this machine on which nothing listens at the moment.
 
-    An outgoing connection can't take one either while its node is stopped.
+    The ports are not ephemeral ports, so no outgoing connection can take one while its node is stopped.
     """
-    # Programs that run at the same time must not draw the same ones, whatever they seeded `random` with.
+    # Test runs that happen at the same time must not draw the same ports, even if they seeded `random` alike.
     chance = random.SystemRandom()
     ports: list[int] = []
     with contextlib.ExitStack() as stack:

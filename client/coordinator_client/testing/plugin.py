@@ -1,6 +1,6 @@
 """Fixtures for pytest, which are available when pytest and the server are installed.
 
-The nodes start once for each test run. For each test, all of them run, and they have no keys and sessions.
+The nodes start once for each test run. At the start of each test, all nodes are running and have no keys or sessions.
 """
 
 from __future__ import annotations
