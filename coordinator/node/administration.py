@@ -1,4 +1,4 @@
-"""Changes of the members and transfers of leadership. Clients can ask any member; the leader carries them out.
+"""Membership changes and leadership transfers. Clients can ask any member, and the leader carries them out.
 
 A member that does not lead forwards the request to the leader, and returns its reply. If nothing was changed because
 there is no leader, it tries again until the deadline. If the reply to a change is lost, it raises OutcomeUnknown.
@@ -33,13 +33,13 @@ from coordinator.node.messages import (
 from coordinator.settings.core import Timing
 
 PAUSE_S = 0.05
-"""Between two attempts, unless there is news of a leader before."""
+"""The pause between two attempts. A change of leadership ends it early."""
 TIMEOUT_S_MAX = 600.0
 TASKS_MAX = 64
-"""Requests of other members that are processed at the same time."""
+"""The maximum number of requests from other members that the leader processes at the same time."""
 
 Encode = Callable[[int, int], bytes]
-"""Returns the message to the leader, given its number and the milliseconds left."""
+"""A function that encodes a request to the leader, given the request's number and its timeout in milliseconds."""
 
 
 _STOPPING = RequestError(Status.UNAVAILABLE, "STOPPING", "this member is stopping")
@@ -49,7 +49,7 @@ _NO_LEADER = RequestError(
 
 
 class _NotLeader(Exception):
-    """Nothing was changed, as the asked member does not lead."""
+    """Nothing was changed, because the member that was asked is not the leader."""
 
 
 class Administration:
@@ -58,13 +58,17 @@ class Administration:
     def __init__(self, consensus: Consensus, member_id: int, timing: Timing) -> None:
         self._consensus = consensus
         self._member_id = member_id
-        # Writes wait during a transfer, so its time is limited, whatever the deadline of the request.
+        # Writes wait during a transfer, so a transfer's duration is limited even if the request allows more time.
         self._transfer_s_max = 2 * timing.election_timeout_ms_max / 1_000
         self._loop = asyncio.get_running_loop()
-        # Random, so that replies to requests before a restart are not mistaken for current ones.
+        # Numbers start at a random value, so that replies to requests from before a restart are not mistaken for
+        # current replies.
         self._number = secrets.randbits(62)
         self._asked: dict[int, tuple[int, asyncio.Future[AdministrationReply | None]]] = {}
-        """By number: the asked member, and its reply; None: the reply is lost."""
+        """The open requests by number: the member that was asked, and a future for its reply.
+
+        The future's result is None if the reply is lost.
+        """
         self._tasks: set[asyncio.Task[None]] = set()
         self._leader_news = asyncio.Event()
         self._stopped = False
@@ -72,7 +76,7 @@ class Administration:
     # --- requests of clients ------------------------------------------------------------------------
 
     async def change_members(self, change: MemberChange, force: bool, deadline: float) -> None:
-        """Makes one change of the members; see `node.interface.Node.change_members`."""
+        """Makes one membership change; see `node.interface.Node.change_members`."""
 
         async def ask(leader: int) -> bool:
             def encode(number: int, timeout_ms: int) -> bytes:
@@ -115,7 +119,7 @@ class Administration:
             reply = await self._ask(leader, encode, deadline)
             if reply is not None:
                 _check_reply(reply)
-            # With or without a reply: the result depends on which member leads now.
+            # Whether or not a reply arrived, success depends only on which member leads now.
             return await self._wait_news(settled, deadline)
 
         async def act() -> bool:
@@ -134,7 +138,10 @@ class Administration:
         ask: Callable[[int], Awaitable[bool]],
         deadline: float,
     ) -> None:
-        """Calls `act` if this member leads, or `ask` with the leader, until one returns True or `settled` does."""
+        """Repeats attempts until an attempt returns True, or until `settled` returns True.
+
+        An attempt calls `act` if this member leads, and otherwise calls `ask` with the id of the leader.
+        """
         refused: RequestError | None = None
         while not settled():
             if self._loop.time() >= deadline:
@@ -178,14 +185,17 @@ class Administration:
             del self._asked[number]
 
     async def _pause(self, deadline: float) -> None:
-        """Waits for news of a leader, or a short time."""
+        """Waits until the leadership changes, but at most for `PAUSE_S`."""
         self._leader_news.clear()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout_at(min(deadline, self._loop.time() + PAUSE_S)):
                 await self._leader_news.wait()
 
     async def _wait_news(self, settled: Callable[[], bool], deadline: float) -> bool:
-        """Returns whether `settled` becomes true; waits for a short time only, as the transfer may have failed."""
+        """Waits until `settled` returns True, and returns whether it did.
+
+        The wait takes at most a second, because the transfer may have failed.
+        """
         until = min(deadline, self._loop.time() + 1.0)
         while not settled():
             if self._loop.time() >= until:
@@ -198,7 +208,8 @@ class Administration:
     async def _change(self, change: MemberChange, force: bool, deadline: float) -> None:
         """Makes a change as leader.
 
-        Raises _NotLeader if this member does not lead, or not any more; RequestError or OutcomeUnknown.
+        Raises _NotLeader if this member is not the leader, or no longer is. May also raise RequestError or
+        OutcomeUnknown.
         """
         if isinstance(change, Remove) and change.id == self._member_id:
             await self._leave_leadership(deadline)
@@ -261,7 +272,10 @@ class Administration:
     # --- messages -----------------------------------------------------------------------------------
 
     def change_asked(self, member: int, message: ChangeMembers) -> None:
-        """Makes a change for another member, as leader. Raises ValueError if the message is not valid."""
+        """As leader, makes the membership change that another member forwarded.
+
+        Raises ValueError if the message is not valid.
+        """
         change = change_of(message)
         self._answer(
             member,
@@ -271,7 +285,7 @@ class Administration:
         )
 
     def transfer_asked(self, member: int, message: Transfer) -> None:
-        """Transfers leadership for another member, as leader."""
+        """As leader, carries out the leadership transfer that another member forwarded."""
         self._answer(
             member,
             message.number,
@@ -310,7 +324,7 @@ class Administration:
         self._consensus.send(member, encode_message(reply))
 
     def answered(self, member: int, message: AdministrationReply) -> None:
-        """Takes the reply of the leader. Raises ValueError if it is not valid."""
+        """Handles the leader's reply to a forwarded request. Raises ValueError if the reply is not valid."""
         if message.refusal is not None and Status(message.refusal.status) is Status.OK:
             raise ValueError("a refusal has the status OK")
         asked, future = self._asked.get(message.number, (0, None))
@@ -320,11 +334,11 @@ class Administration:
     # --- events -------------------------------------------------------------------------------------
 
     def leadership_changed(self) -> None:
-        """Continues waiting requests, as there may be another leader."""
+        """Wakes the requests that wait for their next attempt, as there may be a new leader."""
         self._leader_news.set()
 
     def peer_lost(self, member: int) -> None:
-        """Ends waiting for replies of this member, whose connection was lost."""
+        """Stops waiting for replies from `member`, because the connection to it was lost."""
         for asked, future in self._asked.values():
             if asked == member and not future.done():
                 future.set_result(None)
@@ -338,7 +352,7 @@ class Administration:
                 future.set_result(None)
 
     async def stop(self) -> None:
-        """Also cancels the requests of other members. Idempotent."""
+        """Ends all waiting requests, and cancels the work on requests that other members forwarded. Idempotent."""
         self.give_up()
         tasks = list(self._tasks)
         for task in tasks:
@@ -396,7 +410,10 @@ def _check_reply(reply: AdministrationReply) -> bool:
 
 
 def _for_client(error: RequestError) -> RequestError:
-    """Returns the error with the detail for clients that nothing was changed, unless the outcome is unknown."""
+    """Returns the error with the detail `applied: no`, which tells the client that nothing was changed.
+
+    OutcomeUnknown is returned unchanged.
+    """
     if isinstance(error, OutcomeUnknown):
         return error
     details = {**error.details, "applied": "no"}

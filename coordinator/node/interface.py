@@ -44,7 +44,10 @@ EXAMINE_S = 1.0
 """How long members may take to answer when the cluster is examined."""
 
 PERIODIC_S = 0.5
-"""A keep-alive is periodic if the previous one on its stream was answered at least this long before."""
+"""A keep-alive counts as periodic if the previous keep-alive on its stream was answered at least this long ago.
+
+A periodic keep-alive may be delayed for a moment; see `Node.keep_alive`.
+"""
 
 
 @dataclass(frozen=True)
@@ -53,7 +56,7 @@ class MemberStatus:
 
     peer: Peer
     client_address: str
-    """host:port for clients; empty while not known."""
+    """The member's address for clients, as host:port; empty while it is unknown."""
     leader: bool
     connected: bool
 
@@ -68,7 +71,10 @@ class AlarmKind(enum.Enum):
     SPACE_QUOTA = "space-quota"
     """The state has reached its quota: writes that add to it are refused."""
     DISK = "disk"
-    """The disk of a member is nearly full, and no majority has room: writes that add to the state are refused."""
+    """A member's disk is nearly full, and the members with free space are not a majority.
+
+    Writes that add to the state are refused.
+    """
     RAISED_NO_SPACE = "raised-no-space"
     """An operator raised the alarm that there is no space: writes that add to the state are refused."""
     RAISED_CORRUPT = "raised-corrupt"
@@ -76,9 +82,9 @@ class AlarmKind(enum.Enum):
     FORKED_HISTORY = "forked-history"
     """A member has stopped, because it has committed entries that its leader lacks."""
     SHRUNK_LOG = "shrunk-log"
-    """A member has recently returned without entries that it had acknowledged."""
+    """A member has recently rejoined the cluster without log entries that it had acknowledged before."""
     CLONE = "clone"
-    """Two processes run as one member."""
+    """Two processes are running under the identity of the same member."""
 
 
 @dataclass(frozen=True)
@@ -87,12 +93,12 @@ class Alarm:
 
     kind: AlarmKind
     member: int
-    """The affected member; 0: the whole cluster."""
+    """The id of the affected member; 0 if the alarm concerns the whole cluster."""
     message: str
 
 
 class State(Protocol):
-    """The applied state, for reading. See `StateMachine` for each member."""
+    """A read-only view of the applied state. `StateMachine` documents each property and method."""
 
     @property
     def revision(self) -> int: ...
@@ -187,7 +193,7 @@ class Node(Protocol):
 
     @property
     def user(self) -> str:
-        """For whom it is used, and whose turns its work takes."""
+        """The user on whose behalf this object is used. The scheduler charges the object's work to this user."""
         ...
 
     @property
@@ -201,12 +207,15 @@ class Node(Protocol):
 
     @property
     def ages(self) -> Ages:
-        """The measured ages of revisions. What can't be undone waits for these, not for `clock`."""
+        """The minimum ages of revisions, measured with monotonic clocks.
+
+        Actions that can't be undone, such as deleting old data, must go by these ages and not by `clock`.
+        """
         ...
 
     @property
     def clock(self) -> ClusterClock:
-        """The cluster's time. To be used in place of this machine's, which may be wrong."""
+        """The cluster's time of day. Use it instead of this machine's clock, which may be wrong."""
         ...
 
     @property
@@ -216,7 +225,7 @@ class Node(Protocol):
 
     @property
     def state(self) -> State:
-        """The applied state. Must not be read across an await."""
+        """The applied state. It can change during any await, so related reads must not have an await between them."""
         ...
 
     @property
@@ -224,32 +233,35 @@ class Node(Protocol):
 
     @property
     def term(self) -> int:
-        """The term in `consensus_status`; quicker to get."""
+        """The current term. It equals the term in `consensus_status`, but is cheaper to read."""
         ...
 
     @property
     def leader_client_address(self) -> str:
-        """host:port of the leader for clients; empty while not known."""
+        """The leader's address for clients, as host:port; empty while it is unknown."""
         ...
 
     @property
     def learner_client_addresses(self) -> Sequence[str]:
-        """The same of the learners, as far as they are known."""
+        """The learners' addresses for clients, as host:port. Unknown addresses are left out."""
         ...
 
     @property
     def freshness(self) -> Freshness:
-        """Whether this member is current. While it is not, writes, linearizable reads and keep-alives are refused."""
+        """Tells whether this member is current or stale.
+
+        A stale member refuses writes, linearizable reads and keep-alives.
+        """
         ...
 
     @property
     def trouble(self) -> str:
-        """What is wrong with this member, as a key of `diagnosis.troubles.TROUBLES`; empty: nothing."""
+        """This member's health condition, as a key of `diagnosis.troubles.TROUBLES`; empty if it is healthy."""
         ...
 
     @property
     def leader_changes(self) -> int:
-        """How often this member learned of a leader since it started."""
+        """The number of times that this member has learned of a leader since it started."""
         ...
 
     @property
@@ -257,7 +269,7 @@ class Node(Protocol):
 
     @property
     def open_proposals(self) -> int:
-        """Commands that this member proposed and whose outcome is not known yet."""
+        """The number of commands that this member has proposed and whose outcome is not known yet."""
         ...
 
     @property
@@ -270,15 +282,15 @@ class Node(Protocol):
 
     @property
     def disk_free_bytes(self) -> int | None:
-        """Free bytes on the file system of the data folder; None: not known."""
+        """The number of free bytes on the file system of the data folder; None if unknown."""
         ...
 
     def vitals(self) -> Vitals:
-        """Returns what this member says of itself when the cluster is examined."""
+        """Returns this member's vitals: the facts about its own health that it reports to `examine`."""
         ...
 
     async def examine(self, timeout_s: float) -> Examination:
-        """Returns the members, with the vitals of those that reply in time. Needs no leader."""
+        """Returns all members, with the vitals of each member that replies in time. This works without a leader."""
         ...
 
     def alarms(self) -> Sequence[Alarm]:
@@ -286,14 +298,14 @@ class Node(Protocol):
         ...
 
     def members(self) -> Sequence[MemberStatus]:
-        """Returns all members, in ascending order of the name."""
+        """Returns all members, sorted by name."""
         ...
 
     async def propose(self, command: ClientCommand, deadline: float) -> Outcome:
         """Proposes a command and waits until it is applied here.
 
-        A proposal that is certainly lost is made again until the deadline.
-        Raises RequestError (not applied) or OutcomeUnknown.
+        If the proposal is certainly lost, it is proposed again, until the deadline. Raises RequestError if the command
+        was not applied, and OutcomeUnknown if it may have been.
         """
         ...
 
@@ -311,22 +323,28 @@ class Node(Protocol):
     def before_znode_write(
         self, session: int, sequence: int, read: Callable[[], None] | None
     ) -> None:
-        """Calls a function just before this write of znodes is applied here, if it is; None: not any more.
+        """Registers `read`, to be called just before this member applies a write of znodes.
 
-        The function sees all earlier writes of the session and no later one. It may only read the state. Watches don't
-        have the changes of the same entry of the log yet, and its proposals don't have their outcomes.
+        `session` and `sequence` identify the write. If the write is never applied, `read` is never called. Passing None
+        removes the registration.
+
+        `read` sees all earlier writes of the session and no later write. It may only read the state. It runs in the
+        middle of a log entry: watches have not delivered that entry's changes yet, and the entry's proposals have not
+        received their outcomes.
         """
         ...
 
     async def read(self, *, local: bool, min_revision: int, deadline: float) -> None:
-        """Returns when `state` can be read: linearizably, or possibly stale with `local`.
+        """Waits until a read of `state` is linearizable and sees at least `min_revision`.
+
+        With `local`, the leader is not asked, so the state may be stale.
 
         Raises RequestError if no majority confirms the read, or the revision is not reached, before the deadline.
         """
         ...
 
     def readable(self, value: ValueT, *, local: bool, deadline: float) -> asyncio.Future[ValueT]:
-        """Like `read` without a revision, but returns a future, whose result is `value`.
+        """Like `read` without `min_revision`, but returns a future, whose result is `value`.
 
         A caller that stops waiting should cancel the future.
         """
@@ -340,51 +358,66 @@ class Node(Protocol):
         *,
         periodic: bool = False,
     ) -> Sequence[Renewal]:
-        """Renews sessions; returns a renewal for each.
+        """Renews sessions, and returns one `Renewal` for each session.
 
-        `attachments`: for each session, the `attachment` of its previous renewal over the same client stream, or 0.
-        None: the keep-alives did not come over a stream whose end would be reported. With `messages.ONLY_LOOK` the
-        session is not renewed, and the renewal only returns how long it has left.
-        `periodic`: no further keep-alive waits for this one, so it may wait a moment for those of other clients.
+        A session is *attached* to the keep-alive stream that renewed it last, and the leader numbers these attachments.
+        For each session, `attachments` has the number from its previous renewal over the same stream, or 0 if there was
+        none. Pass None if the keep-alives did not come over a stream whose end would be reported to `connection_lost`.
+        If a session's entry is `messages.ONLY_LOOK`, the session is not renewed, and its `Renewal` only tells how long
+        it has left.
+
+        `periodic` means that no further keep-alive is queued behind this one, so it may be delayed for a moment and
+        batched with the keep-alives of other clients.
+
         Raises RequestError if no leader confirms the renewals before the deadline.
         """
         ...
 
     def stale_wait_s(self, *ids: int) -> float:
-        """Returns the staleness up to which the clients of these sessions may be kept waiting.
+        """Returns how stale this member may become, in seconds, before it must fail the requests of these sessions.
 
-        That leaves them a third of the TTL to renew elsewhere, or to stop. See `freshness.StaleWait`.
+        The limit leaves the clients a third of the TTL to renew through another member, or to stop their work. See
+        `freshness.StaleWait`.
         """
         ...
 
     def explain_expiry(self, revision: int) -> str | None:
-        """Returns why the session expired whose keys a revision deleted; None: there is none, or it is not known."""
+        """Explains the expiry of the session whose keys were deleted at `revision`.
+
+        Returns None if no session expired at that revision, or if the cause is unknown.
+        """
         ...
 
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
-        """Reports that the stream of a client broke; `attachments` has the newest number of each session on it.
+        """Reports that a client's keep-alive stream broke.
+
+        `attachments` maps each session on the stream to its newest attachment number; see `keep_alive`.
 
         A session with a disconnect grace ends after that time, unless it was renewed over another stream.
         """
         ...
 
     def call_ended(self, session: int) -> None:
-        """Tells all members that a call has ended which held a session that other calls may hold, too."""
+        """Tells all members that a streaming registration, which kept `session` alive, has ended.
+
+        Other streaming registrations may share the session. They can then attach it to their own streams.
+        """
         ...
 
     def on_call_ended(self, callback: Callable[[int], None]) -> None:
-        """Calls a function with the session of each `call_ended` of any member."""
+        """Registers a callback, which receives the session whenever `call_ended` is called on any member."""
         ...
 
     def save(self, *, other_secret: bool = False) -> AbstractAsyncContextManager[SnapshotDownload]:
         """Opens a snapshot for download, of the current or a later applied state. Raises RequestError.
 
-        `other_secret`: with a random secret in place of the one that signs the tokens of this cluster.
+        With `other_secret`, the snapshot contains a random secret instead of the secret that signs this cluster's
+        tokens.
         """
         ...
 
     def export(self) -> AbstractAsyncContextManager[StateExport]:
-        """Freezes the applied state, to be downloaded in another format than our own. Raises RequestError."""
+        """Freezes the applied state, so that a client can download it in a foreign format. Raises RequestError."""
         ...
 
     async def leadership_change(self) -> None:
@@ -392,7 +425,10 @@ class Node(Protocol):
         ...
 
     def on_accounts_change(self, callback: Callable[[Concerned], None]) -> None:
-        """Calls a function after each change of users, roles, or whether they are used, with whom it concerns."""
+        """Registers a callback for changes of users and roles, and for turning access control on or off.
+
+        The callback runs after each change. Its argument says which users are affected.
+        """
         ...
 
     def open_watch_stream(self, allows: Allows | None = None) -> WatchStream:
@@ -404,8 +440,8 @@ class Node(Protocol):
     ) -> asyncio.Future[int]:
         """Publishes a message to the current subscribers of all members, each of whom gets it at most once.
 
-        The result is the number of deliveries; it comes when the members have made them. Raises RequestError.
-        `sharded`: to the shard channel of this name; see `channels/hub.py`.
+        The future's result is the number of deliveries. It is set once the members have delivered the message. With
+        `sharded`, the message goes to the shard channel of this name; see `channels/hub.py`. Raises RequestError.
         """
         ...
 
@@ -419,51 +455,54 @@ class Node(Protocol):
     ) -> Subscriber:
         """Returns a subscriber, which can subscribe to channels. The caller must close it.
 
-        `notify`: called when it has messages to take, or has failed. `cost`: see `Subscriber.cost`. `peer`: the address
-        of the client. `refuses`: finds out to which channels and patterns it may not subscribe; None: to all.
+        `notify` is called when the subscriber has messages to take, or has failed. For `cost`, see `Subscriber.cost`.
+        `peer` is the client's address. `refuses` decides which channels and patterns are forbidden to the subscriber;
+        None means that all are allowed.
         """
         ...
 
     async def channels(
         self, question: ChannelQuestion, timeout_s: float
     ) -> Mapping[int, ChannelReport]:
-        """Returns the channels of every member that replies in time, by id."""
+        """Returns a report of channels from every member that replies in time, by member id."""
         ...
 
     async def change_members(self, change: MemberChange, *, force: bool, deadline: float) -> None:
-        """Makes one change of the members, on this or another leader; returns once it is committed.
+        """Makes one membership change through the leader, and returns once the change is committed.
 
-        A leader that is to be removed first transfers its leadership. A change that is not safe now is refused; `force`
-        allows one that leaves members of which no majority is connected.
-        Raises RequestError (nothing was changed) or OutcomeUnknown.
+        A leader that is to be removed first transfers its leadership. A change that is not safe now is refused. `force`
+        allows a change even if no majority of the resulting members is connected.
+        Raises RequestError if nothing was changed, and OutcomeUnknown if the change may have been made.
         """
         ...
 
     def join_secret(self, member: int) -> str:
-        """Returns what the node of a member that was just added must show to join; empty: nothing."""
+        """Returns the secret that the node of a newly added member needs in order to join; empty if it needs none."""
         ...
 
     def admit(
         self, joining: Peer, secret: str, certificate: Mapping[str, Any] | None = None
     ) -> int:
-        """Returns the number by which members of this cluster recognise each other, for the node of a new member.
+        """Admits the node of a new member: returns the cluster key, the number by which members recognise each other.
 
-        `secret`: see `join_secret`. `certificate`: that of the node, as in `rpc.Call`. Raises RequestError if it needs
-        one of both.
+        `secret` is the value from `join_secret`, and `certificate` is the joining node's certificate, as in `rpc.Call`.
+        Raises RequestError if the node must prove its identity, and neither of the two proves it.
         """
         ...
 
     async def transfer_leadership(self, target: int | None, deadline: float) -> int:
-        """Transfers leadership to a voter; None: to the most up-to-date one. Returns the id of the new leader.
+        """Transfers leadership to the voter `target`, and returns the id of the new leader.
 
-        Writes wait meanwhile. Raises RequestError.
+        If `target` is None, the most up-to-date voter is chosen. Writes wait during the transfer. Raises RequestError.
         """
         ...
 
     async def finalize_upgrade(self, deadline: float) -> None:
-        """Switches to the newest version of the state, even if it is held; returns once this member has. Idempotent.
+        """Switches the cluster to the newest version of the state, even if `hold_format` pins the old version.
 
-        Raises RequestError if a member is down or does not know that version, or OutcomeUnknown.
+        Returns once this member has switched. Idempotent.
+
+        Raises RequestError if a member is down or does not support the newest version. May also raise OutcomeUnknown.
         """
         ...
 
@@ -472,21 +511,21 @@ class Node(Protocol):
         ...
 
     async def figures(self, timeout_s: float) -> Mapping[int, Figures]:
-        """Returns the figures of every member that replies in time, by id."""
+        """Returns the statistics (`Figures`) of every member that replies in time, by member id."""
         ...
 
 
 class UncheckedNode(Node, Protocol):
-    """The node itself, for the part that checks what each user may do."""
+    """The node without permission checks. The access layer wraps it, and checks what each user may do."""
 
     @property
     def shares(self) -> Shares:
-        """How the users share the limits of this member."""
+        """The fair-share limits, which divide the resources of this member among its users."""
         ...
 
     @property
     def watch_pool(self) -> Pool:
-        """The watches of this member, by user."""
+        """The pool that counts this member's watches for each user."""
         ...
 
     def watch_groups(self) -> Iterator[tuple[Filter, Iterable[Watcher]]]:
@@ -496,35 +535,38 @@ class UncheckedNode(Node, Protocol):
     async def subscribers(
         self, question: SubscriberQuestion, timeout_s: float
     ) -> Mapping[int, SubscriberReport | None]:
-        """Returns the report of every member that replies in time, by id; None from those of earlier releases."""
+        """Asks all members which of their clients follow a service, and returns the timely replies by member id.
+
+        The value is None for a member of an earlier release, which makes no such reports.
+        """
         ...
 
     def report_subscribers_with(
         self, report: Callable[[SubscriberQuestion], Awaitable[SubscriberReport]]
     ) -> None:
-        """Sets the function that makes the reports of this member."""
+        """Sets the function with which this member answers a `SubscriberQuestion`."""
         ...
 
     async def read(
         self, *, local: bool, min_revision: int, deadline: float, user: str = SYSTEM
     ) -> None:
-        """See `Node`. It returns in a turn of `user`."""
+        """Like `Node.read`, but the caller continues only when the scheduler gives `user` a turn."""
         ...
 
     def readable(
         self, value: ValueT, *, local: bool, deadline: float, user: str = SYSTEM
     ) -> asyncio.Future[ValueT]:
-        """See `Node`. The future is done in a turn of `user`."""
+        """Like `Node.readable`, but the future completes only when the scheduler gives `user` a turn."""
         ...
 
     def open_watch_stream(self, allows: Allows | None = None, user: str = SYSTEM) -> WatchStream:
-        """See `Node`. The watches count for `user`."""
+        """Like `Node.open_watch_stream`. The watches count against the limits of `user`."""
         ...
 
     def publish(
         self, channel: bytes, payload: bytes, *, sharded: bool = False, user: str = ""
     ) -> asyncio.Future[int]:
-        """See `Node.publish`. `user`: whose turn the search for patterns takes."""
+        """Like `Node.publish`. The work of matching the channel against patterns is charged to `user`."""
         ...
 
     def open_subscriber(
@@ -536,7 +578,7 @@ class UncheckedNode(Node, Protocol):
         refuses: Refuses | None = None,
         user: str = SYSTEM,
     ) -> Subscriber:
-        """See `Node`. The subscriptions count for `user`."""
+        """Like `Node.open_subscriber`. The subscriptions count against the limits of `user`."""
         ...
 
     def offer(
@@ -545,9 +587,9 @@ class UncheckedNode(Node, Protocol):
         deadline: float,
         denied: Callable[[], RequestError] | None = None,
     ) -> asyncio.Future[Outcome]:
-        """See `Node`.
+        """Like `Node.offer`, with control over the error for a missing right.
 
-        `denied` returns the error if the author does not have the right when the command is applied. Without it, the
-        outcome is a Failure then.
+        If the command's author lacks the right when the command is applied, the future fails with the error that
+        `denied` returns. Without `denied`, the future's outcome contains a Failure instead.
         """
         ...

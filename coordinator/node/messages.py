@@ -9,16 +9,18 @@ import msgspec
 MESSAGES_VERSION = 3
 """The version of these messages, which members exchange in `Progress`.
 
-A member must not get messages of a newer version than its own.
-1: those up to `DiskReport`; 2: those for channels, from `Published` on; 3: shard channels in these, and
-`Finalize`.
+A member must not be sent messages of a newer version than its own.
+Version 1 has the messages in this file up to `DiskReport`, except `Finalize`.
+Version 2 adds the messages for channels, from `Published` on.
+Version 3 adds `Finalize`, and shard channels in the messages for channels.
 """
 
 
 class Forward(msgspec.Struct, frozen=True, array_like=True, tag="f"):
     """Proposals for the leader of `term`, in ascending order of their numbers.
 
-    `incarnation` is drawn at random when the sending process starts. Only numbers of the same one can be compared.
+    `incarnation` is drawn at random when the sending process starts. Proposal numbers can only be compared within one
+    incarnation.
     """
 
     term: int
@@ -32,7 +34,7 @@ class Refused(msgspec.Struct, frozen=True, array_like=True, tag="r"):
     numbers: tuple[int, ...]
     overloaded: bool = False
     no_space: str = ""
-    """If not empty: why there is no room for proposals that add to the state, like these."""
+    """If the proposals were refused because they add to the state while space is short, the reason; otherwise empty."""
 
 
 NOT_ATTACHED = -1
@@ -43,9 +45,9 @@ ONLY_LOOK = -2
 class KeepAlive(msgspec.Struct, frozen=True, array_like=True, tag="k"):
     """Sessions for which keep-alives arrived since the previous message.
 
-    `attachments` has one entry per id: the number that the leader gave to the stream of the session, or 0 if it has
-    none yet; NOT_ATTACHED if the keep-alive did not come over a stream whose end would be noticed; ONLY_LOOK to ask how
-    long the session has left, without renewing it.
+    `attachments` has one entry for each id. Normally, the entry is the number that the leader gave to the session's
+    keep-alive stream, or 0 if the stream has no number yet. NOT_ATTACHED means that the keep-alive did not come over a
+    stream whose end would be noticed. ONLY_LOOK asks how long the session has left, without renewing it.
     """
 
     number: int
@@ -54,7 +56,10 @@ class KeepAlive(msgspec.Struct, frozen=True, array_like=True, tag="k"):
 
 
 class ConfirmingKeepAlive(KeepAlive, frozen=True, tag="K"):
-    """With the sender's `Consensus.confirming_term`. The version of the state decides whether members know it."""
+    """A `KeepAlive` that also confirms the leader's term: `term` is the sender's `Consensus.confirming_term`.
+
+    It is only sent once the version of the state guarantees that all members know this message.
+    """
 
     term: int
 
@@ -63,34 +68,40 @@ class Renewal(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """The result of one keep-alive."""
 
     ttl_ms: int
-    """The TTL for which the session was renewed; 0: it does not exist."""
+    """The TTL for which the session was renewed; 0 if the session does not exist."""
     attachment: int = 0
-    """The number of the stream of the session. Numbers only grow."""
+    """The number that the leader gave to the session's keep-alive stream. Later attachments get higher numbers."""
     left_ms: int = 0
     """How long the session has left, unless it is renewed again."""
 
 
 class KeepAliveReply(msgspec.Struct, frozen=True, array_like=True, tag="a"):
-    """One renewal per id; None: the asked member does not lead, or could not confirm that it does."""
+    """Replies to a `KeepAlive`, with one renewal for each id.
+
+    `renewals` is None if the sender is not the leader, or could not confirm that it still is.
+    """
 
     number: int
     renewals: tuple[Renewal, ...] | None
 
 
 class ConnectionLost(msgspec.Struct, frozen=True, array_like=True, tag="l"):
-    """Reports broken streams of clients, as pairs of a session and the number of its stream."""
+    """Reports broken keep-alive streams of clients. Each pair is a session id and the number of its stream."""
 
     attachments: tuple[tuple[int, int], ...]
     open: tuple[tuple[int, int], ...] = ()
-    """For a new leader: the streams that have not broken. Members of earlier releases ignore it."""
+    """The streams that are still open, in the same form; sent to a new leader. Earlier releases ignore it."""
     renewed: tuple[int, ...] = ()
-    """Likewise: the sessions that were renewed through the sender lately."""
+    """The sessions that were recently renewed through the sender; sent to a new leader.
+
+    Members of earlier releases ignore it.
+    """
     ended: tuple[int, ...] = ()
-    """For all members: the sessions of `Node.call_ended`. Members of earlier releases ignore it."""
+    """The sessions passed to `Node.call_ended`; sent to all members. Members of earlier releases ignore it."""
 
 
 class ChangeMembers(msgspec.Struct, frozen=True, array_like=True, tag="m"):
-    """Asks the leader for one change of the members. `kind` decides which of the fields after `id` are used."""
+    """Asks the leader for one membership change. `kind` decides which of the fields after `id` are used."""
 
     number: int
     timeout_ms: int
@@ -102,7 +113,7 @@ class ChangeMembers(msgspec.Struct, frozen=True, array_like=True, tag="m"):
 
 
 class Transfer(msgspec.Struct, frozen=True, array_like=True, tag="t"):
-    """Asks the leader to transfer its leadership to `target`; None: to the most up-to-date voter."""
+    """Asks the leader to transfer its leadership to `target`, or to the most up-to-date voter if `target` is None."""
 
     number: int
     timeout_ms: int
@@ -110,7 +121,7 @@ class Transfer(msgspec.Struct, frozen=True, array_like=True, tag="t"):
 
 
 class Refusal(msgspec.Struct, frozen=True, array_like=True):
-    """A RequestError, for the member that asked."""
+    """The fields of a RequestError, which the leader sends back to the member that forwarded the request."""
 
     status: int
     reason: str
@@ -124,19 +135,19 @@ class AdministrationReply(msgspec.Struct, frozen=True, array_like=True, tag="d")
     number: int
     refusal: Refusal | None = None
     elsewhere: bool = False
-    """Nothing was changed because the asked member does not lead: ask the leader."""
+    """True if nothing was changed because the sender is not the leader. The receiver should then ask the leader."""
 
 
 class SubscriberQuestion(msgspec.Struct, frozen=True, array_like=True):
-    """Asks a member which of its clients follow a service; empty: any."""
+    """Asks a member which of its clients follow `service`. An empty name asks about all services."""
 
     service: str
     user: str
-    """Who asks. The work takes this user's turns."""
+    """The user who asks. The scheduler charges the work on the report to this user."""
 
 
 class SubscriberRow(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """A client that follows a service; empty: several services, or all."""
+    """A client that follows a service. `service` is empty if the client follows several services, or all."""
 
     service: str
     user: str
@@ -145,20 +156,20 @@ class SubscriberRow(msgspec.Struct, frozen=True, gc=False, array_like=True):
     watches: Annotated[int, msgspec.Meta(ge=0, le=1 << 32)]
     idle_s: Annotated[int, msgspec.Meta(ge=0, le=1 << 32)]
     sessions: tuple[int, ...] = ()
-    """Those that it keeps alive over the same connection."""
+    """The sessions that the client keeps alive over the same connection."""
 
 
 class SubscriberReport(msgspec.Struct, frozen=True, array_like=True):
     """Replies to a `SubscriberQuestion`."""
 
     parts: tuple[bytes, ...]
-    """Each is an encoded list of `SubscriberRow`, so that they can be read in steps."""
+    """The rows, split into encoded lists of `SubscriberRow`, so that the receiver can decode them in steps."""
     more: bool = False
     """Whether some subscribers are left out."""
 
 
 class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
-    """Asks a member for its applied index."""
+    """Asks a member for its applied index, and for further facts that the fields select."""
 
     number: int
     figures: bool = False
@@ -166,15 +177,15 @@ class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
     vitals: bool = False
     """Whether to reply with `Vitals`, too."""
     overloads: bool = False
-    """Whether to reply with `Progress.overloads` and the two fields after it, too."""
+    """Whether to reply with `Progress.overloads`, `Progress.lags` and `Progress.left_ms`, too."""
     subscribers: SubscriberQuestion | None = None
-    """Members of earlier releases ignore it, and reply without a report."""
+    """If set, asks for a `SubscriberReport`, too. Members of earlier releases ignore it, and reply without a report."""
     ages: bool = False
-    """Whether to reply with an `AgeReport`, too. Members of earlier releases don't."""
+    """Whether to reply with an `AgeReport`, too. Members of earlier releases ignore it."""
 
 
 Seconds = Annotated[float, msgspec.Meta(ge=-1e12, le=1e12)]
-"""A duration, or a time since 1970; finite, whatever a member sends."""
+"""A duration, or a time since 1970. The bounds make the decoder reject infinite values from other members."""
 
 
 class Certificate(msgspec.Struct, frozen=True, kw_only=True):
@@ -198,7 +209,7 @@ class Backups(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Postponement(msgspec.Struct, frozen=True, kw_only=True):
-    """The sessions whose expiry a leader postpones for one reason."""
+    """A summary of the sessions whose expiry the leader postpones for the same cause."""
 
     cause: str = ""
     member: int = 0
@@ -207,7 +218,7 @@ class Postponement(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LargeRange(msgspec.Struct, frozen=True, kw_only=True):
-    """Keys that clients of etcd read or delete in one call, and that are close to the limit for that."""
+    """A range of keys that etcd clients read or delete in one call, and whose size is near the limit for one call."""
 
     start: str = ""
     deleted: bool = False
@@ -217,7 +228,10 @@ class LargeRange(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SkippedKey(msgspec.Struct, frozen=True, kw_only=True):
-    """A key of a registry built on etcd, or an entry that names such a registry, which has no effect on the catalog."""
+    """A key that the catalog skips, with the reason.
+
+    The key either belongs to a service registry that is built on etcd, or is an entry that names such a registry.
+    """
 
     key: str = ""
     reason: str = ""
@@ -225,7 +239,10 @@ class SkippedKey(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Vitals(msgspec.Struct, frozen=True, kw_only=True):
-    """What a member says of itself. `ExamineResponse` in cluster.proto describes the fields."""
+    """The facts that a member reports about its own health.
+
+    `ExamineResponse` in cluster.proto describes the fields.
+    """
 
     version: str = ""
     format: int = 0
@@ -252,15 +269,15 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Figures(msgspec.Struct, frozen=True, array_like=True):
-    """What operators want to know of a member."""
+    """The statistics of a member that are shown to operators."""
 
     applied_index: int
     version: str
-    """That of the program."""
+    """The version of the program that the member runs."""
     uptime_ms: int
     watches: int
     writes: tuple[int, ...]
-    """How many proposals took how long since the member started; see `Measures.proposal`."""
+    """The bucket counts of the histogram of proposal latencies since the member started; see `Measures.proposal`."""
 
 
 class AgeReport(msgspec.Struct, frozen=True, array_like=True):
@@ -271,8 +288,11 @@ class AgeReport(msgspec.Struct, frozen=True, array_like=True):
 
 
 FOUNDER, JOINED, OLDER = "founder", "joined", "older"
-"""The origins of a member's data: it has started a new cluster; it has joined a running one, and so can't tell how old
-that is; its data comes from an earlier release or a backup."""
+"""The possible origins of a member's data.
+
+FOUNDER means that the member started a new cluster. JOINED means that it joined a running cluster, and so can't tell
+how old that cluster is. OLDER means that its data comes from an earlier release or from a backup.
+"""
 
 
 class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
@@ -284,26 +304,26 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     """The newest version of the state that the sender knows."""
     figures: Figures | None = None
     messages_version: int = 1
-    """See `MESSAGES_VERSION`."""
+    """The sender's `MESSAGES_VERSION`."""
     holds_format: bool = False
     """Whether the sender has the setting `hold_format`."""
     vitals: Vitals | None = None
     overloads: tuple[tuple[int, int], ...] = ()
     """How many milliseconds ago each recent overload of the sender began and ended."""
     lags: tuple[tuple[int, int], ...] | None = None
-    """The same for `Load.lags`; None from earlier releases."""
+    """How many milliseconds ago each period in the sender's `Load.lags` began and ended; None from earlier releases."""
     left_ms: int | None = None
-    """How long ago clients may last have left the sender."""
+    """The time since clients may last have left the sender for other members; see `Load.left_at`."""
     subscribers: SubscriberReport | None = None
     time_s: Seconds | None = None
-    """The sender's wall clock; None from earlier releases."""
+    """The sender's wall clock, in seconds since 1970; None from earlier releases."""
     ages: AgeReport | None = None
     origin: str = ""
-    """FOUNDER, JOINED or OLDER; empty from earlier releases."""
+    """The origin of the sender's data: FOUNDER, JOINED or OLDER; empty from earlier releases."""
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):
-    """Asks the leader to switch to the newest version of the state, although it is held."""
+    """Asks the leader to switch to the newest version of the state, even if `hold_format` pins the old version."""
 
 
 class DigestReport(msgspec.Struct, frozen=True, array_like=True, tag="i"):
@@ -314,7 +334,10 @@ class DigestReport(msgspec.Struct, frozen=True, array_like=True, tag="i"):
 
 
 class DiskReport(msgspec.Struct, frozen=True, array_like=True, tag="s"):
-    """Whether the disk of the sender is nearly full. Repeated while it is, and sent once more afterwards."""
+    """Tells whether the sender's disk is nearly full.
+
+    The sender repeats the report while its disk is nearly full, and sends one more when the disk has room again.
+    """
 
     short: bool
     free_bytes: int
@@ -328,22 +351,22 @@ class Published(msgspec.Struct, frozen=True, array_like=True, tag="u"):
 
 
 class Delivered(msgspec.Struct, frozen=True, array_like=True, tag="v"):
-    """Replies to a `Published`: to how many subscribers of the sender each run was delivered."""
+    """Replies to a `Published`. `receivers` says, for each run of messages, how many subscribers the sender reached."""
 
     number: int
     receivers: tuple[int, ...]
 
 
 class ChannelQuestion(msgspec.Struct, frozen=True, array_like=True, tag="c"):
-    """Asks a member for its channels: those with these names, or that match a pattern, or all."""
+    """Asks a member for the channels that are listed in `names` or match `pattern`; for all if both are None."""
 
     number: int = 0
     names: tuple[bytes, ...] | None = None
     pattern: bytes | None = None
     used: bool = False
-    """Only those to which somebody has subscribed by name."""
+    """Whether to report only the channels to which a client has subscribed by name."""
     sharded: bool = False
-    """Shard channels instead, of which only the used ones are known."""
+    """Whether to report shard channels instead. A member knows only the shard channels that have subscribers."""
 
 
 class ChannelFigures(msgspec.Struct, frozen=True, array_like=True):
@@ -351,7 +374,7 @@ class ChannelFigures(msgspec.Struct, frozen=True, array_like=True):
 
     name: bytes
     subscribers: int
-    """Those who have subscribed to it by name."""
+    """The number of this member's clients that have subscribed to the channel by name."""
     rate: float
     """Messages per second from clients of this member."""
 
@@ -362,7 +385,7 @@ class ChannelReport(msgspec.Struct, frozen=True, array_like=True, tag="n"):
     number: int
     channels: tuple[ChannelFigures, ...]
     patterns: tuple[tuple[bytes, int], ...]
-    """Each with the number of its subscribers; none if the question was for names."""
+    """The patterns, each with the number of its subscribers; empty if the question listed channels by name."""
     more: bool = False
     """Whether there are more channels or patterns than a member reports."""
     subscribers: int = 0

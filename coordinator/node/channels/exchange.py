@@ -1,10 +1,11 @@
 """Sends messages of channels to the other members, without delaying Raft's own messages.
 
 The connection between two members also carries Raft's messages. So at most `WINDOW_BYTES` are in flight to a member,
-and the rest waits here. If a member is so slow that too much waits, it misses messages.
+and further messages wait in a queue here. If a member is so slow that its queue is full, it misses messages.
 
-Members of earlier releases don't know these messages. So each member is asked for its version before anything is sent
-to it. One that does not know channels, or shard channels, has no subscribers to them, and gets nothing for them.
+Members of earlier releases don't know these messages, so each member is asked for its version before anything is sent
+to it. A member that does not support channels can have no subscribers, and is sent no messages. In the same way,
+messages to shard channels go only to members that support shard channels.
 """
 
 from __future__ import annotations
@@ -32,16 +33,16 @@ from coordinator.node.messages import (
 from coordinator.settings.core import Limits
 
 WINDOW_BYTES = 256 << 10
-"""How much may be under way to a member; more only if a single message is larger."""
+"""No further batch is sent to a member while this many bytes are in flight to it. One batch may overshoot the limit."""
 BATCH_BYTES = 64 << 10
 ANSWER_TIMEOUT_S = 0.5
 """Publishers don't wait for a member that answered nothing for this long, until it answers again."""
 RETRY_S = 0.01
-"""Pause before another attempt if the connection to a member was full."""
+"""The pause before the next attempt to send, if the connection to a member was full."""
 CHANNELS_VERSION = 2
-"""The version of the messages between members since which there are channels."""
+"""The first `MESSAGES_VERSION` that supports channels."""
 SHARDS_VERSION = 3
-"""The same for shard channels."""
+"""The first `MESSAGES_VERSION` that supports shard channels."""
 assert SHARDS_VERSION <= MESSAGES_VERSION
 
 _VERSION_QUESTION = encode_message(ProgressQuestion(0))
@@ -58,10 +59,10 @@ _decoder = msgspec.msgpack.Decoder(_EncodedRun)
 
 
 def encode_run(run: Run) -> msgspec.Raw:
-    """Returns messages as other members get them, encoded once for all of these."""
+    """Returns a run of messages, encoded for other members. The encoding is cached, so that all members share it."""
     encoded = run.rendered.get("members")
     if encoded is None:
-        # Members that know no shard channels accept exactly two fields.
+        # Members that don't support shard channels accept exactly two fields, so the third is only sent if needed.
         fields = (run.channel, run.payloads, True) if run.sharded else (run.channel, run.payloads)
         encoded = run.rendered["members"] = _encoder.encode(fields)
     return msgspec.Raw(encoded)
@@ -80,12 +81,15 @@ def read_runs(message: Published) -> list[Run]:
 
 
 class Publication:
-    """Messages to one channel from clients of this member, until all members have delivered them."""
+    """Messages that clients of this member published to one channel, tracked until all members have delivered them."""
 
     __slots__ = ("_awaited", "_done", "_futures", "_receivers", "run")
 
     def __init__(self, run: Run, member: int, done: Callable[[Publication], None]) -> None:
-        """`run`: an empty one. `member`: this one. `done`: called in the end."""
+        """`run` must be empty, and `member` is the id of this member.
+
+        `done` is called once no member's answer is awaited any more.
+        """
         self.run = run
         self._done = done
         self._awaited = {member}
@@ -94,16 +98,19 @@ class Publication:
         self._futures: list[asyncio.Future[int]] = []
 
     def add(self, payload: bytes, future: asyncio.Future[int]) -> None:
-        """Adds a message. `future`: gets the number of subscribers to whom it was delivered."""
+        """Adds a message. `future` will receive the number of subscribers to whom the message was delivered."""
         self.run.add(payload)
         self._futures.append(future)
 
     def expect(self, member: int) -> None:
-        """Waits for another member, too."""
+        """Adds a member to the members whose answers are awaited."""
         self._awaited.add(member)
 
     def answer(self, member: int, receivers: int) -> None:
-        """Takes the answer of a member, or gives up waiting for it."""
+        """Records to how many subscribers a member has delivered the messages.
+
+        Callers also use it with 0 receivers, to stop waiting for a member.
+        """
         if member not in self._awaited:
             return
         self._awaited.remove(member)
@@ -136,20 +143,20 @@ class _Link:
     def __init__(self, member: int) -> None:
         self.member = member
         self.version: int | None = None
-        """That of its messages; None: not known yet."""
+        """The member's `MESSAGES_VERSION`; None while it is unknown."""
         self.asked = False
-        """Whether it was asked for its version."""
+        """Whether the member has been asked for its version."""
         self.notes: deque[bytes] = deque()
-        """Encoded answers and questions, which go first."""
+        """Encoded answers and questions for the member. They are sent before the publications in `queue`."""
         self.queue: deque[Publication] = deque()
         self.queued_bytes = 0
         self.sent: dict[int, tuple[list[Publication], int]] = {}
-        """Messages that it has not delivered yet, and their size, by the number under which they were sent."""
+        """The batches that were sent but not acknowledged yet, by batch number: the publications and their size."""
         self.sent_bytes = 0
         self.answers = 0
-        """How often it has answered."""
+        """The number of batches that the member has acknowledged."""
         self.late = False
-        """Whether publishers don't wait for it."""
+        """True if the member has not answered within `ANSWER_TIMEOUT_S`. Publishers then don't wait for it."""
         self.timer: asyncio.TimerHandle | None = None
         self.retry: asyncio.TimerHandle | None = None
 
@@ -159,7 +166,7 @@ class _Link:
         return bool(self.queue or self.sent or self.notes)
 
     def may_know(self, *, sharded: bool) -> bool:
-        """Returns False if it is certain that the member does not know channels, or shard channels."""
+        """Returns False if the member certainly does not support channels or, with `sharded`, shard channels."""
         needed = SHARDS_VERSION if sharded else CHANNELS_VERSION
         return self.version is None or self.version >= needed
 
@@ -182,7 +189,7 @@ class _Link:
         return publications, size
 
     def note_sent(self, number: int, publications: list[Publication], size: int) -> None:
-        """Moves messages that were sent from the queue to those that are not answered."""
+        """Moves a batch that was just sent from `queue` to `sent`, where it waits for the member's acknowledgement."""
         for _ in publications:
             self.queue.popleft()
         self.queued_bytes -= size
@@ -190,7 +197,7 @@ class _Link:
         self.sent_bytes += size
 
     def release(self) -> None:
-        """Lets publishers continue without this member."""
+        """Stops publishers from waiting for this link's member. Their messages stay queued."""
         for publication in self.queue:
             publication.answer(self.member, 0)
         for publications, _ in self.sent.values():
@@ -198,7 +205,7 @@ class _Link:
                 publication.answer(self.member, 0)
 
     def clear(self) -> None:
-        """Drops everything."""
+        """Drops all queued and unacknowledged messages, releases their publishers, and cancels the timers."""
         self.release()
         self.notes.clear()
         self.queue.clear()
@@ -224,10 +231,13 @@ class Exchange:
         self._links: dict[int, _Link] = {}
         self._numbers = itertools.count(1)
         self._questions: dict[int, tuple[int, asyncio.Future[ChannelReport | None]]] = {}
-        """The member that was asked, and its answer, by number. None: it has none."""
+        """The open questions by number: the member that was asked, and a future for its report.
+
+        The future's result is None if the member can't answer.
+        """
 
     def _reachable(self, *, sharded: bool) -> list[_Link]:
-        """Returns the links to all members that may know channels, or shard channels."""
+        """Returns the links to the connected members that may support channels or, with `sharded`, shard channels."""
         found = []
         for peer in self._consensus.members:
             if peer.id != self._member_id and self._consensus.connected(peer.id):
@@ -243,7 +253,7 @@ class Exchange:
         return link
 
     def note_version(self, member: int, version: int) -> None:
-        """Called when a member has told the version of its messages."""
+        """Records a member's `MESSAGES_VERSION`, and sends or drops the messages that waited for the version."""
         link = self._link(member)
         if link.version is not None:
             return
@@ -257,14 +267,14 @@ class Exchange:
         self._flush(link)
 
     def peer_lost(self, member: int) -> None:
-        """Called when the connection to a member broke: it misses what was not delivered yet."""
+        """Handles a broken connection to a member. The member misses all messages that it has not received yet."""
         link = self._links.pop(member, None)
         if link is not None:
             link.clear()
         self._forget_questions(member)
 
     def close(self) -> None:
-        """Lets all publishers and questions end."""
+        """Ends all waiting for other members, both by publishers and by open questions."""
         for member in list(self._links):
             self.peer_lost(member)
 
@@ -299,7 +309,7 @@ class Exchange:
         self._flush(link)
 
     def _send(self, link: _Link) -> bool:
-        """Returns False if the connection is full."""
+        """Sends a member the messages that wait for it. Returns False if the connection is full."""
         if link.version is None:
             if not link.asked and link.waiting:
                 link.asked = self._consensus.send(link.member, _VERSION_QUESTION)
@@ -323,7 +333,7 @@ class Exchange:
         if link.answers == answers and link.waiting:
             link.late = True
             link.release()
-            # The answer to the first question may have been lost.
+            # Ask for the version again if it is still unknown, as the member's answer may have been lost.
             link.asked = False
         self._flush(link)
 
@@ -337,7 +347,7 @@ class Exchange:
         self._flush(link)
 
     def delivered(self, member: int, message: Delivered) -> None:
-        """Takes the answer of a member that has delivered messages."""
+        """Handles a member's acknowledgement that it has delivered a batch to its subscribers."""
         link = self._links.get(member)
         found = None if link is None else link.sent.pop(message.number, None)
         if link is None or found is None:
@@ -355,7 +365,7 @@ class Exchange:
     # --- questions ------------------------------------------------------------------------------------
 
     async def ask(self, question: ChannelQuestion, timeout_s: float) -> dict[int, ChannelReport]:
-        """Returns what the other members report, those that answer in time."""
+        """Asks the other members about their channels, and returns the reports that arrive in time, by member id."""
         futures: dict[int, asyncio.Future[ChannelReport | None]] = {}
         numbers = []
         links = self._reachable(sharded=question.sharded)
@@ -374,7 +384,8 @@ class Exchange:
         return {
             link.member: report
             for link in links
-            # A member that turned out to know no shard channels has reported its other channels.
+            # If a member turned out not to support shard channels, its report lists ordinary channels instead, and must
+            # be ignored.
             if link.may_know(sharded=question.sharded)
             and futures[link.member].done()
             and (report := futures[link.member].result()) is not None
@@ -385,7 +396,7 @@ class Exchange:
         self._note(member, report)
 
     def reported(self, member: int, report: ChannelReport) -> None:
-        """Takes the answer to a question."""
+        """Handles another member's report, which answers a question from `ask`."""
         asked, future = self._questions.get(report.number, (0, None))
         if future is not None and asked == member and not future.done():
             future.set_result(report)

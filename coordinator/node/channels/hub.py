@@ -1,14 +1,15 @@
-"""Channels: messages for everyone who has subscribed at that moment, which are stored nowhere.
+"""Publish/subscribe channels. A message goes to the clients that are subscribed at that moment, and is never stored.
 
 Every member delivers to its own subscribers. `Exchange` brings messages to the other members, at most once and in
 order. So a publisher's messages reach each subscriber in the order in which they were published.
 
-A message for thousands of subscribers takes longer than Raft may be delayed. So the work is done in steps, and after
-some of them, everything else has its turn. Publishers learn how many subscribers got a message only after that, so they
-can't publish faster than the members deliver.
+Delivering a message to thousands of subscribers in one go would delay Raft for too long. So the work is divided into
+steps, and the hub yields to the event loop after `STEPS_PER_TURN` steps. A publisher gets its reply, the number of
+receivers, only after the delivery. So publishers can't publish faster than the members deliver.
 
-Before that, the patterns that match a message are looked up, in a queue for each user and for each other member. These
-queues take turns, so patterns that take long delay only those who publish to their channels.
+Before a message is delivered, the hub looks up the patterns that match its channel. Messages wait for this lookup in
+separate queues, one for each user and one for each other member. The queues take turns, so expensive patterns delay
+only the publishers whose channels have to be matched against them.
 
 Shard channels are Redis's second set of channels. They are delivered in the same way, but they are separate from
 channels of the same name, and no pattern matches them.
@@ -39,29 +40,29 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common.sizes import over_limit
 
 STEPS_PER_TURN = 100
-"""How much work is done in one turn of the event loop: some 2 milliseconds. A message to one connection is a step."""
+"""The steps of work in one turn of the event loop, about 2 ms in all. One step is a message to one connection."""
 ADDED_PER_STEP = 50
-"""Subscribers whose queues get a message in one step."""
+"""Adding a message to the queues of this many subscribers counts as one step."""
 PATTERNS_PER_STEP = 10
-"""Patterns whose subscribers are looked up in one step."""
+"""Looking up the subscribers of this many patterns counts as one step."""
 ROUND_SIZE_BYTES = 1 << 20
-"""Messages that are added to the queues of subscribers before these can take them."""
+"""The size of one round of delivery: about this many bytes of messages are queued before subscribers are notified."""
 RUN_SIZE_BYTES = 64 << 10
 RATE_PERIOD_S = 10.0
-"""Rates are averages over about this time."""
+"""The message rate of a channel is a moving average over about this time."""
 RATE_MIN = 0.02
-"""A channel without subscribers is not reported any more when its rate is lower."""
+"""A channel without subscribers is left out of reports once it has fewer messages per second than this."""
 SILENT_MAX = 1_000
-"""Channels without subscribers whose rates are known."""
+"""The maximum number of channels without subscribers whose message rates are tracked."""
 REPORTED_MAX = 5_000
 REPORTED_SIZE_BYTES = 2 << 20
-"""How many channels and patterns a member reports, and the size of their names."""
+"""The limits of one member's report: the number of channels and patterns, and the total size of their names."""
 
 log = structlog.get_logger()
 
 
 class _Channel:
-    """A channel that somebody uses."""
+    """A channel that has subscribers on this member, or was recently used here."""
 
     __slots__ = ("rate", "subscribers", "updated_at")
 
@@ -98,14 +99,15 @@ def _runs_of(entry: Publication | _Received) -> list[Run]:
 
 
 def _end_defective(subscriber: Subscriber) -> None:
-    """Handles the exception of one subscriber, which must not end the work for all others."""
+    """Logs the current exception and fails the subscriber that caused it, so that delivery to the others continues."""
     log.exception("a subscriber of channels failed", client=subscriber.peer)
-    with contextlib.suppress(Exception):  # The defect may be in `notify`.
+    # `fail` calls `notify`, which may be the function that raised the exception.
+    with contextlib.suppress(Exception):
         subscriber.fail(RequestError(Status.INTERNAL, "", INTERNAL_MESSAGE))
 
 
 class _Lane:
-    """The messages of one user or member, until their patterns are known."""
+    """The queue in which the messages of one user, or of one other member, wait for the lookup of their patterns."""
 
     __slots__ = ("entries", "steps")
 
@@ -115,7 +117,7 @@ class _Lane:
 
 
 class ChannelHub:
-    """The channels, as far as this member takes part in them."""
+    """This member's part of all channels: its subscribers, and the messages that it has yet to deliver."""
 
     def __init__(
         self,
@@ -133,20 +135,20 @@ class ChannelHub:
         self.exchange = Exchange(consensus, member_id, limits, measures)
         self._channels: dict[bytes, _Channel] = {}
         self._silent: dict[bytes, None] = {}
-        """Channels without subscribers, the one that was used last at the end."""
+        """The channels without subscribers, from the least to the most recently used."""
         self._patterns = Patterns()
         self._by_pattern: dict[bytes, dict[Subscriber, None]] = {}
         self._by_shard: dict[bytes, dict[Subscriber, None]] = {}
         self._subscribers: dict[Subscriber, None] = {}
         self._inbox: deque[Publication | _Received] = deque()
-        """Messages whose patterns are known."""
+        """The messages that are ready for delivery, because their matching patterns have been looked up."""
         self._unmatched: dict[str | int, _Lane] = {}
-        """The others, by user or member."""
+        """The messages that still wait for the lookup of their patterns, by the user or member that sent them."""
         self._newest: Publication | None = None
-        """The publication that further messages of the same user to the same channel join."""
+        """The open publication, to which further messages of the same user to the same channel are added; or None."""
         self._newest_user = ""
         self._waiting_bytes = 0
-        """The size of messages whose publishers wait."""
+        """The total size of the messages whose publishers still wait for the delivery."""
         self._notified: deque[Subscriber] = deque()
         """Subscribers to notify."""
         self._unchecked: dict[Subscriber, None] = {}
@@ -201,9 +203,10 @@ class ChannelHub:
         self._waiting_bytes -= publication.run.size_bytes - len(publication.run.channel)
 
     def received(self, member: int, message: Published) -> None:
-        """Takes messages that were published on another member. Raises ValueError if they are not valid."""
+        """Queues messages that were published on another member. Raises ValueError if they are not valid."""
         self._enqueue(member, _Received(member, message))
-        # Later messages of this member's clients must not overtake these.
+        # Close the open publication, so that later messages of this member's clients don't overtake the received
+        # messages.
         self._newest = None
 
     def _enqueue(self, source: str | int, entry: Publication | _Received) -> None:
@@ -226,7 +229,7 @@ class ChannelHub:
         refuses: Refuses | None = None,
         user: str,
     ) -> Subscriber:
-        """Returns a subscriber without subscriptions; see there for the arguments."""
+        """Returns a new subscriber without subscriptions. `Node.open_subscriber` describes the arguments."""
         subscriber = Subscriber(self, notify, cost, peer, refuses, user)
         self._subscribers[subscriber] = None
         return subscriber
@@ -240,7 +243,7 @@ class ChannelHub:
             self._work()
 
     def enter(self, subscriber: Subscriber, name: bytes, *, pattern: bool, sharded: bool) -> None:
-        """Adds a subscription. Raises RequestError at a limit."""
+        """Adds a subscription. Raises RequestError if that would exceed a limit."""
         self._check_name(name)
         limits = self._limits
         for count, limit, place in (
@@ -264,7 +267,8 @@ class ChannelHub:
             if name not in self._by_pattern:
                 self._by_pattern[name] = {}
                 self._patterns.add(name)
-                # Its patterns may be known already, and later messages must reach the new one.
+                # Close the open publication. Its matching patterns may have been looked up already, so later messages
+                # that joined it would miss the new pattern.
                 self._newest = None
             self._by_pattern[name][subscriber] = None
         elif sharded:
@@ -314,7 +318,10 @@ class ChannelHub:
         return channel
 
     def _note_silent(self, name: bytes) -> None:
-        """Remembers a channel without subscribers, and forgets the one that was not used for the longest time."""
+        """Marks a channel without subscribers as just used.
+
+        Beyond `SILENT_MAX`, forgets the least recently used one.
+        """
         self._silent.pop(name, None)
         self._silent[name] = None
         if len(self._silent) > SILENT_MAX:
@@ -324,13 +331,13 @@ class ChannelHub:
     # --- delivering -----------------------------------------------------------------------------------
 
     def _work(self) -> None:
-        """Begins to work, unless it does already."""
+        """Starts the delivery of waiting messages, unless it is already running."""
         if self._steps is None:
             self._steps = self._deliver()
             self._loop.call_soon(self._turn)
 
     def _turn(self) -> None:
-        """Works for a moment."""
+        """Does up to `STEPS_PER_TURN` steps of delivery, and schedules itself again if work may be left."""
         assert self._steps is not None
         left = STEPS_PER_TURN
         for steps in self._steps:
@@ -345,7 +352,8 @@ class ChannelHub:
         while self._inbox or self._unmatched or self._unchecked:
             for source in list(self._unmatched):
                 yield self._match_some(source)
-            # Taken first: a message that arrives during the checks may follow another change of rights.
+            # Choose the round's messages before checking rights. A message that arrives during the checks may follow
+            # another change of rights, so it must wait for the checks of the next round.
             entries = self._next_round()
             yield from self._check_rights()
             if not entries:
@@ -381,7 +389,7 @@ class ChannelHub:
                     entry.answer(self._member_id, receivers[0])
                 else:
                     self.exchange.acknowledge(entry.member, entry.number, receivers)
-            # Subscribers with a task of their own take their messages now.
+            # End this turn of the event loop, so that subscribers with their own tasks can take their messages.
             yield STEPS_PER_TURN
 
     def _check_rights(self) -> Iterator[int]:
@@ -394,7 +402,7 @@ class ChannelHub:
             yield 1
 
     def _match_some(self, source: str | int) -> int:
-        """Gives a queue its turn. Returns how many steps it has done."""
+        """Looks up patterns for the queue of one user or member, for about one turn's steps. Returns the steps done."""
         done = 0
         for steps in self._unmatched[source].steps:
             if (done := done + steps) >= STEPS_PER_TURN:
@@ -403,13 +411,14 @@ class ChannelHub:
         return done
 
     def _match(self, entries: deque[Publication | _Received]) -> Iterator[int]:
-        """Looks up the patterns of messages, and passes these on for delivery. Yields how many steps it has done."""
+        """Looks up the patterns that match each message, and moves the message to the inbox. Yields the steps done."""
         while entries:
             entry = entries.popleft()
             for run in _runs_of(entry):
                 if not run.sharded:
                     run.patterns = yield from self._patterns.matching(run.channel)
-                    # For their delivery, so that a round has only a few messages that match very many.
+                    # Charge the steps of the later delivery now, so that a round contains only a few messages that
+                    # match very many patterns.
                     yield len(run.patterns) // PATTERNS_PER_STEP
             self._inbox.append(entry)
 
@@ -425,7 +434,7 @@ class ChannelHub:
         return entries
 
     def _distribute(self, run: Run) -> Generator[int, None, int]:
-        """Adds messages to the queues of their subscribers; returns how often."""
+        """Adds a run of messages to the queues of its subscribers. Returns the number of subscriptions that got it."""
         receivers = 0
         channel = self._channels.get(run.channel)
         if run.sharded:
@@ -470,11 +479,11 @@ class ChannelHub:
 
     @property
     def subscriber_count(self) -> int:
-        """Clients of this member that have subscribed to something."""
+        """The number of this member's clients that have at least one subscription."""
         return sum(1 for subscriber in self._subscribers if subscriber.count)
 
     def asked(self, member: int, question: ChannelQuestion) -> None:
-        """Answers another member."""
+        """Answers another member's question about channels."""
 
         async def answer() -> None:
             self.exchange.reply(member, await self._report(question))
@@ -486,7 +495,7 @@ class ChannelHub:
     async def reports(
         self, question: ChannelQuestion, timeout_s: float
     ) -> dict[int, ChannelReport]:
-        """Returns what all members report that answer in time, by their ids. Raises RequestError."""
+        """Returns the reports of this member and of all others that answer in time, by id. Raises RequestError."""
         self._check_name(question.pattern or b"")
         others = self._loop.create_task(self.exchange.ask(question, timeout_s))
         try:
@@ -496,7 +505,7 @@ class ChannelHub:
             others.cancel()
 
     async def _report(self, question: ChannelQuestion) -> ChannelReport:
-        """Returns the channels and patterns of this member that a question concerns."""
+        """Returns this member's report of the channels and patterns that a question asks for."""
         known = self._by_shard if question.sharded else self._channels
         names = list(known)
         if question.names is not None:
@@ -538,7 +547,7 @@ class ChannelHub:
         )
 
     async def _matching(self, text: bytes, names: list[bytes]) -> list[bytes]:
-        """Returns the channels that match a pattern. With many channels, other tasks have their turn meanwhile."""
+        """Returns the names that match a pattern. If there are many names, it yields to the event loop in between."""
         pattern, found, slicer = Pattern(text), [], TimeSlicer(SYSTEM)
         for name in names:
             if pattern.matches(name):
@@ -548,14 +557,14 @@ class ChannelHub:
         return found
 
     def close(self) -> None:
-        """Ends the work: publishers get their answers, and subscribers nothing more."""
+        """Stops waiting for other members, so that publishers get their replies. Cancels the reports in progress."""
         self.exchange.close()
         for task in self._answering:
             task.cancel()
 
 
 class _Room:
-    """Limits a report."""
+    """The room that is left in a report, within `REPORTED_MAX` and `REPORTED_SIZE_BYTES`."""
 
     def __init__(self) -> None:
         self._count = REPORTED_MAX
@@ -564,7 +573,7 @@ class _Room:
         """Whether something had to be left out."""
 
     def take(self, name: bytes) -> bool:
-        """Returns whether another name fits."""
+        """Takes the room for another name, and returns whether the name fits."""
         self._count -= 1
         self._size_bytes -= len(name)
         if self._count < 0 or self._size_bytes < 0:

@@ -9,23 +9,23 @@ from coordinator.node.interface import Node
 from coordinator.node.messages import ChannelQuestion, ChannelReport
 
 REPORT_TIMEOUT_S = 0.25
-"""How long a list waits for members that do not report."""
+"""How long `list_channels` waits for the reports of other members."""
 
 
 class ChannelListing(NamedTuple):
-    """Channels and patterns in ascending order."""
+    """The channels and patterns of the cluster, sorted by name."""
 
     channels: list[tuple[bytes, int, float]]
-    """Each with the number of its subscribers, and its messages per second."""
+    """For each channel: its name, the number of its subscribers, and its messages per second."""
     patterns: list[tuple[bytes, int]]
-    """Each with the number of its subscribers."""
+    """For each pattern: its text, and the number of its subscribers."""
     members: list[tuple[str, ChannelReport]]
-    """The names of those that replied in time, with their own figures."""
+    """For each member that replied in time: its name, and its own report."""
     more: bool
 
 
 async def list_channels(node: Node, pattern: bytes | None) -> ChannelListing:
-    """Returns the channels that match a pattern; None: all. Raises RequestError."""
+    """Returns the channels that match `pattern`, or all channels if it is None. Raises RequestError."""
     reports = await node.channels(ChannelQuestion(pattern=pattern), REPORT_TIMEOUT_S)
     subscribers: Counter[bytes] = Counter()
     rates: defaultdict[bytes, float] = defaultdict(float)

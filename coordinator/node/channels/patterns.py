@@ -1,11 +1,12 @@
-"""Patterns of channel names, with the rules of Redis, and the collection in which those of a channel are found.
+"""Glob patterns for channel names, with the rules of Redis, and an index that finds the patterns that match a name.
 
-`*` stands for any characters, `?` for one, `[abc]`, `[a-z]` and `[^a]` for one of a set, and a backslash takes away the
-special meaning of the next character. As in Redis, a set that is not closed extends to the end of the pattern, and only
+`*` matches any characters, and `?` matches one character. `[abc]`, `[a-z]` and `[^a]` match one character of a set. A
+backslash escapes the next character. As in Redis, a set that is not closed extends to the end of the pattern, and only
 the empty pattern matches the empty name.
 
-A match keeps the places in the name that the pattern so far can reach, as the bits of a number. So each character of
-a pattern takes a few operations on that number, and nothing has to be compiled or tried twice.
+The matcher reads the pattern from left to right. It keeps an integer with one bit for each position in the name, which
+is set if the part of the pattern read so far can end at that position. So each character of a pattern costs a few
+operations on that integer, and neither compilation nor backtracking is needed.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ from collections.abc import Generator
 from functools import lru_cache
 
 MATCHED_MAX = 100_000
-"""Patterns that are remembered for the channels that they match."""
+"""The size limit of the cache that maps channel names to their matching patterns. Each cached pattern counts as 1."""
 NAME_SIZE = 10
-"""What the name of such a channel counts."""
+"""How much each cached channel name counts towards `MATCHED_MAX`."""
 CHARACTERS_PER_STEP = 8
-"""Of a pattern; see `hub.STEPS_PER_TURN`."""
+"""Matching this many characters of a pattern counts as one step of work; see `hub.STEPS_PER_TURN`."""
 LOOKUPS_PER_STEP = 32
 
 _LITERAL = re.compile(rb"(?:[^*?[\\]++|\\.|\\\Z)*", re.DOTALL)
@@ -27,12 +28,12 @@ _ESCAPED = re.compile(rb"\\(.)", re.DOTALL)
 _MEMBER = re.compile(rb"\\(.)|([^\]])-(.)|([^\]])", re.DOTALL)
 _TOKEN = re.compile(rb"(\*++)|(\?)|\[(\^?+(?:\\.|[^\]]-.|[^\]])*+)\]?|\\?(.)", re.DOTALL)
 _STAR, _ONE, _SET = 1, 2, 3
-"""The groups of `_TOKEN`; the last one is a plain character."""
+"""The numbers of the first three groups of `_TOKEN`. Its fourth group matches a plain character."""
 
 
 @lru_cache(maxsize=1024)
 def _digits(members: bytes) -> bytes:
-    """Returns a table for `translate` with the digit 1 for the characters of a set, and 0 for all others."""
+    """Returns a table for `bytes.translate` that maps the characters of a set to "1", and all others to "0"."""
     inverted = members.startswith(b"^")
     inside, outside = (b"0", b"1") if inverted else (b"1", b"0")
     table = bytearray(outside * 256)
@@ -44,7 +45,7 @@ def _digits(members: bytes) -> bytes:
 
 @lru_cache(maxsize=1024)
 def _places(name: bytes, members: bytes) -> int:
-    """Returns a number with a bit for each place at which a name has one of the characters of a set."""
+    """Returns a bit mask of the positions at which `name` has a character of the set `members`."""
     return int(name[::-1].translate(_digits(members)), 2)
 
 
@@ -66,10 +67,10 @@ class Pattern:
         """The characters with which every matching name begins."""
         self._rest = text[found.end() :]
         self.steps = 1 + len(self._rest) // CHARACTERS_PER_STEP
-        """How many steps a match may take."""
+        """The most steps of work that one call of `matches` takes."""
 
     def matches(self, name: bytes) -> bool:
-        """Returns whether a name fits."""
+        """Returns whether the pattern matches a channel name."""
         if not name or not name.startswith(self.start):
             return not name and not self.text
         end = 1 << len(name)
@@ -77,7 +78,7 @@ class Pattern:
         for token in _TOKEN.finditer(self._rest):
             kind = token.lastindex or 0
             if kind == _STAR:
-                # All places from the first one on.
+                # A star reaches every position from the lowest position reached so far to the end of the name.
                 reached = 2 * end - (reached & -reached)
                 continue
             members = token[kind] if kind == _SET else b"\\" + token[kind]
@@ -88,17 +89,17 @@ class Pattern:
 
 
 class Patterns:
-    """Many patterns. Only those whose first characters fit are tried, and the results are remembered."""
+    """An index of patterns. A lookup tries only the patterns whose literal prefix fits, and caches its result."""
 
     def __init__(self) -> None:
-        # By the number of literal characters at the beginning, then by these characters.
+        # The patterns, by the length of their literal prefix, then by that prefix, then by their text.
         self._starts: dict[int, dict[bytes, dict[bytes, Pattern]]] = {}
         self._matched: dict[bytes, tuple[bytes, ...]] = {}
         self._matched_size = 0
-        """At least what the names and patterns in `_matched` count."""
+        """An upper bound of the size of the cache `_matched`, in the units of `MATCHED_MAX`."""
 
     def add(self, text: bytes) -> None:
-        """Adds a pattern, which is not there yet."""
+        """Adds a pattern, which must not be in the index yet."""
         pattern = Pattern(text)
         group = self._starts.setdefault(len(pattern.start), {})
         group.setdefault(pattern.start, {})[text] = pattern
@@ -117,7 +118,8 @@ class Patterns:
 
     def matching(self, name: bytes) -> Generator[int, None, tuple[bytes, ...]]:
         """Returns the patterns that match a name. Yields how many steps it has done, so that the caller can pause."""
-        # A change of the patterns during a pause begins a new dictionary.
+        # If the patterns change while this generator is paused, `self._matched` is replaced. The outdated result then
+        # goes into the old dictionary, which is discarded.
         matched = self._matched
         found = matched.get(name)
         if found is not None:

@@ -1,4 +1,4 @@
-"""What one client has subscribed to, and the messages that wait for it."""
+"""A client's subscriptions to channels, and its queue of unread messages."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from typing import Protocol
 from coordinator.errors import RequestError, Status
 
 MESSAGE_OVERHEAD_BYTES = 64
-"""What a waiting message counts besides its content, so that many small ones are limited, too."""
+"""The bytes that are added to the size of each queued message, so that size limits also bound many small messages."""
 STREAM_COST = 3
-"""How many steps of work a message for one stream takes; see `node.channels.hub.STEPS_PER_TURN`."""
+"""The steps of work that it takes to send a message to one stream; see `node.channels.hub.STEPS_PER_TURN`."""
 
 
 class Run:
-    """Messages that were published to one channel directly one after the other.
+    """A run of messages: consecutive messages that were published to the same channel.
 
-    All subscribers share it, and what it was encoded to.
+    All subscribers share the same object, and so also its cached encodings.
     """
 
     __slots__ = ("channel", "patterns", "payloads", "rendered", "sharded", "size_bytes")
@@ -26,7 +26,7 @@ class Run:
         self.channel = channel
         self.sharded = sharded
         self.patterns: tuple[bytes, ...] = ()
-        """Those on this member that match the channel."""
+        """The patterns that match the channel, among the patterns to which this member's clients have subscribed."""
         self.payloads: list[bytes] = []
         self.size_bytes = len(channel)
         self.rendered: dict[Hashable, bytes] = {}
@@ -39,10 +39,13 @@ class Run:
 
 
 Delivery = tuple[Run, bytes | None]
-"""Messages, and the pattern because of which the subscriber gets them; None: it has subscribed to their channel."""
+"""A run of messages, and the subscriber's pattern that matched it; None if it subscribed to the channel by name."""
 
 Refuses = Callable[[bytes, bool], RequestError | None]
-"""Returns why the user may not subscribe to a channel or, with True, to a pattern; None: it may."""
+"""A permission check, which takes a name and whether that name is a pattern.
+
+It returns an error if the user may not subscribe to the channel or pattern, and None otherwise.
+"""
 
 
 class _Hub(Protocol):
@@ -58,7 +61,7 @@ class _Hub(Protocol):
 
 
 class Subscriber:
-    """One client. Whoever made it must close it."""
+    """The subscriptions and unread messages of one client. The code that creates a subscriber must close it."""
 
     __slots__ = (
         "__weakref__",
@@ -88,13 +91,13 @@ class Subscriber:
         user: str,
     ) -> None:
         self.user = user
-        """For whom the subscriptions count."""
+        """The user against whose limits the subscriptions count."""
         self._hub = hub
         self._refuses = refuses
         self.notify = notify
-        """Called when there are messages to take, or a failure."""
+        """Called when there are messages to take, or when the subscriber has failed."""
         self.cost = cost
-        """How many steps of work follow from a call of `notify`; see `hub.STEPS_PER_TURN`."""
+        """The steps of work that one call of `notify` causes; see `hub.STEPS_PER_TURN`."""
         self.peer = peer
         """The client's address, for logs."""
         # Dictionaries keep the order in which the client subscribed.
@@ -107,7 +110,7 @@ class Subscriber:
         """Whether `notify` will be called soon."""
         self.closed = False
         self.failure: RequestError | None = None
-        """Why the member has ended the subscriptions."""
+        """The error with which the member ended the subscriptions; None if it has not ended them."""
 
     @property
     def count(self) -> int:
@@ -145,7 +148,7 @@ class Subscriber:
         self.queued_bytes += run.size_bytes
 
     def take(self, size_bytes: int) -> list[Delivery]:
-        """Returns the next messages, of about this size; none if there are none."""
+        """Removes about `size_bytes` of messages from the queue and returns them. The list is empty if the queue is."""
         taken: list[Delivery] = []
         while self._queue and size_bytes > 0:
             delivery = self._queue.popleft()
@@ -155,7 +158,7 @@ class Subscriber:
         return taken
 
     def check_rights(self) -> Iterator[int]:
-        """Ends all subscriptions if the user may not have one of them any more. Yields a step for each."""
+        """Ends all subscriptions if the user has lost the right to any of them. Yields one step of work for each."""
         if self._refuses is None:
             return
         for names, pattern in ((self.channels, False), (self.shards, False), (self.patterns, True)):
@@ -168,7 +171,7 @@ class Subscriber:
                 yield 1
 
     def fail(self, error: RequestError) -> None:
-        """Ends all subscriptions, and reports why."""
+        """Ends all subscriptions, stores the error in `failure`, and calls `notify`."""
         if not self.closed:
             self.failure = error
             self.close()

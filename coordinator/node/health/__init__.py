@@ -1,1 +1,1 @@
-"""Whether this member is current, overloaded, sick or damaged, and what it knows of the others."""
+"""Detects whether this member is stale, overloaded, unhealthy or corrupted, and polls the other members."""

@@ -1,6 +1,7 @@
-"""How old revisions are at least, as members have measured it with their monotonic clocks.
+"""Lower bounds for the ages of revisions, which the members measure with their monotonic clocks.
 
-What can't be undone waits for such an age, so no wall clock can bring it forward. See "Ages" in `../DESIGN.md`.
+An action that can't be undone, such as deleting old data, waits until the revision has reached the required age. So a
+wrong wall clock can't make the action happen early. See "Ages" in `../DESIGN.md`.
 """
 
 from __future__ import annotations
@@ -19,29 +20,38 @@ from coordinator.node.messages import AgeReport
 from coordinator.state.machine import StateMachine
 
 FILE = "ages"
-"""Has a checksum and a length, of four bytes each, and then an index of the log with an `AgeReport`."""
+"""The file in the data folder in which the ages are saved.
+
+It contains a checksum and a length, of four bytes each, followed by a log index and an `AgeReport` in MessagePack.
+"""
 PRECISION = 0.01
-"""The share of its age that a revision may lose, so that some thousand marks cover years."""
+"""Thinning out the marks may lower a revision's age by this fraction. A few thousand marks then cover years."""
 PERIOD_S_MIN, PERIOD_S_MAX = 1.0, 60.0
-"""How often ages are saved and asked for: most often after a start, so that they grow even if no process lasts."""
+"""The bounds of the interval at which a member saves its ages and asks the voters for theirs.
+
+The interval is shortest after a start, so that ages still grow if every process runs only briefly.
+"""
 STOP_S = 0.5
-"""How long a member that stops waits for the disk."""
+"""How long a stopping member waits for its ages to be written to disk."""
 
 
 class Ages:
-    """Keeps *marks*: a revision, and a time of the event loop at which it existed already."""
+    """Computes ages from *marks*.
+
+    A mark is a revision, and an event loop time at which that revision already existed.
+    """
 
     def __init__(self, consensus: Consensus, state: StateMachine, disk: Disk | None) -> None:
-        """`disk`: the data folder; None: nothing is saved."""
+        """`disk` is the data folder. If it is None, the ages are not saved."""
         self._consensus = consensus
         self._state = state
         self._disk = disk
         self._loop = asyncio.get_running_loop()
         self._marks: list[tuple[int, float]] = []
-        """Ascending in both fields."""
+        """The marks, in ascending order of both the revision and the time."""
         self._cluster_id = 0
         self._index = 0
-        """The marks are about the log of that cluster, up to this index."""
+        """The marks refer to the log of the cluster `_cluster_id`, up to the entry `_index`."""
         self._began_at = self._loop.time()
         self._next_at = self._began_at + PERIOD_S_MIN
         self._question_due = False
@@ -55,7 +65,7 @@ class Ages:
         return int((self._loop.time() - self._marks[position][1]) * 1000)
 
     def check(self, now: float) -> None:
-        """Must be called regularly, after `start`."""
+        """Marks the current revision, and saves the ages when that is due. Must be called regularly, after `start`."""
         state = self._state
         if state.cluster_id <= 0:
             return
@@ -70,24 +80,24 @@ class Ages:
             self._question_due = True
 
     def take_question(self) -> bool:
-        """Returns whether the voters should be asked for their reports, which is true once in a period."""
+        """Returns whether it is time to ask the voters for their ages. It returns True only once in each interval."""
         due, self._question_due = self._question_due, False
         return due
 
     def report(self) -> AgeReport:
-        """Returns what this member knows."""
+        """Returns this member's marks as ages, to be saved or sent to another member."""
         now = self._loop.time()
         ages = [(revision, int((now - at) * 1000)) for revision, at in self._marks]
         return AgeReport(self._cluster_id, ages)
 
     def learn(self, report: AgeReport) -> None:
-        """Takes what another member knows about the revisions that this one has."""
+        """Merges another member's ages into the marks, for the revisions that this member has applied."""
         if report.cluster_id == self._cluster_id:
             newest = self._state.revision
             self._merge([(min(revision, newest), age_ms) for revision, age_ms in report.ages_ms])
 
     def _merge(self, ages_ms: list[tuple[int, int]]) -> None:
-        """Adds marks, and drops those that say little or nothing more than their neighbours."""
+        """Adds marks, given as revisions with ages, and drops marks that add little or nothing to their neighbours."""
         now = self._loop.time()
         added = [(revision, now - age_ms / 1000) for revision, age_ms in ages_ms]
         kept: list[tuple[int, float]] = []
@@ -99,10 +109,10 @@ class Ages:
             kept.append((revision, at))
         self._marks = kept
 
-    # --- the file: without it ages are only lower, so it is not synced, and its errors are ignored ----
+    # --- the file. Losing it only lowers ages, so it is not synced, and I/O errors are ignored -------
 
     def start(self) -> None:
-        """Continues with the saved ages. The log must have been recovered."""
+        """Loads the saved ages. The log must have been recovered before."""
         if self._disk is None:
             return
         with contextlib.suppress(OSError, msgspec.DecodeError):
@@ -110,7 +120,8 @@ class Ages:
             body = content[8 : 8 + int.from_bytes(content[4:8])]
             if zlib.crc32(body) == int.from_bytes(content[:4]):
                 index, report = msgspec.msgpack.decode(body, type=tuple[int, AgeReport])
-                # A log that has lost entries may give their revisions to new writes.
+                # Ignore a file that is ahead of the log: the log has lost entries, and new writes may reuse their
+                # revisions.
                 if index <= self._consensus.status.last_index:
                     self._cluster_id, self._index = report.cluster_id, index
                     self._merge(report.ages_ms)

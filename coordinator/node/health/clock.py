@@ -1,7 +1,8 @@
 """The cluster's time: the median of the voters' wall clocks, so that no single one is trusted.
 
-A member asks the voters for their clocks now and then, and lets each answer run on with its monotonic clock. So when a
-wall clock jumps, its own too, it is outvoted at once. `../DESIGN.md` lists what depends on the time.
+A member regularly asks the voters for their wall clocks, and advances each answer by its own monotonic clock until the
+next one arrives. So a wall clock that jumps is outvoted at once, even if it is the member's own. `../DESIGN.md` lists
+the features that depend on the time.
 """
 
 from __future__ import annotations
@@ -20,20 +21,27 @@ from coordinator.state.machine import StateMachine
 PERIOD_S = 5.0
 """How often the voters are asked."""
 RETRY_S = 0.5
-"""How soon they are asked again after a change of this machine's clock, or a slow answer."""
+"""How soon the voters are asked again after this machine's clock has jumped, or after a slow answer."""
 TOLERANCE_S = 1.0
-"""Clocks that differ by less agree. An answer that takes longer is too vague to replace an earlier one."""
+"""Two clocks agree if they differ by at most this much.
+
+An answer that takes longer than this is too imprecise to replace an earlier answer.
+"""
 WARN_S = 2 * TOLERANCE_S
 FIRST_ANSWERS_WAIT_S = 1.0
-"""How long a leader that has not heard the clocks of a majority waits for them, before it trusts its own."""
+"""How long a new leader waits for the clocks of a majority, before it goes on with the clocks that it has."""
 JUMP_S_MIN = 60.0
-"""A step of the cluster's time that is at least this long is logged."""
+"""A jump of the cluster's time is logged if it is at least this large."""
 
 log = structlog.get_logger()
 
 
 class ClusterClock:
-    """Tells the time as this member knows it. A clock is kept as its *base*: its time minus that of the event loop."""
+    """The cluster's time, as far as this member knows it.
+
+    Each wall clock is stored as its *base*: the clock's time minus the time of this member's event loop. A base stays
+    constant unless its clock drifts or is set.
+    """
 
     def __init__(
         self,
@@ -42,24 +50,33 @@ class ClusterClock:
         member_id: int,
         wants_ages: Callable[[], bool],
     ) -> None:
-        """`wants_ages`: whether a round of questions asks for ages, too, which then need no messages of their own."""
+        """`wants_ages` returns whether the next round of questions should also ask for the ages of revisions.
+
+        The ages (`ages.py`) then need no messages of their own.
+        """
         self._wants_ages = wants_ages
         self._consensus = consensus
         self._state = state
         self._member_id = member_id
         self._loop = asyncio.get_running_loop()
         self._bases: dict[int, float | None] = {}
-        """Of the other voters that have answered, also if they are down now; None: its release tells no time."""
+        """The clock bases of the other voters that have answered, by id, including voters that are down now.
+
+        A base is None if the voter runs a release that does not report its time.
+        """
         self._asked: dict[int, tuple[int, float]] = {}
         """By member: the number of the open question, and when it was sent."""
         self._number = secrets.randbits(62)
         self._ask_at = 0.0
         self._own_s = self._base_s = time.time() - self._loop.time()
-        """The bases of this machine's clock and of the cluster's time, as of the last decision."""
+        """The bases of this machine's clock and of the cluster's time, as of the last call of `_decide`."""
         self._agreed_s: float | None = None
-        """The last base on which a majority agreed."""
+        """The last base on which a majority of the voters agreed; None if they have not agreed since the start."""
         self._by_state = False
-        """Whether two clocks differ and only the time of the state, which changes, decides between them."""
+        """Whether the two middle clocks disagree, so that the time of the state has to break the tie.
+
+        That time changes with writes, so the choice must then be made again on each reading.
+        """
         self._known = False
         self._awaited_until: float | None = None
         self._warned = False
@@ -67,7 +84,10 @@ class ClusterClock:
     # --- reading ----------------------------------------------------------------------------------
 
     def now_s(self) -> float:
-        """Returns the time since 1970. That is this machine's clock, unless the voters' median differs from it."""
+        """Returns the cluster's time in seconds since 1970.
+
+        That is the time of this machine's clock if it agrees with the voters' median, and the median otherwise.
+        """
         wall_s, loop_s = time.time(), self._loop.time()
         if abs(wall_s - loop_s - self._own_s) > TOLERANCE_S:
             self._ask_at = min(self._ask_at, loop_s + RETRY_S)
@@ -77,19 +97,19 @@ class ClusterClock:
         return wall_s if abs(self._own_s - self._base_s) <= TOLERANCE_S else loop_s + self._base_s
 
     def now_ms(self) -> int:
-        """Returns the same in milliseconds."""
+        """Returns the cluster's time in milliseconds since 1970."""
         return int(self.now_s() * 1000)
 
     @property
     def known(self) -> bool:
-        """Whether a majority of the voters has been heard since the start."""
+        """Whether a majority of the voters has answered the question for their clocks since this member started."""
         if not self._known:
             self._decide()
         return self._known
 
     @property
     def disputed(self) -> bool:
-        """Whether the clocks that were heard leave a tie, which that of a further voter can break."""
+        """Whether the known clocks are tied, while a voter that has not answered yet could still break the tie."""
         self._decide()
         others = (p.id for p in self._consensus.members if p.voter and p.id != self._member_id)
         return self._by_state and any(member not in self._bases for member in others)
@@ -102,7 +122,10 @@ class ClusterClock:
 
     @property
     def stamps_ahead_s(self) -> float:
-        """How far the time with which the state stamps changes is ahead of the cluster's; 0: not much."""
+        """How far the time with which the state stamps changes is ahead of the cluster's time.
+
+        It is 0 if the difference is too small to be corrected, or if the cluster's time is not known yet.
+        """
         now_ms, stamps = self.now_ms(), self._state.time
         return (
             (stamps.time_ms - now_ms) / 1000 if self.known and stamps.is_ahead_of(now_ms) else 0.0
@@ -111,7 +134,7 @@ class ClusterClock:
     # --- measuring --------------------------------------------------------------------------------
 
     def check(self, now: float) -> None:
-        """Must be called regularly."""
+        """Asks the voters for their clocks when that is due. Must be called regularly."""
         self.now_s()
         if now >= self._ask_at:
             self._decide()
@@ -122,16 +145,20 @@ class ClusterClock:
                     self.ask(peer.id, ages=ages)
 
     def ask(self, member: int, *, ages: bool = False) -> None:
-        """Asks a member for its clock. On a new connection, the answer arrives before that member's vote."""
+        """Asks a member for its clock.
+
+        If this is called as soon as a connection is made, the answer arrives before any vote of that member.
+        """
         self._number += 1
         question = encode_message(ProgressQuestion(self._number, ages=ages))
         if member != self._member_id and self._consensus.send(member, question):
             self._asked[member] = self._number, self._loop.time()
 
     def awaits_answers(self) -> bool:
-        """Returns whether a new leader must wait for the clocks of a majority, and asks for them again.
+        """Returns whether a new leader must still wait for the clocks of a majority. Asks again for missing clocks.
 
-        A connection whose window is full drops a question or its answer, but may carry a vote a moment later.
+        A leader can be elected without knowing these clocks: a connection whose window is full drops a question or its
+        answer, but may carry a vote a moment later.
         """
         if self.known:
             return False
@@ -145,7 +172,7 @@ class ClusterClock:
         return now < self._awaited_until
 
     def answered(self, member: int, message: Progress) -> None:
-        """Takes the reply of another member."""
+        """Records the clock in another member's reply, and recomputes the cluster's time."""
         number, asked_at = self._asked.get(member, (None, 0.0))
         if number != message.number:
             return
@@ -158,7 +185,8 @@ class ClusterClock:
         wall_s = message.time_s
         self._bases[member] = None if wall_s is None else wall_s - (asked_at + now) / 2
         self._decide()
-        # Not by old answers: all clocks may have been set at once.
+        # Only judge this machine's clock once at least half of the answers are new. All clocks may have been set at the
+        # same time, and old answers would then make this machine's clock look wrong.
         if 2 * len(self._asked) <= len(self._bases):
             self._log_offset(self._own_s - self._base_s)
 
@@ -169,7 +197,7 @@ class ClusterClock:
         self._bases = {member: base for member, base in self._bases.items() if member in voters}
         heard = self._bases | ({self._member_id: self._own_s} if self._member_id in voters else {})
         bases = sorted(base for base in heard.values() if base is not None) or [self._own_s]
-        # Of two in the middle, the one is taken that continues the time so far.
+        # An even number of clocks has two in the middle. Choose the one that is closer to the time used so far.
         last_s = self._state.time.time_ms / 1000 - now if self._agreed_s is None else self._agreed_s
         middle = bases[(len(bases) - 1) // 2], bases[len(bases) // 2]
         self._by_state = self._agreed_s is None and middle[1] - middle[0] > TOLERANCE_S

@@ -1,4 +1,4 @@
-"""Probes the disk of this member while no write would show that it is slow or hangs."""
+"""Probes this member's disk while there are no writes, so that a slow or hanging disk is still noticed."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ from coordinator.metrics.measures import DiskLatency
 from coordinator.thresholds import DISK_SLOW_S
 
 PROBE_PAUSE_S = 3.0
-"""A disk is probed when it was not used for so long, and without a pause while it may be becoming slow."""
+"""A disk is probed after it has been idle for this long.
+
+After a slow sync, it is probed without a pause, until it has either recovered or counts as slow.
+"""
 
 
 class DiskWatch:
-    """Adds probes to the disk's latency while the journal has no syncs."""
+    """Measures the disk's latency with probes while the journal is not being synced."""
 
     def __init__(self, latency: DiskLatency, probe: Callable[[], None] | None) -> None:
-        """`probe` syncs something on the disk, on another thread; None: there are no probes."""
+        """`probe` writes and syncs something on the disk; it is called on another thread. None disables the probes."""
         self.latency = latency
         self._probe = probe
         self._loop = asyncio.get_running_loop()
@@ -28,11 +31,11 @@ class DiskWatch:
 
     @property
     def probing_s(self) -> float:
-        """For how long the running probe has lasted; 0: there is none."""
+        """How long the current probe has been running; 0 if no probe is running."""
         return self._loop.time() - self._used_at if self._probing else 0.0
 
     def check(self, now: float) -> None:
-        """Must be called regularly."""
+        """Starts a probe if one is due. Must be called regularly."""
         count = self.latency.count
         new, self._sync_count = count - self._sync_count, count
         if self._probing:
@@ -48,7 +51,8 @@ class DiskWatch:
 
     def _time(self, probe: Callable[[], None]) -> float:
         began = time.monotonic()
-        with contextlib.suppress(OSError):  # The next write finds out what that means.
+        # Only the duration matters here. If the disk is broken, the next real write will report the error.
+        with contextlib.suppress(OSError):
             probe()
         return time.monotonic() - began
 

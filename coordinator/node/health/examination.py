@@ -1,4 +1,4 @@
-"""Collects the facts from which the problems of a cluster are found. That needs no leader."""
+"""Collects facts from all members, from which the problems of a cluster are diagnosed. This works without a leader."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from coordinator_common.diagnosis.facts import Examination, ExaminedMember, Rais
 
 
 def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_format: bool) -> Vitals:
-    """Returns what a member says of itself."""
+    """Returns a member's vitals: the facts that it reports about its own health."""
     return Vitals(
         version=BUILD,
         format=node.state.version,
@@ -62,7 +62,8 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
 
 async def examine(node: Node, progress: MemberPolls, timeout_s: float) -> Examination:
     """Asks all members for their vitals; see `Node.examine`."""
-    # Lag is measured against an index from before the reply, so that new writes don't count as lag.
+    # Each member's lag is measured against the commit index from before the question, so that writes that are committed
+    # meanwhile don't count as lag.
     commit_index = node.consensus_status.commit_index
     applied: list[int] = []
 

@@ -1,7 +1,11 @@
-"""Decides whether this member is current, for all interfaces, and ends what must not go on while it is not.
+"""Decides for all interfaces whether this member is current or stale, and ends requests that need a current member.
 
-A stale member that is *behind* ends everything at once, as the others can serve its clients. One that only lacks news
-can't tell whether it is cut off alone or all are, so it is *patient* with the clients to whom an error would do harm.
+A stale member is *behind* if it knows that the other members make progress without it. It then fails all such requests
+at once, because the others can serve its clients.
+
+A stale member that merely hears nothing from the others can't tell whether it alone is cut off, or all members are. So
+it holds a request for a while if an error would harm the client, for example by costing it a lock. This is the *stale
+wait*.
 """
 
 from __future__ import annotations
@@ -37,7 +41,9 @@ class NotCurrent(RequestError):
 
 
 class StaleWaitDeadline(float):
-    """A deadline until which a write or a linearizable read also waits on a stale member, unless that is behind.
+    """A deadline that asks for the stale wait.
+
+    A write or linearizable read with such a deadline waits even on a stale member, unless the member is behind.
 
     A keep-alive waits as long as `Node.stale_wait_s` allows.
     """
@@ -46,25 +52,34 @@ class StaleWaitDeadline(float):
 
 
 StaleWait = Callable[[], float]
-"""Returns the staleness, in seconds, up to which something may go on. It is only called on a stale member."""
+"""A function that returns how stale the member may become, in seconds, before a waiting request must fail.
+
+It is only called while the member is stale.
+"""
 
 
 class Freshness:
-    """Whether the state of this member may be taken for that of the cluster."""
+    """Tracks whether this member's state is recent enough to stand for the state of the cluster."""
 
     def __init__(self, timing: Timing, lateness: Lateness) -> None:
         self.stale = asyncio.Event()
-        """Set while this member has not been current for longer than elections take, or has dropped out."""
+        """Set while this member is stale: it has not been current for longer than elections take, or has dropped out.
+
+        A member drops out of replication when its disk is nearly full; see `Consensus.drop_out`.
+        """
         self.behind = False
-        """Whether it is stale although the others go on. Then its last state is not the best that clients can get."""
+        """Whether this member is stale while the others make progress, so that they can offer a newer state."""
         self.stale_wait_over = False
-        """Whether it is behind, or has been stale for `STALE_WAIT_S`."""
+        """Whether the stale wait has ended for all requests: this member is behind, or stale for `STALE_WAIT_S`."""
         self.known_current = False
-        """Rules out `may_have_missed_changes` without a call. After the start, it may be set a little late."""
+        """If True, `may_have_missed_changes` would return False, so callers can save that call.
+
+        After a start, it may become True a little later than it could.
+        """
         self._election_s = timing.election_timeout_ms_max / 1000
         self._heartbeat_s = timing.heartbeat_ms / 1000
         self.limit_s = STALE_ELECTIONS * self._election_s
-        """The staleness from which it is stale."""
+        """This member counts as stale once its staleness (`age_s`) reaches this limit."""
         self._hang_s = DISK_HANGS_ELECTIONS * self._election_s
         self._loop = asyncio.get_running_loop()
         self._consensus: Consensus | None = None
@@ -73,65 +88,72 @@ class Freshness:
         self._lateness = lateness
         lateness.on_lag(self._lagged)
         self._paused_at = -math.inf
-        """When the last pause ended that was longer than an election timeout."""
+        """When this process last resumed from a pause that was longer than an election timeout."""
         self._spared_until: float | None = None
-        """After a pause of this process, it has until then to become current again; None: there was no pause."""
+        """After a pause of this process, the time until which it may catch up without counting as stale; else None."""
         self._others_index, self._others_at = 0, 0.0
-        """An index that another member has applied, and since when that is known."""
+        """A log index that another member has applied, and the time at which this member learned of it."""
         self._problem = "it knows no leader"
         self._changed = asyncio.Event()
         self._callbacks: list[Callable[[], None]] = []
         self._requiring: dict[_Required, None] = {}
         self._kept: dict[_Required, asyncio.TimerHandle] = {}
-        """The blocks that go on although this member is stale, and when they are judged again."""
+        """The `required` blocks that are in their stale wait, each with the timer at which it is checked again."""
 
     def start(self, consensus: Consensus) -> None:
-        """Begins to follow a consensus that has started."""
+        """Begins to track the staleness that `consensus` reports. The consensus engine must have started."""
         self._consensus, self._started_at = consensus, self._loop.time()
         self.update()
 
     def stop(self) -> None:
-        """Keeps the last verdict from now on. Idempotent."""
+        """Stops tracking, so that `stale` and `behind` keep their last values. Idempotent."""
         self._consensus = None
         if self._timer is not None:
             self._timer.cancel()
 
     @property
     def age_s(self) -> float | None:
-        """How long ago this member last had applied everything that was committed; None: not since it started."""
+        """The staleness: how long ago this member had last applied everything that was committed.
+
+        None if the member has not been current since it started.
+        """
         return None if self._consensus is None else self._consensus.condition.staleness_s
 
     @property
     def age_s_min(self) -> float:
-        """Like `age_s`, but the time since the start if that is not known."""
+        """Like `age_s`, but if the staleness is unknown, the time since this member started."""
         age_s = self.age_s
         return self._loop.time() - self._started_at if age_s is None else age_s
 
     @property
     def problem(self) -> str:
-        """Why clients should not choose this member now; empty: they may. Unlike `stale`, it includes elections."""
+        """The reason why clients should not choose this member now; empty if there is none.
+
+        Unlike `stale`, this also reports a short time without a leader, such as an election.
+        """
         self.is_stale()
         return self._problem
 
     def is_stale(self) -> bool:
-        """Like `stale.is_set`, but it notices at once that this member has recovered."""
+        """Returns whether this member is stale. Unlike `stale.is_set`, it notices a recovery at once."""
         if self.stale.is_set():
             self.update()
         return self.stale.is_set()
 
     def is_behind(self) -> bool:
-        """The same for `behind`."""
+        """Returns whether this member is behind. Unlike the attribute `behind`, it notices a recovery at once."""
         return self.behind and self.is_stale() and self.behind
 
     def offers_last_state(self) -> bool:
-        """Whether it is stale, but its state may be the best that clients can get.
+        """Returns whether this member is stale, but its state may still be the best that clients can get.
 
-        A member that has not been current since its start may have applied only a part of its journal.
+        That is never so for a member that has not been current since its start, as it may have applied only a part of
+        its journal.
         """
         return self.is_stale() and not self.behind and self.age_s is not None
 
     def error(self) -> NotCurrent:
-        """Returns the error for what a stale member refuses."""
+        """Returns the error with which this member refuses requests while it is stale."""
         return NotCurrent(behind=self.behind)
 
     def require(self) -> None:
@@ -143,16 +165,20 @@ class Freshness:
         """Returns whether this member is stale, or has not caught up since its start."""
         if (consensus := self._consensus) is None:
             return False
-        # After a start, the age is only known a heartbeat after this member has begun to serve.
+        # After a start, the staleness only becomes known one heartbeat after this member has begun to serve. Until
+        # then, assume that the member is current if it has a leader and is not known to lack entries.
         unsure = consensus.status.leader is None or consensus.condition.behind
         return self.is_stale() or (self.age_s is None and unsure)
 
     def stale_wait_s(self) -> float:
-        """The `StaleWait` for clients whose protocol promises nothing that ends earlier."""
+        """Returns the staleness at which the stale wait ends at the latest.
+
+        This is the `StaleWait` for requests that have no earlier limit, such as a TTL or a lock delay.
+        """
         return self.limit_s + STALE_WAIT_S
 
     def _left_s(self, stale_wait: StaleWait | None) -> float:
-        """Returns for how long something may still go on, while this member is stale."""
+        """Returns how many seconds of a request's stale wait are left; 0 if the request must fail now."""
         # A member that has not been current since its start can't know how old its state is.
         if stale_wait is None or self.stale_wait_over or (age_s := self.age_s) is None:
             return 0.0
@@ -160,7 +186,11 @@ class Freshness:
         return left_s if left_s >= self._heartbeat_s else 0.0
 
     def stale_wait_deadline(self, deadline: float) -> float:
-        """Returns the deadline as a `StaleWaitDeadline` one. On a stale member, that ends with its patience."""
+        """Returns `deadline` as a `StaleWaitDeadline`.
+
+        On a stale member, the deadline is shortened to the end of the stale wait. If the stale wait is already over,
+        the plain deadline is returned.
+        """
         if not self.is_stale():
             return StaleWaitDeadline(deadline)
         left_s = self._left_s(self.stale_wait_s)
@@ -169,9 +199,12 @@ class Freshness:
     def required(
         self, stale_wait: StaleWait | None = None, *, may_begin_stale: bool = False
     ) -> _Required:
-        """Returns a context that raises NotCurrent if this member is stale, or in its block when it becomes so.
+        """Returns a context manager for a block of code that needs a current member.
 
-        With `stale_wait`, that happens later, unless this member is behind.
+        Raises NotCurrent if this member is already stale, unless `may_begin_stale` is set. If the member becomes stale
+        while the block runs, the block is interrupted with NotCurrent.
+
+        With `stale_wait`, both errors are postponed until the stale wait ends, unless this member is behind.
         """
         block = _Required(self, stale_wait)
         if not may_begin_stale and self.is_stale():
@@ -202,11 +235,11 @@ class Freshness:
         self._callbacks.append(callback)
 
     async def changed(self) -> None:
-        """Waits for such a change."""
+        """Waits until `stale`, `behind`, `stale_wait_over` or `problem` changes."""
         await self._changed.wait()
 
     def others_applied(self, index: int) -> None:
-        """Takes the applied index of another member."""
+        """Records the applied index of another member, which can show that this member is behind."""
         if (
             self._consensus is not None
             and self._others_index <= self._consensus.status.applied_index
@@ -214,20 +247,26 @@ class Freshness:
             self._others_index, self._others_at = index, self._loop.time()
 
     def update(self) -> None:
-        """Judges this member again. Must be called when its leader changes, and when it drops out."""
+        """Recomputes whether this member is stale or behind.
+
+        Must be called when the leader changes, and when this member drops out.
+        """
         if (consensus := self._consensus) is None:
             return
         condition, status, age_s = consensus.condition, consensus.status, self.age_s_min
         was_stale = self.stale.is_set()
-        # Its memory may be current for a while longer, but soon the leader sends it nothing more.
+        # A member that has dropped out, or whose disk hangs while the others commit without it, is stale at once. Its
+        # state in memory may be current for a while longer, but the leader will soon stop sending it entries.
         out = condition.dropped_out or (
             condition.overtaken and condition.sync_running_s > self._hang_s
         )
-        # A member that lags by about the limit must not take clients in and send them away in turn. If it has applied
-        # all that it knows of, most of its age is the time that measuring takes on a slow cluster.
+        # Recovery needs a staleness well below the limit. Otherwise a member that lags by about the limit would
+        # alternately accept clients and send them away. The threshold is more lenient if the member has applied all
+        # entries that it knows of: on a slow cluster, most of its staleness is then the time that the measurement
+        # takes.
         recovered_s = self._election_s * (1 if condition.behind else 2)
         if status.role is Role.LEADER:
-            # No member is more current, so its clients have nowhere to go.
+            # No member is more current than the leader, so its clients have nowhere better to go.
             recovered_s = self.limit_s
         recovered = condition.staleness_s is not None and age_s < recovered_s
         stale = out or (not recovered if was_stale else self._too_old(age_s))
@@ -253,7 +292,11 @@ class Freshness:
             self._paused_at = end
 
     def _too_old(self, age_s: float) -> bool:
-        """Allows for a pause: if all members were paused, they are current again before a client could move."""
+        """Returns whether a staleness of `age_s` makes this member stale.
+
+        After a pause of this process, the member gets one election timeout to catch up. If all members were paused,
+        they are current again before a client could move to another one.
+        """
         now = self._loop.time()
         self._lateness.measure(now)
         if age_s <= self._election_s:
@@ -281,7 +324,7 @@ class Freshness:
 
 
 class _Required:
-    """A block that ends when its member becomes stale."""
+    """The context manager of `Freshness.required`: it interrupts its block when the member becomes stale."""
 
     __slots__ = ("_cancelling", "_error", "_freshness", "_left", "_task", "stale_wait")
 
@@ -297,7 +340,8 @@ class _Required:
         self._freshness._requiring[self] = None
 
     def end(self, error: NotCurrent) -> None:
-        # Later, as the task may be the running one, which could leave the block without awaiting anything.
+        # Cancel from a callback, not at once. The task may be the one that is running now, and could then leave the
+        # block without an await, so that the cancellation would hit code outside the block.
         self._task.get_loop().call_soon(self._cancel, error)
 
     def _cancel(self, error: NotCurrent) -> None:

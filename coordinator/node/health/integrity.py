@@ -23,11 +23,14 @@ from coordinator.state.digest import DIGEST_VERSION
 from coordinator.state.machine import StateMachine
 
 REPORTS_MAX = 16
-"""The reports that are kept of each member: those with the highest indices."""
+"""The number of digest reports that are kept for each member. The reports with the highest indices are kept."""
 GRACE_S = 5.0
 """How long a member waits for more reports before it reports a disagreement."""
 SKIPPED_MAX = 10
-"""Periods without a comparison while the state of the leader does not change. That of another member may."""
+"""The most periods in a row in which the leader skips the comparison because its own state has not changed.
+
+It still compares now and then, as the state of another member may have changed.
+"""
 REPAIR_STEPS = f"It must not serve its data: {REPLACEMENT_STEPS}; see docs/operate/members.md"
 
 log = structlog.get_logger()
@@ -57,9 +60,10 @@ class Integrity:
         self._skipped = 0
         # member -> index -> digest
         self._reports: dict[int, dict[int, str]] = {}
-        # Indices of this member's own reports that are still undecided -> the time until which it waits for others.
+        # The indices at which this member has reported a digest, and no majority has agreed yet -> the time until which
+        # it waits for the reports of others.
         self._undecided: dict[int, float] = {}
-        # member -> the highest index at which it differed.
+        # member -> the highest index at which its digest differed from that of a majority.
         self._diverged: dict[int, int] = {}
         # member -> the highest index at which it was compared with a majority.
         self._judged: dict[int, int] = {}
@@ -67,7 +71,7 @@ class Integrity:
         self._disagreed_at = 0
 
     def check(self, now: float) -> None:
-        """Ends waiting for late reports. As leader, proposes the next comparison if it is due and the state changed."""
+        """Stops waiting for overdue reports. As leader, also proposes the next comparison if one is due and needed."""
         for index in [index for index, until in self._undecided.items() if now >= until]:
             del self._undecided[index]
             self._judge(index, late=True)
@@ -99,7 +103,7 @@ class Integrity:
         self._judge(index)
 
     def received(self, member: int, message: DigestReport) -> None:
-        """Takes the report of another member."""
+        """Records the digest that another member reported, and compares it with the other digests at that index."""
         if any(peer.id == member for peer in self._consensus.members):
             self._note(member, message.index, message.digest)
             self._judge(message.index)
@@ -184,7 +188,7 @@ class Integrity:
         return next((p.name for p in self._consensus.members if p.id == member), str(member))
 
     def alarms(self) -> list[Alarm]:
-        """Returns what this member knows to be wrong with the states and logs of the members."""
+        """Returns the alarms about the members' states and logs: differing digests, and the incidents of consensus."""
         incidents = self._consensus.condition.incidents
         found = [Alarm(AlarmKind(each.kind), each.member, each.message) for each in incidents]
         return [*self._differences(), *found]

@@ -1,4 +1,9 @@
-"""Measures when this member could not keep up with its clients, and tells them how to spread their return."""
+"""Records when this member could not keep up with its clients, and advises clients how to spread their reconnects.
+
+The member *lags* while its event loop is late, or while connections or keep-alives pile up. It is *overloaded* while it
+lags, while it delays requests, and during a reconnect storm. The leader extends the TTLs of sessions by these periods;
+see "Overload and expiry" in `../DESIGN.md`.
+"""
 
 from __future__ import annotations
 
@@ -12,22 +17,25 @@ from coordinator.work.lateness import Lateness
 from coordinator.work.scheduler import current_scheduler
 
 BACKLOG_MIN = 16
-"""So many connections that wait to be accepted count as a lag."""
+"""The member lags while at least this many connections wait to be accepted."""
 WINDOW_S = 60.0
-"""How long an overload is remembered, which is also the most by which overloads delay the end of a session."""
+"""How long an overload is remembered. This is also the most by which overloads can extend the TTL of a session."""
 PERIODS_MAX = 512
-"""Overloads that are remembered."""
+"""The maximum number of overload periods, and of lag periods, that are remembered."""
 
 STORM_CLIENTS_MIN = 100
-"""Fewer clients than this may all return at once."""
+"""The number of clients that makes a reconnect storm. Fewer clients may all reconnect at once, without jitter."""
 ARRIVAL_S = 1.0
 ARRIVING_S = 5.0
-"""If a crowd arrives within `ARRIVAL_S`, others are probably still on their way, so this time counts as overload."""
+"""How long the member counts as overloaded after `STORM_CLIENTS_MIN` clients have arrived within `ARRIVAL_S`.
+
+More clients are probably still on their way then.
+"""
 SPREAD_MS_PER_CLIENT = 1
 SPREAD_MS_MAX = 5_000
 
 Period = tuple[float, float]
-"""Its start and its end, in seconds of the event loop's clock."""
+"""The start and the end of a period, in seconds of the event loop's clock."""
 
 
 class Load:
@@ -52,7 +60,7 @@ class Load:
 
     @property
     def spread_ms(self) -> int:
-        """The time over which the clients should spread their return if they all lose this member."""
+        """The time over which the clients should spread their reconnects (the jitter) if they all lose this member."""
         count = self.connections()
         return 0 if count < STORM_CLIENTS_MIN else min(count * SPREAD_MS_PER_CLIENT, SPREAD_MS_MAX)
 
@@ -73,7 +81,8 @@ class Load:
 
     def _lagged(self, start: float, end: float) -> None:
         self._add_lag(start, end)
-        # What this member does after it has noticed an outage, before its timer runs, comes after that outage.
+        # An outage may be noticed before the late timer runs, and the timer then reports the same delay again. Count
+        # only the time since the last outage ended, so that the work done since then comes after that outage.
         late_s = end - max(start, self._outage_ended_at)
         if late_s >= PAUSE_S:
             self._stall_ended_at = self._left_at = end
@@ -81,7 +90,10 @@ class Load:
             self._outage_ended_at = end
 
     def kept_waiting(self, since: float, now: float) -> None:
-        """Called when the leader begins with keep-alives, which may have waited for earlier ones."""
+        """Records a lag if keep-alives waited too long in the leader's queue, which they entered at `since`.
+
+        The leader calls it when it begins to process them.
+        """
         if now - since > LAG_S:
             self._add_lag(since, now)
 
@@ -90,26 +102,33 @@ class Load:
         _add(self._overloads, start, end)
 
     def refusing(self, now: float) -> None:
-        """Called after each tick while this member sends its clients to others.
+        """Records that this member sends its clients to other members. Called after each tick while it does.
 
-        If lag is the reason, all of the last `PAUSE_S` is an overload: no keep-alive gets through then.
+        If the member has lagged within the last `PAUSE_S`, the lag is taken to be the reason. All of that time then
+        counts as overload, because no keep-alive gets through while the member refuses clients.
         """
         self._left_at = now
         if self._lags and now - self._lags[-1][1] < PAUSE_S:
             _add(self._overloads, now - PAUSE_S, now)
 
     def lags(self, now: float) -> list[Period]:
-        """Returns the recent periods in which this member was behind with its work, the oldest first."""
+        """Returns the recent periods in which this member lagged, the oldest first."""
         self._lateness.measure(now)
         return [period for period in self._lags if period[1] > now - WINDOW_S]
 
     def overloads(self, now: float) -> list[Period]:
-        """Returns the same, together with the periods in which a crowd was arriving, or requests had to wait."""
+        """Returns the recent periods of overload, the oldest first.
+
+        They include the lags, reconnect storms, and the times in which requests had to wait.
+        """
         self._lateness.measure(now)
         return [period for period in self._overloads if period[1] > now - WINDOW_S]
 
     def left_at(self, now: float) -> float:
-        """Returns when clients may last have left for other members."""
+        """Returns the last time at which clients may have left this member for other members.
+
+        That is after a pause, while this member refuses clients, or when many clients disconnect at once.
+        """
         self._lateness.measure(now)
         return self._left_at
 
@@ -119,7 +138,10 @@ class Load:
         return self._outage_ended_at
 
     def just_stalled(self, now: float) -> bool:
-        """Returns whether the requests that this member reads now may be from clients that have left it."""
+        """Returns whether a pause of this member has just ended.
+
+        Requests that the member reads now may then come from clients that have since moved to other members.
+        """
         self._lateness.measure(now)
         return now - self._stall_ended_at < PAUSE_S
 
@@ -131,14 +153,14 @@ def _add(periods: deque[Period], start: float, end: float) -> None:
 
 
 class Overloads:
-    """The recent time that at least one of some periods covers."""
+    """The union of some periods within the last `WINDOW_S`. Time in which periods overlap counts only once."""
 
     def __init__(self, periods: Iterable[Period], now: float) -> None:
         self._starts: list[float] = []
         self._ends: list[float] = []
-        """Of periods without overlaps, the oldest first."""
+        """The starts and the ends of the periods after their overlaps were removed, the oldest first."""
         self._totals = [0.0]
-        """The length of all periods before each one, and of all."""
+        """Prefix sums: item i is the total length of the first i periods."""
         covered_until = now - WINDOW_S
         for start, end in sorted(periods):
             if end > covered_until:
@@ -148,7 +170,10 @@ class Overloads:
                 covered_until = end
 
     def since(self, moment: float) -> float:
-        """Returns how many seconds of it came after a moment. The leader asks this for each session that is due."""
+        """Returns how many seconds of the periods lie after `moment`.
+
+        The leader calls this for each session that is due, so it must be fast.
+        """
         first = bisect_right(self._ends, moment)
         if first == len(self._ends):
             return 0.0

@@ -27,21 +27,21 @@ from coordinator.node.sessions.overload_poll import with_load
 from coordinator.state.model import VERSION
 
 PROGRESS_TIMEOUT_S = 0.25
-"""How long a list of members waits for members that do not report their progress."""
+"""How long a request for the list of members waits for the members to report their applied indices."""
 REPORTS_MAX = 256
-"""Reports of subscribers that are made for other members at a time. Further questions get no reply."""
+"""The maximum number of subscriber reports that are being made for other members. Further questions get no reply."""
 _PLAIN = ProgressQuestion(0)
 
 
 async def member_lags(node: Node) -> dict[int, int]:
-    """Returns how many committed entries each member has not applied yet, by id, for those that reply in time."""
+    """Returns, for each member that replies in time, how many committed entries it has not applied yet."""
     progress = await node.progress(PROGRESS_TIMEOUT_S)
     commit_index = node.consensus_status.commit_index
     return {member: max(0, commit_index - index) for member, index in progress.items()}
 
 
 class MemberPolls:
-    """Sends the questions to other members, and replies to theirs."""
+    """Sends `ProgressQuestion` messages to other members, and replies to their questions."""
 
     def __init__(
         self,
@@ -54,7 +54,10 @@ class MemberPolls:
         hold_format: bool = False,
         origin: str = "",
     ) -> None:
-        """`figures`, `vitals`: return those of this member. `hold_format`, `origin`: see `Progress`."""
+        """`figures` and `vitals` return this member's statistics and health facts.
+
+        `hold_format` and `origin` are reported in each reply; see `Progress`.
+        """
         self.origin = origin
         self._hold_format = hold_format
         self._figures = figures
@@ -63,11 +66,12 @@ class MemberPolls:
         self._consensus = consensus
         self._member_id = member_id
         self._loop = asyncio.get_running_loop()
-        # Random, so that replies to questions before a restart of this member are not mistaken for current ones.
+        # Numbers start at a random value, so that replies to questions from before a restart of this member are not
+        # mistaken for current replies.
         self._number = secrets.randbits(62)
         self._waiting: dict[int, tuple[int, asyncio.Future[Progress]]] = {}
         self.report: Callable[[SubscriberQuestion], Awaitable[SubscriberReport]] | None = None
-        """Returns the subscribers of this member."""
+        """The function that reports which clients of this member follow a service; None until the server sets it."""
         self._reporting: set[asyncio.Task[None]] = set()
 
     async def ask(self, timeout_s: float) -> Mapping[int, int]:
@@ -81,13 +85,16 @@ class MemberPolls:
         return {self._member_id: self.own(), **others}
 
     async def ask_for_figures(self, timeout_s: float) -> Mapping[int, Figures]:
-        """Returns the figures of this member, and of all others that reply in time and know them."""
+        """Returns the figures of this member, and of all others that reply in time and include their figures."""
         found = await self._ask(timeout_s, figures=True)
         others = {member: p.figures for member, p in found.items() if p.figures is not None}
         return {self._member_id: self._figures(), **others}
 
     async def ask_for_vitals(self, member: int, timeout_s: float) -> Progress | None:
-        """Returns the reply of one member, with its vitals and figures as far as it knows them; None: there is none."""
+        """Asks one member for its vitals and figures. Returns its reply, or None if no reply arrives in time.
+
+        The reply of an earlier release may lack the vitals or the figures.
+        """
         self._number += 1
         question = ProgressQuestion(self._number, figures=True, vitals=True)
         if member == self._member_id:
@@ -166,12 +173,12 @@ class MemberPolls:
         return replace(self.own(question), subscribers=report)
 
     def stop(self) -> None:
-        """Ends the work on reports."""
+        """Cancels the subscriber reports that are being made for other members."""
         for task in self._reporting:
             task.cancel()
 
     def own(self, question: ProgressQuestion = _PLAIN) -> Progress:
-        """Returns the progress of this member."""
+        """Returns this member's reply to a question."""
         progress = Progress(
             question.number,
             self._consensus.status.applied_index,
@@ -188,7 +195,7 @@ class MemberPolls:
         )
 
     def answered(self, member: int, message: Progress) -> None:
-        """Takes the reply of another member."""
+        """Passes another member's reply to the call that waits for it."""
         asked, future = self._waiting.get(message.number, (0, None))
         if future is not None and asked == member and not future.done():
             future.set_result(message)

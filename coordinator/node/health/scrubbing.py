@@ -1,4 +1,4 @@
-"""Continuously checks whether the state in memory is still what was applied (`state/scrub.py`)."""
+"""Scrubs the state continuously: recomputes its hashes to detect corrupted memory. See `state/scrub.py`."""
 
 from __future__ import annotations
 
@@ -14,12 +14,13 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.scrub import Scrub
 
 SLICE_RECORDS = 1_000
-"""Records that are checked in one turn of the event loop, in less than 2 ms."""
+"""The number of records that are checked in one turn of the event loop, which takes less than 2 ms."""
 SPEEDUP_MAX = 8
-"""The highest speed, as a multiple of the normal one.
+"""The highest speed of a scrub, as a multiple of the normal speed.
 
-A scrub that keeps `tidy` from freeing too much history is cancelled, and the next one has twice the speed. A pause
-follows both, so that scrubs cost no more on average.
+While a scrub runs, `StateMachine.tidy` can't free compacted history. If too much history piles up, the scrub is
+cancelled, and the next scrub runs twice as fast. Each faster scrub is followed by a pause, whether it was completed or
+cancelled, so that the average cost of scrubbing stays the same.
 """
 
 log = structlog.get_logger()
@@ -84,7 +85,8 @@ class Scrubbing:
         if self._scrub is None:
             self._rest_s = 0.0
             if self._state.unfreed_size_bytes > self._limits.history_size_bytes_max:
-                # A snapshot that is being written keeps that much from being freed, or it is being freed now.
+                # Don't start a scrub while too much history waits to be freed. Either a snapshot that is being written
+                # keeps that history alive, or it is being freed right now.
                 return True
             self._scrub = self._state.scrub()
             self._began_at = self._state.compacted_revision
@@ -108,7 +110,7 @@ class Scrubbing:
         return True
 
     def _rest(self) -> None:
-        """Makes the next pause as long as this scrub would have taken at normal speed."""
+        """Sets the next pause, so that scrub and pause together last as long as the scrub would at normal speed."""
         self._rest_s = (self._speedup - 1) * (self._loop.time() - self._began_s)
 
     def _delays_freeing(self) -> bool:

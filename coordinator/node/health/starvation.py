@@ -1,4 +1,4 @@
-"""Finds out whether this process gets too little processor time."""
+"""Detects whether this process is starved: whether the operating system gives it too little CPU time."""
 
 from __future__ import annotations
 
@@ -8,20 +8,23 @@ from collections.abc import Callable
 from coordinator.thresholds import STARVED_RUNNING_SHARE, STARVED_WAITING_SHARE, STARVED_WINDOW_S
 
 WAITS_MIN = 3
-"""The window includes at least so many waits."""
+"""The measuring window is extended if necessary, so that it contains at least this many waits."""
 
 
 class Starvation:
-    """Measures how long this process waits for a processor: the delays of a timer that its work can't explain."""
+    """Measures how long this process waits for a CPU.
+
+    A wait is the part of a regular timer's delay that the process's own CPU time does not explain.
+    """
 
     def __init__(self, processor_s: Callable[[], float] | None) -> None:
-        """`processor_s` returns the processor time of this process; None: nothing is measured."""
+        """`processor_s` returns the CPU time of this process. If it is None, nothing is measured."""
         self._processor_s = processor_s
         self._ticks: deque[tuple[float, float, float]] = deque()
-        """Time, processor time, and the wait before."""
+        """For each recent tick: its time, the process's total CPU time, and the wait since the previous tick."""
 
     def tick(self, now: float, delay_s: float) -> None:
-        """Takes the lateness of the event loop, regularly."""
+        """Records by how much the event loop's regular timer was late. Must be called on each tick of that timer."""
         if self._processor_s is None:
             return
         ticks, used_s = self._ticks, self._processor_s()
@@ -31,7 +34,10 @@ class Starvation:
 
     @property
     def waiting_share(self) -> float:
-        """The share of the last seconds in which it waited. One pause is no starvation, so the longest is left out."""
+        """The fraction of the last few seconds in which this process waited for a CPU.
+
+        The longest wait is left out, because a single pause is not starvation.
+        """
         ticks = self._ticks
         if len(ticks) <= WAITS_MIN or (span_s := ticks[-1][0] - ticks[0][0]) < STARVED_WINDOW_S:
             return 0.0
@@ -40,7 +46,7 @@ class Starvation:
 
     @property
     def running_share(self) -> float:
-        """The share of the last seconds in which it ran."""
+        """The fraction of the last few seconds in which this process ran on a CPU."""
         if len(self._ticks) < 2:
             return 0.0
         (began, used_before_s, _), (now, used_s, _) = self._ticks[0], self._ticks[-1]

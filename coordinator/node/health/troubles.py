@@ -1,4 +1,4 @@
-"""Names what is wrong with this member, for the logs, metrics and `coordctl doctor`."""
+"""Names this member's *trouble*, its health condition, for the logs, the metrics and `coordctl doctor`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ log = structlog.get_logger()
 
 
 class Troubles:
-    """The trouble of this member."""
+    """Determines the trouble of this member, reacts to it, and logs changes in the troubles of all members."""
 
     def __init__(
         self,
@@ -45,13 +45,13 @@ class Troubles:
         self._progress = progress
         self._disk = disk
         self._logged: dict[int, str] = {}
-        """By member."""
+        """The trouble that was last logged for each member, by id."""
         self._checked_at = 0.0
         self._asking: asyncio.Task[None] | None = None
 
     @property
     def current(self) -> Trouble | None:
-        """A cause takes precedence over its effects."""
+        """This member's trouble; None if it is healthy. If several apply, a cause takes precedence over its effects."""
         condition, stale = self._consensus.condition, self._freshness.is_stale()
         running_s, latency = max(condition.sync_running_s, self._disk.probing_s), self._disk.latency
         if running_s > DISK_HANGS_ELECTIONS * self._election_s:
@@ -71,14 +71,15 @@ class Troubles:
         return "snapshot-damaged" if condition.snapshot_damaged else None
 
     def check(self, now: float) -> None:
-        """Must be called regularly."""
+        """Announces a change of this member's trouble, and polls the others if necessary. Must be called regularly."""
         if now - self._checked_at < PERIOD_S / 2:
             return
         self._checked_at = now
         self._disk.check(now)
         trouble, status = self.current, self._consensus.status
         if self.note(self._member_id, trouble or ""):
-            # Its own log may be on the disk that is in trouble.
+            # Tell the other members, so that they log the trouble, too. This member's log file may be on the failing
+            # disk.
             news = encode_message(self._progress.own(ProgressQuestion(0, vitals=True)))
             for peer in self._consensus.members:
                 if peer.id != self._member_id:
@@ -92,12 +93,12 @@ class Troubles:
                 self._asking = asyncio.create_task(self._look_for_progress())
 
     def stop(self) -> None:
-        """Idempotent."""
+        """Cancels a poll of the other members that is in progress. Idempotent."""
         if self._asking is not None:
             self._asking.cancel()
 
     def note(self, member: int, trouble: str) -> bool:
-        """Logs the trouble of a member if it has changed; returns whether it has. Empty: it has none."""
+        """Logs a member's trouble if it has changed, and returns whether it has. An empty `trouble` means healthy."""
         name = next((each.name for each in self._consensus.members if each.id == member), None)
         before = self._logged.get(member, "")
         if name is None or trouble == before or (trouble and trouble not in TROUBLES):
@@ -111,7 +112,7 @@ class Troubles:
         return True
 
     async def _vitals_of(self, members: list[int], timeout_s: float) -> dict[int, Vitals]:
-        """Returns those that arrive in time."""
+        """Asks members for their vitals, and returns the vitals that arrive in time, by member id."""
         replies = await asyncio.gather(
             *(self._progress.ask_for_vitals(member, timeout_s) for member in members)
         )
@@ -132,15 +133,22 @@ class Troubles:
             for member, vitals in found.items()
             if not vitals.trouble and vitals.waiting_share < share_max
         ]
-        # Otherwise the writes of the next leader would wait for a slow member, too.
+        # Resign only if the fitter members are a majority. Otherwise the next leader's writes would have to wait for a
+        # slow member, too.
         if 2 * len(fitter) > len(others) + 1:
             self._consensus.resign("it gets too little processor time", fitter)
 
     async def _look_for_unfit(self) -> None:
-        """A member that is low on disk is needed if the others are connected, but can't commit without it."""
+        """Tells `Space` which voters are connected, but can't store entries.
+
+        A member whose disk is nearly full must not drop out if the others can't commit without it.
+        """
         found = await self._vitals_of([p.id for p in self._consensus.members if p.voter], PERIOD_S)
         self._space.note_unfit([m for m, vitals in found.items() if vitals.trouble in UNFIT])
 
     async def _look_for_progress(self) -> None:
-        """A member that has lost only its leader can learn from the others that they go on."""
+        """Asks the others for their applied indices, to find out whether they make progress without this member.
+
+        This helps a member that is cut off from the leader, but still reaches other members.
+        """
         self._freshness.others_applied(max((await self._progress.ask(PERIOD_S)).values()))

@@ -1,4 +1,7 @@
-"""Linearizable reads: they wait until this member has applied all that was committed when they arrived."""
+"""Linearizable reads. A read waits until this member has applied everything that was committed when it arrived.
+
+Consensus provides this wait as a *read barrier* (Raft's ReadIndex).
+"""
 
 from __future__ import annotations
 
@@ -55,7 +58,9 @@ class Barriers:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def wait(self, value: ValueT, deadline: float, user: str = SYSTEM) -> asyncio.Future[ValueT]:
-        """Returns a future with the result `value` once the state can be read, or a RequestError after the deadline.
+        """Returns a future that completes with `value` once the state can be read linearizably.
+
+        If the deadline passes first, the future fails with RequestError.
 
         Reads that were confirmed together are released as the scheduler has time for their users.
         """
@@ -68,7 +73,7 @@ class Barriers:
         return future
 
     def leader_known(self) -> None:
-        """Tries waiting reads again, as there may be a leader now."""
+        """Retries the waiting reads at once, as there may be a leader now."""
         self._leader_known.set()
 
     def give_up(self) -> None:
@@ -95,7 +100,7 @@ class Barriers:
             confirmed = await self._consensus.read_barrier(
                 min(first - self._loop.time(), ATTEMPT_S)
             )
-            # Replies contain the cluster id, which the first command of the first leader sets.
+            # Also wait for the cluster id, as replies contain it. The first command of the first leader sets it.
             if confirmed and self._state.cluster_id:
                 self._measures.read.observe(perf_counter() - began, len(reads))
                 for read in reads:

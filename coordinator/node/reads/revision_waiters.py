@@ -51,7 +51,7 @@ class RevisionWaiters:
             self._abandoned = 0
 
     def wake(self) -> None:
-        """Must be called when the revision of the state has grown."""
+        """Releases the reads whose revision has been applied. Must be called when the state's revision has grown."""
         waiting = self._waiting
         while waiting and (waiting[0][0] <= self._state.revision or waiting[0][2].done()):
             _, _, future, user = heapq.heappop(waiting)

@@ -22,10 +22,10 @@ def is_prefix(selector: Selector) -> bool:
 
 
 class SelectorIndex(Generic[Item]):
-    """Items by selector.
+    """An index of items by their selector, which is a single key, a prefix or a range of keys.
 
-    Those of single keys and prefixes are in dicts, in which a key and its prefixes are looked up. Those of other ranges
-    are in an interval tree.
+    Items for single keys and for prefixes are kept in dicts, in which `find` looks up the key and its prefixes. Items
+    for other ranges are kept in an interval tree.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""Snapshots that clients download: limits how many at once, and knows the revision of each."""
+"""Serves snapshots that clients download. Limits concurrent downloads, and tracks the revision of each snapshot."""
 
 from __future__ import annotations
 
@@ -27,9 +27,12 @@ Step = Callable[[], object]
 INDICES_MAX = 64
 """The number of recent snapshots whose revision is remembered."""
 SIZE_FACTOR = 2
-"""The most that a file of an export takes, in sizes of the state: its pages can be half empty."""
+"""An export file is at most this many times as large as the state, because its pages can be half empty."""
 SYNC_SIZE_BYTES = 4 * MIB
-"""What an export writes between two syncs, so that a sync of the journal does not wait for all of it."""
+"""An export file is synced each time it has grown by this much.
+
+Otherwise a sync of the journal might have to wait until the whole file is on disk.
+"""
 
 
 @dataclass(frozen=True)
@@ -42,7 +45,7 @@ class SnapshotDownload:
 
 @dataclass(frozen=True)
 class _Copy:
-    """A changed copy of a snapshot, in a file without a name."""
+    """A copy of a snapshot with another secret, in an anonymous temporary file."""
 
     index: int
     term: int
@@ -54,14 +57,17 @@ class _Copy:
 
 
 class _Scratch:
-    """A file without a name on the disk of the data folder, which is written on another thread."""
+    """An anonymous temporary file on the disk of the data folder. It is written on another thread."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self.file = file
         self._synced = 0
 
     async def write(self, steps: Iterable[Step]) -> int:
-        """Runs functions that write the next part, and rewinds the file; returns its size. Raises RequestError."""
+        """Runs the steps, each of which writes a part of the file. Then rewinds the file and returns its size.
+
+        Raises RequestError if the file can't be written.
+        """
         try:
             for step in steps:
                 await asyncio.to_thread(self._run, step)
@@ -82,7 +88,7 @@ class _Scratch:
 
 
 class StateExport:
-    """The state of one moment, for a client that downloads it in another format."""
+    """A frozen copy of the state, which a client downloads in a foreign format."""
 
     def __init__(self, state: FrozenState, scratch: _Scratch) -> None:
         self.state = state
@@ -91,13 +97,14 @@ class StateExport:
     async def write(self, steps: Callable[[FrozenState, IO[bytes]], Iterator[Step]]) -> int:
         """Writes the file; returns its size. Raises RequestError.
 
-        `steps` yields functions that write the next part. It reads the state, on the event loop and for about a
-        millisecond at a time; the functions run on another thread.
+        `steps` is a generator that yields functions, each of which writes the next part of the file. The generator
+        reads the state, so it runs on the event loop, for about a millisecond at a time. The yielded functions run on
+        another thread.
         """
         try:
             return await self._scratch.write(steps(self.state, self._scratch.file))
         finally:
-            # Until then, memory grows with every change.
+            # Release the frozen state as early as possible: while it is held, every change takes additional memory.
             self.state.release()
 
     async def read(self, size: int) -> bytes:
@@ -116,7 +123,7 @@ class SnapshotDownloads:
         data_dir: Path | None,
         disk_free_bytes: Callable[[], int | None],
     ) -> None:
-        """`data_dir`: for the files of exports; None: the default folder for temporary files."""
+        """`data_dir` is the folder for temporary files; None means the system's default folder."""
         self._consensus = consensus
         self._state = state
         self._limits = limits
@@ -126,7 +133,10 @@ class SnapshotDownloads:
         self._revisions: dict[int, int] = {}
 
     def note(self, index: int) -> None:
-        """Remembers the current revision, as that of the snapshot of entry `index`, which exists or is about to."""
+        """Records that the snapshot at log entry `index` has the current revision.
+
+        Called when that snapshot is about to be taken, or has just been restored.
+        """
         self._revisions[index] = self._state.revision
         while len(self._revisions) > INDICES_MAX:
             del self._revisions[next(iter(self._revisions))]
@@ -187,7 +197,8 @@ class SnapshotDownloads:
         try:
             yield _Scratch(file)
         finally:
-            # Closing writes what is buffered. A cancelled step may still use the file.
+            # Close the file on another thread, as closing can block: it writes buffered data, and a cancelled step may
+            # still be using the file.
             asyncio.get_running_loop().run_in_executor(None, _close, file)
 
     def _create_file(self) -> IO[bytes]:
@@ -195,7 +206,7 @@ class SnapshotDownloads:
 
 
 def _copying(parts: Iterator[bytes], file: IO[bytes]) -> Iterator[Step]:
-    """Yields steps that each take a part and write it."""
+    """Yields steps for `_Scratch.write`, each of which gets the next part from `parts` and writes it to the file."""
     more = True
 
     def step() -> None:
@@ -211,7 +222,7 @@ def _copying(parts: Iterator[bytes], file: IO[bytes]) -> Iterator[Step]:
 
 
 def _close(file: IO[bytes]) -> None:
-    with suppress(OSError):  # from a full disk
+    with suppress(OSError):  # The disk may be full.
         file.close()
 
 

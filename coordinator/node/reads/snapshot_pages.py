@@ -1,4 +1,4 @@
-"""The snapshots of watches, in pages that are read and encoded once for all watches of the same keys."""
+"""The initial snapshots of watches, in pages. Watches of the same keys share a page, so it is read and encoded once."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from coordinator.state.model import KeyValue
 from coordinator.state.results import Failure
 
 PAGE_KEYS = 500
-"""Reading and encoding so many keys takes a few milliseconds."""
+"""The maximum number of keys in a page. Reading and encoding this many keys takes a few milliseconds."""
 KEY_OVERHEAD_BYTES = 48
 PAGE_OVERHEAD_BYTES = 512
-"""About what an encoded key takes besides its name and value, and a page besides its keys."""
+"""Estimates of the overhead: of an encoded key besides its name and value, and of a page besides its keys."""
 
 
 class Page:
-    """Neighbouring keys of a snapshot."""
+    """A page of consecutive keys of a snapshot."""
 
     __slots__ = ("encoded", "kvs", "more", "size_bytes")
 
@@ -27,11 +27,11 @@ class Page:
         self.more = more
         self.size_bytes = size_bytes
         self.encoded: bytes | None = None
-        """A cache for the API."""
+        """The page as the API has encoded it, cached for other watches; None until it is first encoded."""
 
 
 class SnapshotPages:
-    """Reads pages, and keeps those that were used last, up to `encodings_size_bytes_max`."""
+    """Reads pages, and caches the most recently used pages, up to a total size of `encodings_size_bytes_max`."""
 
     def __init__(self, state: StateMachine, limits: Limits) -> None:
         self._state = state
@@ -40,9 +40,10 @@ class SnapshotPages:
         self._size_bytes = 0
 
     def read(self, selector: Selector, after: bytes, revision: int, since: int) -> Page | None:
-        """Returns the keys behind `after`, as they were at a revision; None: that is compacted.
+        """Returns a page of the keys that sort after `after`, as they were at `revision`; None if that is compacted.
 
-        `since`: the keys of the selector have not changed from this revision up to that one.
+        The selected keys must be unchanged from revision `since` up to `revision`. The cache is keyed by `since`, so
+        that watches that begin at different revisions can share pages.
         """
         identity = (selector.key, selector.end, after, since)
         page = self._pages.get(identity)
@@ -65,6 +66,6 @@ class SnapshotPages:
         return page
 
     def clear(self) -> None:
-        """Forgets all pages, so that they keep nothing of a state that was replaced."""
+        """Empties the cache, so that its pages don't keep parts of a replaced state in memory."""
         self._pages.clear()
         self._size_bytes = 0

@@ -37,11 +37,11 @@ from coordinator.work.jobs import Job, Jobs
 from coordinator.work.scheduler import Kind, Turn, current_scheduler
 
 REPLAY_BATCHES = 256
-"""Batches that one watcher reads from history before it is the turn of others."""
+"""The number of batches that one watcher reads from history before other watchers get their turn."""
 KEYS_PER_BATCH = 4
 """Looking at the revisions of this many keys takes less time than reading a batch."""
 REVIEW_WORK = 2
-"""Reviewing a watcher takes as long as looking at this many sessions."""
+"""The cost of reviewing one watcher, in the unit of `work/jobs.py`: the time that it takes to look at one session."""
 _FIRST_KEY = attrgetter("key")
 
 
@@ -57,7 +57,7 @@ class Filter:
         no_delete: bool = False,
         parts: tuple[Selector, ...] = (),
     ) -> None:
-        """`parts`: if there are any, only these ranges within the selector; see `WatchStream.readable_parts`."""
+        """If `parts` is not empty, only these ranges within the selector pass; see `WatchStream.readable_parts`."""
         self.selector = selector
         self.parts = parts
         self.no_put = no_put
@@ -191,11 +191,11 @@ class Watcher:
         self.queue: list[MatchedBatch] = []
         self.ready = False
         self.revoked = False
-        # `WatchHub.reviews`, and the length of `WatchHub.gaps`, at its last review.
+        # The values of `WatchHub.reviews` and of `len(WatchHub.gaps)` when this watcher was last reviewed.
         self.reviewed = self.gaps = 0
-        # The revision of the snapshot that is still to be delivered; 0: none.
+        # The revision of the snapshot that is still to be delivered; 0 if there is none.
         self.snapshot_revision = 0
-        # Its keys have been the same since this revision.
+        # The keys in that snapshot have been unchanged since this revision.
         self.snapshot_since = 0
         self.snapshot_after = b""
         self.snapshot_part = 0
@@ -219,7 +219,7 @@ class _Group:
 
     def __init__(self, filter_: Filter, revision: int) -> None:
         self.filter = filter_
-        # No later batch that was published has matched.
+        # No batch that was published after this revision has matched the filter.
         self.unchanged_since = revision
         # A dict instead of a set: the order of deliveries must not depend on memory addresses.
         self.watchers: dict[Watcher, None] = {}
@@ -244,7 +244,7 @@ class WatchHub:
         self.reviews = 0
         """How often all watchers have become due for a review."""
         self.gaps: list[int] = []
-        """The last revision that was published before each snapshot."""
+        """For each snapshot that has replaced the state, the last revision that was published before that snapshot."""
         self._skipped_to = 0
         """The revision of the last snapshot."""
         self._jobs = Jobs()
@@ -259,13 +259,16 @@ class WatchHub:
         return self._state
 
     def groups(self) -> Iterator[tuple[Filter, Iterable[Watcher]]]:
-        """Yields each filter with its watchers. The caller may await between two, but not while it reads these."""
+        """Yields each filter with its watchers.
+
+        The caller may await between two filters, but not while it iterates over a filter's watchers.
+        """
         return ((group.filter, group.watchers) for group in list(self._groups.values()))
 
     def publish(self, batches: Iterable[Batch]) -> None:
         """Delivers new batches, which the state already contains, to the watchers that they match.
 
-        Those that were published before are skipped.
+        Batches that were published before are skipped.
         """
         # Each watcher is visited once, however many batches there are.
         found: dict[_Group, list[MatchedBatch]] = {}
@@ -346,7 +349,10 @@ class WatchHub:
             watcher.stream.wake(watcher)
 
     def add(self, watcher: Watcher) -> None:
-        """Adds a watcher; new batches are matched for it from now on. Raises RequestError beyond its user's share."""
+        """Adds a watcher, for which new batches are matched from now on.
+
+        Raises RequestError if the watcher's user has reached its fair-share limit of watches.
+        """
         self.pool.take(watcher.stream.user)
         filter_ = watcher.filter
         group = self._groups.get(filter_.identity)
@@ -375,12 +381,15 @@ class WatchHub:
 
 
 class WatchStream:
-    """The watches of one client stream. Those with something to deliver take turns."""
+    """The watches of one client stream. Watches with something to deliver take turns."""
 
     def __init__(
         self, hub: WatchHub, limits: Limits, allows: Allows | None = None, user: str = SYSTEM
     ) -> None:
-        """`allows`: None for a stream of the node itself, which may read everything. The watches count for `user`."""
+        """`allows` is None for a stream of the node itself, which may read everything.
+
+        The watches count against the limits of `user`.
+        """
         self.user = user
         self.interface = self.peer = ""
         """Set by an API whose clients count as subscribers of the services that they watch."""
@@ -397,13 +406,19 @@ class WatchStream:
         return self._allows is None or self._allows(selector)
 
     def allows_filter(self, filter_: Filter) -> bool:
-        """Returns whether the user may read the keys of a filter now; with parts, exactly those."""
+        """Returns whether the user may read the keys of a filter now.
+
+        If the filter has parts, they must still be exactly the ranges of its selector that the user may read.
+        """
         if filter_.parts and filter_.parts != self.readable_parts(filter_.selector):
             return False
         return all(map(self.allows, filter_.parts or (filter_.selector,)))
 
     def readable_parts(self, selector: Selector) -> tuple[Selector, ...]:
-        """Returns the ranges within a selector that the user may read; empty: all of it, or nothing."""
+        """Returns the ranges within a selector that the user may read.
+
+        The result is empty if the user may read all of the selected keys, or none of them.
+        """
         parts = self._hub.state.accounts.rights(self.user).within(Access.READ, selector)
         return () if parts == (selector,) else parts
 
@@ -430,7 +445,7 @@ class WatchStream:
 
         Watches with the same `variant` can get the same encoded responses; see `take_alike`. Must be called in the same
         turn of the event loop in which the caller chose the revision. Raises RequestError if the user may not read the
-        keys, or holds its share or quota of watches.
+        keys, or has reached its fair-share limit or quota of watches.
         """
         if not self.allows_filter(filter_):
             raise filter_.refusal()
@@ -473,7 +488,9 @@ class WatchStream:
             self._release(_kind_of(watcher))
 
     async def wait(self) -> None:
-        """Waits until a watcher has something to deliver, or until `interrupt`, and then for a turn of the user.
+        """Waits until a watcher has something to deliver, or until `interrupt` is called.
+
+        It then also waits until the scheduler gives the stream's user a turn.
 
         Only one task may wait at a time.
         """
@@ -493,7 +510,10 @@ class WatchStream:
             self._hub.scheduler.release(self.user, kind, waiter, None)
 
     def take_sole(self) -> tuple[Watcher, MatchedBatch] | None:
-        """Takes what there is to deliver if that is one new batch for one watch, as it mostly is."""
+        """A fast path for the usual case that exactly one new batch waits, for one watch: takes and returns that batch.
+
+        Returns None in all other cases.
+        """
         if len(self._ready) != 1:
             return None
         watcher = self._ready[0]
@@ -595,7 +615,10 @@ class WatchStream:
         return Snapshot(page, revision, not watcher.snapshot_revision)
 
     def _skip_unchanged(self, watcher: Watcher) -> None:
-        """Spares a watch of few keys the reading of history if all are older, as most are when a fleet returns."""
+        """Skips the replay of history if the watch covers only a few keys, and none has changed since its position.
+
+        That is true of most watches when many clients reconnect at once.
+        """
         state, start = self._hub.state, watcher.next_revision
         keys_max = KEYS_PER_BATCH * min(state.revision + 1 - start, REPLAY_BATCHES)
         if keys_max > 0 and state.is_unchanged(watcher.filter.selector, start, keys_max):

@@ -1,1 +1,1 @@
-"""What the APIs and gateways share on top of the interface of a node."""
+"""Helpers that the APIs and gateways share. They are built on the `Node` interface."""

@@ -1,4 +1,4 @@
-"""Opens, closes and lists the sessions of clients, within the limits of a member. All functions raise RequestError."""
+"""Opens, closes and lists the sessions of clients, within the limits of a member. Errors are RequestErrors."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from coordinator.state.results import Code, Failure, Outcome, SessionResult
 ID_ATTEMPTS = 3
 
 LIST_LENGTH_MAX = 10_000
-"""Sessions in one reply."""
+"""The maximum number of sessions in one reply."""
 
 SESSION_OVERHEAD_BYTES = 40
-"""About what a session takes in a reply besides its metadata."""
+"""The approximate size of a session in a reply, without its metadata."""
 
 
 class SessionChange(NamedTuple):
@@ -48,7 +48,7 @@ async def open_session(
     id: int = 0,
     disconnect_grace_ms: int | None = None,
 ) -> SessionChange:
-    """Opens a session. `id` 0: with a random one."""
+    """Opens a session. If `id` is 0, the session gets a random id."""
     _check_open(node, ttl_ms, metadata, id, disconnect_grace_ms)
     items = tuple(sorted(metadata.items()))
     for _ in range(1 if id else ID_ATTEMPTS):
@@ -80,7 +80,7 @@ def _check_open(
 async def close_session(
     node: Node, id: int, deadline: float, request: RequestId | None = None
 ) -> SessionChange:
-    """Ends a session, and deletes its keys. `id`: as clients know it, see `signed_id`."""
+    """Ends a session, and deletes its keys. `id` is the signed form that clients see; see `signed_id`."""
     # Only leases that etcd's clients opened may have a negative id.
     if id <= 0 and node.state.session(session_id(id)) is None:
         raise invalid("id", "must be positive")
@@ -97,7 +97,10 @@ def _change_of(outcome: Outcome) -> SessionChange:
 
 
 def list_sessions(node: Node, start_after: int, limit: int) -> tuple[list[Session], bool]:
-    """Returns a page of the sessions in the applied state, and whether there are more. `limit` 0: the largest page."""
+    """Returns a page of the sessions in the applied state, and whether there are more.
+
+    A `limit` of 0 asks for the largest page.
+    """
     limit = min(limit or LIST_LENGTH_MAX, LIST_LENGTH_MAX)
     found = list(islice(node.state.sessions(session_id(start_after)), limit + 1))
     fitting = fit(map(_size_of, found[:limit]), node.limits.range_reply_size_bytes_max)

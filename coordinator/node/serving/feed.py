@@ -1,7 +1,8 @@
-"""The changes of some keys as they happen, from this member's history.
+"""Delivers the changes of some keys as they happen, from this member's history. It wraps a single watch.
 
-History that was not read yet may be compacted. A client that asked for every change gets an error then (`follow`). A
-part of the node that only has to stay current reads the keys again (`follow_prefix`).
+History may be compacted before it was read. With `follow`, which is for clients that need every change, that is an
+error. With `follow_prefix`, which is for parts of the node that only have to stay current, the caller is told to read
+the keys again.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from coordinator.state.results import Code, Failure
 
 
 class Feed:
-    """One watch."""
+    """A single watch on a stream of its own, from which the caller takes the changes."""
 
     def __init__(
         self,
@@ -30,7 +31,10 @@ class Feed:
         snapshot: bool = False,
         readable: bool = False,
     ) -> None:
-        """See `WatchStream.create`. The caller must `close` it. `readable`: only the keys that the user may read."""
+        """Starts the watch; see `WatchStream.create`. The caller must `close` the feed.
+
+        With `readable`, the watch is limited to the selected keys that the user may read.
+        """
         self._node = node
         self._watches = node.open_watch_stream()
         wanted = Filter(selector, parts=self._watches.readable_parts(selector) if readable else ())
@@ -42,11 +46,11 @@ class Feed:
 
     @property
     def seen(self) -> int | None:
-        """The revision up to which everything was taken; None during a replay of history."""
+        """The revision up to which all changes have been taken; None while more are waiting, as during a replay."""
         return self._node.state.revision if self._watcher.idle else None
 
     async def take(self, timeout_s: float) -> list[MatchedBatch]:
-        """Returns the next changes; none if there are none within this time. Raises RequestError."""
+        """Returns the next changes, or an empty list if there are none within `timeout_s`. Raises RequestError."""
         self._ends_at = self._loop.time() + timeout_s
         if self._timer is None or self._fires_at > self._ends_at:
             self._set_timer()
@@ -77,10 +81,10 @@ class Feed:
         self._timer = self._loop.call_at(self._fires_at, self._note_time)
 
     def _note_time(self) -> None:
-        """Lets `take` return, unless it was called again since the timer was set.
+        """Handles the timer: ends the waiting `take` if its timeout has passed, and otherwise sets the timer again.
 
-        So a timer serves many calls: an event goes to hundreds of clients, and setting a timer for each would take a
-        fifth of the time.
+        In this way, one timer serves many calls of `take`. An event may go to hundreds of clients, and setting a new
+        timer for each client would take a fifth of the time of the delivery.
         """
         if self._loop.time() < self._ends_at:
             self._set_timer()
@@ -102,9 +106,9 @@ class Feed:
 def follow(
     node: Node, selector: Selector, start: int, *, readable: bool = False
 ) -> AbstractContextManager[Feed]:
-    """Watches keys for a client from a revision on, which the caller chose without awaiting since.
+    """Watches keys for a client, from revision `start` on.
 
-    Raises RequestError.
+    The caller must not await between choosing `start` and this call. Raises RequestError.
     """
     if node.watches_full:
         raise RequestError(
@@ -115,7 +119,10 @@ def follow(
 
 @dataclass(frozen=True)
 class Reload:
-    """Changes are reported from the current state on. What the caller knew of the keys before may be outdated."""
+    """Tells the caller that the watch has started anew, at the current state.
+
+    Whatever the caller knew of the keys before may be outdated.
+    """
 
     missed: bool
     """Whether changes were lost; False at the start."""
@@ -136,7 +143,10 @@ class Follower:
         return None if self._feed is None else self._feed.seen
 
     async def next(self) -> Reload | Snapshot | list[MatchedBatch]:
-        """Returns `Reload` at first and after lost changes; then the parts of a snapshot, if wanted; then changes.
+        """Returns the next item: a `Reload`, a part of a snapshot, or a list of changes.
+
+        A `Reload` comes first, and again whenever changes were lost. It is followed by the parts of a snapshot, if one
+        was requested, and then by changes.
 
         A list of changes is empty if only `seen` may have changed. Nothing is lost if the call is cancelled. Raises
         RequestError if the user of the node may not read the keys.
@@ -150,9 +160,9 @@ class Follower:
         return Reload(missed)
 
     async def changed(self) -> None:
-        """Returns at once at first, and then when the keys may have changed since the last return.
+        """Waits until the keys may have changed since the previous call returned. The first call returns at once.
 
-        For callers that read the keys from the state each time: one return stands for all changes so far.
+        This is for callers that read the keys from the state each time: one return covers all changes so far.
         """
         await self.next()
         if self.seen is None:
@@ -173,9 +183,12 @@ class Follower:
 def follow_prefix(
     node: Node, selector: Selector, *, snapshot: bool = False
 ) -> AbstractContextManager[Follower]:
-    """Follows keys through compaction, for a part of the node; the limit of watches does not refuse it.
+    """Watches keys for a part of the node itself, and starts again if the history that it needs is compacted.
 
-    `snapshot`: after each `Reload`, deliver the keys in parts, for callers that can't read them all in one turn.
+    The member's limit of watches does not apply.
+
+    With `snapshot`, each `Reload` is followed by the current keys, in parts. That is for callers that can't read all
+    keys in one turn of the event loop.
     """
     return closing(Follower(node, selector, snapshot))
 

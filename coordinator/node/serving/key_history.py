@@ -11,7 +11,7 @@ from coordinator.state.past import Change, revision_of
 from coordinator.state.results import Failure
 
 VERSION_OVERHEAD_BYTES = 100
-"""About what a version takes in a reply besides its key and value."""
+"""The approximate size of a version in a reply, without its key and value."""
 
 
 def list_versions(
@@ -19,8 +19,8 @@ def list_versions(
 ) -> tuple[list[Change], bool]:
     """Returns versions in the applied state, the newest first, and whether there are more. Raises RequestError.
 
-    A page has all versions of a revision or none. `before`: only those of earlier revisions; 0: all. `limit` 0: as many
-    as fit into a reply.
+    A page never splits the versions of one revision. Only versions from revisions below `before` are listed; 0 means
+    all revisions. A `limit` of 0 means as many versions as fit into a reply.
     """
     changes = node.state.changes(selector, before)
     if isinstance(changes, Failure):

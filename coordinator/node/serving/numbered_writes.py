@@ -1,4 +1,8 @@
-"""What a member does with a numbered write before it proposes it."""
+"""Prepares and checks a numbered write before a member proposes it.
+
+A numbered write has a number within its session. The state keeps its result until the client acknowledges it, so that a
+retry is not applied twice.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,10 @@ from coordinator.state.digest import hash_of_encoded
 
 
 def nonce_of(message: Any) -> int:
-    """Returns a nonce for the message of a write that has none. Its attempts only differ in what they acknowledge."""
+    """Derives a nonce from the content of a write whose client has sent no nonce.
+
+    The hash leaves out `acknowledged_below`, the only field that differs between attempts of the same write.
+    """
     request = message.request
     below, request.acknowledged_below = request.acknowledged_below, 0
     encoded = message.SerializeToString(deterministic=True)
@@ -22,9 +29,10 @@ def nonce_of(message: Any) -> int:
 def check_window(node: Node, request: RequestId | None) -> None:
     """Raises RequestError if the session of a numbered write keeps too many results, or too large ones.
 
-    This member's applied state is enough for that, even if it is behind: refusing is always safe, as nothing has been
-    proposed. Everything else is decided when the write is applied. This member may not have applied the opening of the
-    session yet, and a window that has room now may be full by then.
+    The check may use this member's applied state even if that is behind: refusing is always safe, as nothing has been
+    proposed yet. All other checks are made when the write is applied. They can't be made here, because this member may
+    not have applied the opening of the session yet, and a session that has room for another result now may be full by
+    then.
     """
     failure = None if request is None else node.state.foresee(request)
     if failure is not None:

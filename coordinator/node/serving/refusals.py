@@ -12,9 +12,10 @@ from coordinator_common.purposes import READ, READ_WRITE, WRITE, Keys, grant_for
 
 
 def lacking(need: Need, *, has_other: bool = False) -> RequestError:
-    """Returns the error for a user who does not have this access.
+    """Returns the error for a user who lacks the access that `need` describes.
 
-    `has_other`: it has the other kind of access to these keys, which a grant of only this one might replace.
+    `has_other` means that the user already has the other kind of access (read or write) to these keys. The error then
+    suggests granting both kinds, because a grant of only the missing kind might replace the existing grant.
     """
     low, high = need.low, need.high
     if high == low + b"\0":
@@ -30,6 +31,9 @@ def lacking(need: Need, *, has_other: bool = False) -> RequestError:
 
 
 def how_to_grant(access: str, keys: Keys) -> str:
-    """Returns the end of a refusal."""
+    """Returns the end of an error message, with the `coordctl` command that grants the access.
+
+    It is empty if the keys can't be typed on a command line.
+    """
     grant = grant_for(access, keys)
     return f"; `coordctl role grant ROLE {grant}` gives it" if grant else ""

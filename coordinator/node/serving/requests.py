@@ -11,7 +11,7 @@ from coordinator.state.results import DeleteResult, PutResult, RangeResult, TxnR
 from coordinator_common.sizes import over_limit
 
 ITEM_OVERHEAD_BYTES = 8
-"""What protobuf adds to an item of a reply, at most."""
+"""The most bytes that protobuf adds to each item of a reply."""
 
 
 def check_request_size(limits: Limits, size: int) -> None:
@@ -21,28 +21,28 @@ def check_request_size(limits: Limits, size: int) -> None:
 
 
 def size_of_put(put: Put) -> int:
-    """Returns the size of a key and its value in a request of the native API, by which all interfaces measure it."""
+    """Returns the encoded size of a put's key and value in the native API. All interfaces measure puts in this way."""
     sizes = len(put.key), len(put.value)
     return sum(1 + (size.bit_length() + 6) // 7 + size for size in sizes if size)
 
 
 def check_key_size(limits: Limits, field: str, key: bytes, extra: int = 0) -> None:
-    """Raises RequestError if a key is too long. `extra`: bytes that will be appended."""
+    """Raises RequestError if a key is too long. `extra` is the number of bytes that will be appended to the key."""
     if len(key) + extra > limits.key_size_bytes_max:
-        # Exact, as the import from Consul reads the number.
+        # The error must give the exact size in bytes, because the import from Consul parses that number.
         what = f"{field}: the key's size in bytes"
         raise too_large(what, len(key) + extra, limits.key_size_bytes_max)
 
 
 def check_key(limits: Limits, field: str, key: bytes, extra: int = 0) -> None:
-    """Like `check_key_size`, for a key that must not be empty."""
+    """Like `check_key_size`, but also refuses an empty key."""
     if not key:
         raise invalid(field, "is empty")
     check_key_size(limits, field, key, extra)
 
 
 def check_put(limits: Limits, put: Put) -> None:
-    """Raises RequestError for a put that the native API would not take."""
+    """Raises RequestError if a put has an empty key, or exceeds the size limits of the native API."""
     size = len(put.key) + SEQUENCE_DIGITS
     if size > limits.key_size_bytes_max or not put.key:
         check_key(limits, "key", put.key, SEQUENCE_DIGITS if put.sequence else 0)
@@ -57,9 +57,9 @@ def check_operation_count(limits: Limits, count: int) -> None:
 
 
 def check_reply(limits: Limits, result: TxnResult | DeleteResult) -> None:
-    """Raises an error in place of a reply that is too large.
+    """Raises RequestError if the reply to a transaction or a delete, which has been carried out, would be too large.
 
-    Unlike that of a range, it can't end early with `more`.
+    The reply to a range request can be cut short and marked with `more`, but these replies can't.
     """
     size, size_max = _reply_size(result), limits.txn_reply_size_bytes_max
     if size > size_max:

@@ -1,10 +1,15 @@
-"""Assigns work to nodes: an item, such as an instance with its health checks, belongs to a slot, and a slot is held by
-one node, which rendezvous hashing chooses. Each kind of work has slots of its own, in keys below /system/.
+"""Distributes work among the nodes by *slots*.
 
-A node takes part by a key of its own session, and holds a slot by another key. It deletes the keys of slots that now
-belong to other nodes, and creates those of free slots that belong to it (`share_of`). When the node crashes or is cut
-off, its session expires, which releases all its slots at once. Each result is written in a transaction that compares
-the revision of the slot's key, so a node that has lost a slot without knowing it writes nothing.
+Each item of work, such as an instance with its health checks, hashes to a slot. Each slot is held by one node, which is
+chosen by rendezvous hashing. Each kind of work has its own slots, which are stored as keys below /system/.
+
+A node announces that it takes part by creating a key (`node_key`), and holds a slot by creating the slot's key
+(`slot_key`). Both keys belong to the node's session. The node deletes the keys of slots that now belong to other nodes,
+and creates the keys of free slots that belong to itself (`share_of`). When the node crashes or is cut off, its session
+expires, which releases all its slots at once.
+
+The results of the work are written in transactions that compare the revision of the slot's key. So a node that has lost
+a slot without knowing it writes nothing.
 """
 
 from __future__ import annotations
@@ -37,7 +42,7 @@ from coordinator.state.results import Outcome, SessionResult, TxnResult
 from coordinator.state.view import with_prefix
 
 SLOTS = 64
-"""Not a setting, as it must be the same on all nodes."""
+"""The number of slots. It is not a setting, as it must be the same on all nodes."""
 
 ROOT = b"/system/checks/"
 """The prefix of the keys for health checks."""
@@ -51,24 +56,24 @@ log = structlog.get_logger()
 
 
 def slot_of(service: str, id: str) -> int:
-    """Returns the slot of an instance, or of another item."""
+    """Returns the slot of a service instance, or of another item of work."""
     return zlib.crc32(f"{service}/{id}".encode()) % SLOTS
 
 
 def slot_key(slot: int, root: bytes = ROOT) -> bytes:
-    """Returns the key whose owner holds a slot."""
+    """Returns the key of a slot. The node whose session owns this key holds the slot."""
     return root + b"slots/%03d" % slot
 
 
 def node_key(name: str, root: bytes = ROOT) -> bytes:
-    """Returns the key by which a node takes part."""
+    """Returns the key with which a node announces that it takes part in the work."""
     return root + b"nodes/" + name.encode()
 
 
 def share_of(name: str, names: Collection[str]) -> frozenset[int]:
     """Returns the slots that node `name` should hold while the nodes `names` take part.
 
-    By rendezvous hashing, so that no slot moves between two nodes when a third one joins or leaves.
+    Rendezvous hashing ensures that no slot moves between two nodes when a third node joins or leaves.
     """
     return frozenset(
         slot
@@ -89,7 +94,7 @@ class SlotAssignment:
     ) -> None:
         """`changed` is called when `held` has changed, before anything else runs on the event loop.
 
-        `purpose`: the kind of work. The keys are below `/system/<purpose>/`.
+        `purpose` names the kind of work. Its keys are below `/system/<purpose>/`.
         """
         self._purpose = purpose
         self.root = f"/system/{purpose}/".encode()
@@ -112,7 +117,7 @@ class SlotAssignment:
 
     @property
     def session(self) -> int:
-        """The session that owns the slots' keys; 0: there is none."""
+        """The session that owns the slots' keys; 0 if there is none."""
         return self._session
 
     def confirmed(self) -> bool:
@@ -123,7 +128,10 @@ class SlotAssignment:
         return self._session != 0 and self._loop.time() < self._confirmed_until
 
     def set_needed(self, needed: bool) -> None:
-        """Sets whether there is any work in the cluster."""
+        """Sets whether the cluster has any work of this kind.
+
+        While it has none, this node holds no session or slots.
+        """
         on, off = (self._needed, self._not_needed) if needed else (self._not_needed, self._needed)
         on.set()
         off.clear()
@@ -208,7 +216,10 @@ class SlotAssignment:
     # --- keys -------------------------------------------------------------------------------------
 
     async def _follow(self) -> None:
-        """Takes part, and adjusts the held slots to this node's share. Returns if its `node_key` is deleted."""
+        """Creates this node's `node_key`, and then keeps adjusting the held slots to this node's share.
+
+        Returns if the `node_key` is deleted.
+        """
         await self._propose(Put(self._own_key, b"", self._session))
         with follow_prefix(self._node, with_prefix(self.root)) as keys:
             while self._takes_part():
@@ -220,10 +231,11 @@ class SlotAssignment:
         return kv is not None and kv.session == self._session
 
     def _reconcile(self) -> None:
-        """Compares the slots that this node holds, in its applied state, with those that it should hold."""
+        """Updates `held` from the applied state, and claims or releases slots so that this node holds its share."""
         if not self._session:
             return
-        # Clients may write any number of keys below the prefix, so only the relevant ones are read.
+        # Clients may write any number of keys below the prefix, so look up only the expected keys instead of reading
+        # the whole prefix.
         members = [member.peer.name for member in self._node.members()]
         takes_part = {name: self._node.state.get(node_key(name, self.root)) for name in members}
         names = {name for name, kv in takes_part.items() if kv is not None and kv.session}
@@ -246,11 +258,11 @@ class SlotAssignment:
                 self._change(slot, partial(self._claim, slot, owner))
 
     def _is_abandoned(self, owner: KeyValue) -> bool:
-        """Whether a slot's key has no session, or is from before this node restarted."""
+        """Returns whether a slot's key has no session, or is left over from an earlier session of this node."""
         return not owner.session or owner.value == self._node.member.name.encode()
 
     def _change(self, slot: int, write: Callable[[], Awaitable[Outcome]]) -> None:
-        """Writes the key of a slot, one write at a time."""
+        """Starts a write of a slot's key, unless another write of that key is in progress."""
         if slot in self._changing:
             return
         self._changing.add(slot)
@@ -263,7 +275,7 @@ class SlotAssignment:
             if not done:
                 await asyncio.sleep(RETRY_S)
             self._changing.discard(slot)
-            # Changes of this slot were ignored in the meantime.
+            # While the write was in progress, further changes of this slot were skipped, so check again.
             self._reconcile()
 
         task = self._loop.create_task(change())

@@ -1,8 +1,8 @@
-"""Proposes the writes of a ZooKeeper connection without waiting for each other, so that they take effect in order.
+"""Pipelines the writes of a ZooKeeper connection, and ensures that they still take effect in order.
 
-The log can get proposals in another order, or lack one, above all when the leader changes. The state refuses every
-write that is not the next one of its session (`state/znodes/order.py`). Once all proposed writes have an outcome, the
-refused ones are numbered and proposed again.
+Proposals can reach the log out of order, or get lost, above all when the leader changes. So the writes are numbered,
+and the state machine refuses every write that is not the next one of its session (`state/znodes/order.py`). Once all
+proposed writes have an outcome, the refused writes get new numbers and are proposed again.
 """
 
 from __future__ import annotations
@@ -26,11 +26,14 @@ from coordinator.state.results import Code, Failure, Outcome, Resumed, ZnodeResu
 from coordinator.state.znodes.order import OPEN_MAX
 
 OPS_MAX = 10_000
-"""The most operations of one multi."""
+"""The maximum number of operations in one multi, which is ZooKeeper's transaction."""
 
 
 async def mount(node: Node, prefix: bytes, deadline: float) -> None:
-    """Makes znodes of the keys below a prefix, unless another prefix holds some. Raises RequestError."""
+    """Makes the keys below a prefix the tree of znodes, unless there are znodes below another prefix.
+
+    Raises RequestError.
+    """
     result = (await node.propose(MountZnodes(prefix), deadline)).result
     if isinstance(result, Failure):
         raise error_of(result)
@@ -47,30 +50,32 @@ class _Write:
     sequence: int = 0
     proposal: asyncio.Future[Outcome] | None = None
     error: RequestError | None = None
-    """Why it was not applied, and won't be."""
+    """The error with which the write has failed; None if it has not failed."""
 
 
 class ZnodeWriter:
     """The writes of one connection."""
 
     def __init__(self, session: int, sequence: int = 0) -> None:
-        """For the connection that opened the session; later ones use `resume`."""
+        """Creates the writer for the connection that opened the session. Later connections must use `resume`."""
         self._session = session
         self._sequence = sequence
         self._loop = asyncio.get_running_loop()
-        # A write is in one of these. Together, in this order, they have the order of the calls.
+        # Each open write is in exactly one of these three collections. Concatenated in this order, they list the writes
+        # in the order of the calls of `write`.
         self._refused: list[_Write] = []
         self._proposed: deque[_Write] = deque()
         self._waiting: deque[_Write] = deque()
         self._gap: int | None = None
-        """The number of the first proposed write that was not applied."""
+        """The sequence number of the first proposed write that was not applied; None if there is no such gap."""
         self._closed = False
 
     @classmethod
     async def resume(cls, node: Node, session: int, deadline: float) -> ZnodeWriter:
         """Returns the writer of a new connection. Raises RequestError, with SESSION_NOT_FOUND if the session ended.
 
-        No write of an earlier connection takes effect any more, and this member has applied those that did.
+        Once this returns, no write of an earlier connection can take effect any more, and this member has applied all
+        writes of earlier connections that did take effect.
         """
         result = (await node.propose(ResumeZnodes(session), deadline)).result
         if isinstance(result, Failure):
@@ -86,11 +91,12 @@ class ZnodeWriter:
         deadline: float,
         before: Callable[[], None] | None = None,
     ) -> asyncio.Future[ZnodeResult]:
-        """Proposes a multi. The futures are done in the order of the calls.
+        """Proposes a multi. The returned futures complete in the order of the calls.
 
-        After a RequestError with the status UNAVAILABLE, and after OutcomeUnknown, no later write takes effect unless
-        this one does, and all of them fail. After any other, the write was not applied, and later ones go on.
-        `before`: see `Node.before_znode_write`.
+        If a write fails with OutcomeUnknown, or with a RequestError whose status is UNAVAILABLE, all later writes fail,
+        too. None of them takes effect unless the failed write does. Any other error means that the write was not
+        applied, and later writes continue.
+        `before` is called just before the write is applied; see `Node.before_znode_write`.
         """
         future = self._loop.create_future()
         if self._closed:
@@ -109,7 +115,7 @@ class ZnodeWriter:
             write.future.cancel()
 
     def _advance(self, _: object = None) -> None:
-        """Takes the outcomes that are next in order, and proposes what can be proposed."""
+        """Settles finished proposals in the order of the writes, and proposes as many waiting writes as possible."""
         proposed = self._proposed
         while True:
             self._propose_waiting()
@@ -183,7 +189,7 @@ class ZnodeWriter:
             writes.clear()
         for write in left:
             if (proposal := self._take_proposal(write)) is not None and not proposal.cancel():
-                proposal.exception()  # so that asyncio does not log it
+                proposal.exception()  # Retrieve it, so that asyncio does not log it.
         return left
 
 

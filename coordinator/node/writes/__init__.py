@@ -1,1 +1,1 @@
-"""The way of a command into the log, and the checks on that way."""
+"""The path of a command into the log, and the checks along that path."""

@@ -1,7 +1,8 @@
-"""The one gate into the log: whichever interface a client's command came through, it is checked here.
+"""Write admission: every command of a client is checked here before it enters the log, whatever its interface.
 
-Sizes, alarms, space, the version and shares all go by the command's description. Its author's rights were checked
-before, by the same description (`access/user_node.py`).
+The checks cover sizes, alarms, free space, the version of the state, and fair-share limits. They all work on the
+command's `Description`, which is independent of the protocol. The author's rights were checked earlier, with the same
+description (`access/user_node.py`).
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class WriteAdmission:
         deadline: float,
         denied: Callable[[], RequestError] | None,
     ) -> asyncio.Future[Outcome]:
-        """Passes a command on to `Proposals.offer`, or raises RequestError."""
+        """Checks a command and passes it on to `Proposals.offer`. Raises RequestError if the command is refused."""
         described = self._checked(command)
         if (why := self._no_space()) and self._grows(described):
             if not self._kill_switches.admit(described):
@@ -78,7 +79,8 @@ class WriteAdmission:
         described = self._state.describe(command)
         if described is None:
             raise unknown_command()
-        if described.author != SYSTEM:  # The member's own records must fit any limit of clients.
+        # The member's own writes are exempt, as they must succeed however low the limits for clients are set.
+        if described.author != SYSTEM:
             self._check_sizes(described)
         if self._state.alarms and not described.repairs:
             self._alarms.require_intact()
@@ -87,11 +89,11 @@ class WriteAdmission:
         return described
 
     def needs_space(self, encoded: bytes) -> bool:
-        """Returns whether the leader refuses the command of another member while there is no space."""
+        """Returns whether the leader must refuse a command that another member forwarded, given that space is short."""
         try:
             described = self._state.describe(decode_command(encoded))
         except UNREADABLE:
-            return False  # It changes nothing.
+            return False  # A command that can't be decoded changes nothing.
         return described is None or (
             self._grows(described) and not self._kill_switches.admit(described)
         )
@@ -102,7 +104,8 @@ class WriteAdmission:
             return command.grows
         if state.has_result(request):
             return False  # A client that repeats a write must learn that it was applied.
-        # Deletes may return keys, but only while the stored results are small.
+        # The result of a numbered write is stored, and the result of a delete may contain the deleted keys. Such a
+        # delete counts as growth once the stored results have reached their size limit.
         full = state.results_size_bytes >= RESULTS_SIZE_BYTES_MAX
         return command.grows or (full and returns_keys(command.effect))
 
@@ -116,7 +119,7 @@ class WriteAdmission:
             self._caps.check(effect, command.puts)
 
     def _check_version(self, command: Description) -> None:
-        """Refuses a command that older members can't decode, and a schema, which they would not enforce."""
+        """Refuses commands that members of older releases can't decode, and schemas, which they would not enforce."""
         version = self._state.version
         if version < command.version and command.too_early is NEEDS_VERSION_3:
             message = NEEDS_VERSION_3.message

@@ -1,7 +1,8 @@
 """Lets feature flags be turned off while other writes are refused for lack of space.
 
-Such a write must leave an existing flag less on than it was, and nothing can turn it on again meanwhile. So each flag
-can be written only a few times, and the state can't grow without bound.
+A flag can be on in several ways, such as by its default variant, a rule or a rollout. A write is only accepted if it
+removes at least one of these ways from an existing flag, and adds none. While space is short, no write can turn the
+flag on again. So each flag can be written only a few times, and the state can't grow without bound.
 """
 
 from __future__ import annotations
@@ -27,10 +28,17 @@ from coordinator.state.machine import StateMachine
 from coordinator_common.flags.definitions import SWITCHED_OFF
 
 GROWTH_BYTES_MAX = 1024
-"""By how much the definition may grow: its state and switch, why a rollout ended, and numbers in another form."""
+"""How much a flag's definition may grow when the flag is turned off.
+
+This leaves room for the new state, the rule that switches the flag off, the reason why a rollout ended, and numbers
+that are formatted differently.
+"""
 
 REPEAT_S = 1.0
-"""How long a write without a condition keeps others from replacing the same revision, as it may not be applied yet."""
+"""After an unconditional write was admitted, further ones for the same revision of the flag are refused this long.
+
+The first write may not be applied yet, so the others would be compared with an outdated definition.
+"""
 
 
 class _Rollout(msgspec.Struct):
@@ -41,7 +49,7 @@ class _Rollout(msgspec.Struct):
 
 
 class _Definition(msgspec.Struct):
-    """The fields of a flag that say how far it is on."""
+    """The fields of a flag's definition that determine in which ways the flag is on."""
 
     variants: dict[str, msgspec.Raw]
     state: str = "ENABLED"
@@ -52,9 +60,12 @@ class _Definition(msgspec.Struct):
 
 _decode = msgspec.json.Decoder(_Definition).decode
 _ALL_WAYS = frozenset(("programs", "enabled", "default", "rule", "rollout", "schedule"))
-"""`programs`: a disabled flag is still on in the programs whose own default is on."""
+"""All ways in which a flag can be on.
+
+`programs` means that programs can fall back to their own default, which may be on. That is so even for a disabled flag.
+"""
 _SWITCH = re.compile(rb'\[\s*"%s"\s*,' % SWITCHED_OFF.encode())
-"""How the arguments of the rule begin that switches a flag off."""
+"""Matches the beginning of the arguments of the targeting rule that switches a flag off."""
 
 
 def _ways_on(value: bytes) -> frozenset[str]:
@@ -87,7 +98,7 @@ class KillSwitches:
         self._state = state
         self._loop = asyncio.get_running_loop()
         self._admitted_at: dict[tuple[bytes, int], float] = {}
-        """By key and its revision, for recent writes without a condition."""
+        """When each recent unconditional write was admitted, by the flag's key and the revision that it replaces."""
 
     def admit(self, command: Description) -> bool:
         """Returns whether a command does nothing but turn a flag off, and may be proposed."""
@@ -102,7 +113,8 @@ class KillSwitches:
         old = self._state.get(put.key) if put.key.startswith(FLAGS) else None
         if old is None or len(put.value) > len(old.value) + GROWTH_BYTES_MAX:
             return False
-        # With any other condition, it could fail again and again, and add a stored result each time.
+        # The only condition allowed is that the flag is unchanged. With any other condition, the transaction could fail
+        # again and again, and add a stored result each time.
         unchanged = Compare(
             Selector(put.key), Operator.EQUAL, Target.MOD_REVISION, old.mod_revision
         )

@@ -40,14 +40,20 @@ from coordinator.state.schemas import UNPROVEN
 from coordinator.state.user_deletion import next_step
 
 REFUSED_PAUSE_S = 0.05
-"""The pause after the leader refused proposals, in which news of another leader can arrive."""
+"""The pause before refused proposals are sent again. It leaves time to learn of a new leader."""
 FRAME_MARGIN_BYTES = 8 * 1024
-"""Room for the headers of the bundle and of the message between members, in which a proposal must fit."""
+"""The part of a frame between members that is reserved for the headers of the message and of the bundle.
+
+A proposal must fit into the rest of the frame.
+"""
 PROOF_MARGIN_S = 0.2
-"""A check ends so long before the deadline of its write, so that the error can say why."""
+"""A schema check is aborted this long before the deadline of its write, so that the error can name the cause."""
 
 Prove = Callable[[Write], Awaitable[Write]]
-"""Returns a write with proofs that its documents fit their schemas. Raises RequestError if they don't."""
+"""A function that checks the documents in a write against their schemas.
+
+It returns the write with proofs of that check added, or raises RequestError if a document does not fit.
+"""
 
 
 class _Pending:
@@ -79,14 +85,14 @@ class _Pending:
         self.began = perf_counter()
         self.number = 0
         self.encoded = b""
-        # The term in which it was sent to the leader or appended; 0: it was not.
+        # The term in which the proposal was sent to the leader or appended to the log; 0 if neither has happened.
         self.sent_term = 0
-        # Whether it was, or should be, sent to the same leader more than once.
+        # Whether the proposal has been sent to the same leader more than once, or is queued to be sent again.
         self.resent = False
 
 
 class Proposals:
-    """The open proposals of this member and, while it leads, those that it received from others."""
+    """The open proposals of this member and, while it leads, the proposals that other members have forwarded to it."""
 
     def __init__(
         self,
@@ -104,10 +110,12 @@ class Proposals:
     ) -> None:
         """`no_space` returns the reason why nothing can be added to the state now; empty if there is none.
 
-        `version` returns the version of the state that the cluster uses. `prove`: None if there are no schemas.
-        `needs_space` returns whether a forwarded command is refused while there is no space.
-        `now_s` returns the time since 1970 for entries. `opening_waits` returns whether a new leader must not append
-        anything yet; `ready` asks again.
+        `version` returns the version of the state that the cluster uses.
+        `prove` checks documents against their schemas; None if schemas are not supported.
+        `needs_space` returns whether a forwarded command must be refused while there is no space.
+        `now_s` returns the time since 1970, with which log entries are stamped.
+        `opening_waits` returns whether a new leader must still wait before it appends its first entry. It is asked
+        again after each call of `ready`.
         """
         self._opening_waits = opening_waits
         self._now_s = now_s
@@ -124,7 +132,7 @@ class Proposals:
         self._size_max = limits.peer_frame_size_bytes_max - FRAME_MARGIN_BYTES
         self._loop = asyncio.get_running_loop()
         self._incarnation = secrets.randbits(62)
-        # Random, so that proposals from before a restart are not mistaken for current ones.
+        # Numbers start at a random value, so that proposals from before a restart are not mistaken for current ones.
         self._number = secrets.randbits(62)
         self._pending: dict[int, _Pending] = {}
         self._pending_size_bytes = 0
@@ -137,7 +145,10 @@ class Proposals:
         self._applied_term = 0
         self._scheduled = False
         self._held_back = False
-        """Whether this leader had to wait for the journal, or for the end of a transfer of its leadership."""
+        """Whether this leader has postponed appending, so that `ready` must try again.
+
+        It waits for a sync of the journal, for the end of a leadership transfer, or because of `opening_waits`.
+        """
         self._stopped = False
         # After a refusal, nothing is sent to the same leader before this time.
         self._pause_until = 0.0
@@ -156,7 +167,10 @@ class Proposals:
     def offer(
         self, command: Command, deadline: float, denied: Callable[[], RequestError] | None = None
     ) -> asyncio.Future[Outcome]:
-        """Proposes a command; see `UncheckedNode.offer`. Raises RequestError if it is too large, or one too many."""
+        """Proposes a command; see `UncheckedNode.offer`.
+
+        Raises RequestError if the command is too large, or if too many proposals are open.
+        """
         number = self._number + 1
         data = encode_proposal(self._member_id, number, command)
         if self._stopped:
@@ -206,7 +220,7 @@ class Proposals:
             self._loop.call_soon(self._flush)
 
     def ready(self) -> None:
-        """Sends what had to wait until consensus accepts proposals again."""
+        """Sends the proposals that were held back. Called when consensus may accept proposals again."""
         if self._held_back or self._queue or self._inbox:
             self.schedule()
 
@@ -259,7 +273,10 @@ class Proposals:
         return self._consensus.propose(encode_bundle(proposals))
 
     def _take(self) -> tuple[list[_Pending], list[tuple[int, int, bytes]]]:
-        """Returns the proposals of the next bundle, own ones and others: up to the size limit, or one larger one."""
+        """Takes the proposals for the next bundle from the queues. Returns this member's own, and the forwarded ones.
+
+        A bundle stays within the size limit, unless it consists of a single larger proposal.
+        """
         size_max = self._limits.bundle_size_bytes_max
         own: list[_Pending] = []
         foreign: list[tuple[int, int, bytes]] = []
@@ -278,10 +295,10 @@ class Proposals:
         return own, foreign
 
     def _prune(self, term: int) -> None:
-        """Removes proposals from the queue that have no caller any more, or may be in the log with an earlier term.
+        """Removes two kinds of proposals from the queue: abandoned ones, and ones that were sent in an earlier term.
 
-        The latter were queued to be sent again over a new connection. Now an entry of a later term will show whether
-        they are lost.
+        A proposal of the second kind was queued to be sent again over a new connection, but it may already be in the
+        log with its earlier term. It stays open until an entry of a later term shows whether it is lost.
         """
         if any(p.future.done() or p.sent_term not in (0, term) for p in self._queue):
             for pending in self._queue:
@@ -313,7 +330,7 @@ class Proposals:
     # --- as leader: proposals of other members ----------------------------------------------------
 
     def receive(self, origin: int, message: Forward) -> None:
-        """Takes the proposals of another member; each one once, however often it is sent in this term."""
+        """Accepts or refuses proposals that another member forwarded. Duplicates within one term are ignored."""
         # Decodes all of them first, so that invalid bytes raise before anything is changed.
         proposals = [(decode_proposal(raw), bytes(raw)) for raw in message.proposals]
         status = self._consensus.status
@@ -366,10 +383,11 @@ class Proposals:
     # --- outcomes -----------------------------------------------------------------------------------
 
     def refused(self, message: Refused) -> None:
-        """Proposes again what the leader refused, or fails it if the leader is overloaded or has no space.
+        """Proposes refused proposals again, or fails them if the leader is overloaded or has no space.
 
-        If a proposal was sent twice, the refusal only means that the second copy was not appended. The member that
-        refuses it does not lead that term any more, so an entry of a later term will show whether the first one was.
+        If a proposal was sent twice, a refusal only means that the second copy was not appended, so the proposal stays
+        open. The refusing member no longer leads in that term, so an entry of a later term will show whether the first
+        copy was appended.
         """
         final = message.overloaded or message.no_space
         if not message.no_space:
@@ -389,7 +407,7 @@ class Proposals:
                 self._enqueue_again(pending)
 
     def applied(self, term: int, outcomes: Iterable[Outcome]) -> None:
-        """Takes the outcomes of an applied entry of `term`."""
+        """Completes this member's proposals in an applied entry of `term`, and repeats proposals that are now lost."""
         pending_map, proposal_time = self._pending, self._measures.proposal
         now = perf_counter()
         for outcome in outcomes:
@@ -414,9 +432,9 @@ class Proposals:
             self._again(lambda p: 0 < p.sent_term < term)
 
     def _prove_later(self, pending: _Pending, prove: Prove) -> None:
-        """Checks the documents of a write that was refused without a proof, and proposes it again."""
+        """Starts the schema check of a write that the state refused for lack of a proof, and then proposes it again."""
         assert isinstance(pending.command, Write)
-        # Its deadline still counts.
+        # Keep the proposal among the open ones during the check, so that its deadline is still enforced.
         pending.sent_term = 0
         self._pending[pending.number] = pending
         self._pending_size_bytes += len(pending.encoded)
@@ -438,13 +456,13 @@ class Proposals:
         if self._remove(pending.number) is None or pending.future.done():
             return
         if fault is not None:
-            # Not counted as a failure: the cluster works, but the document is wrong.
+            # This is not counted in the metric of failed proposals: the cluster works, but the document is wrong.
             pending.future.set_exception(fault)
         else:
             self._enqueue_again(pending)
 
     def _again(self, which: Callable[[_Pending], bool]) -> None:
-        """Makes proposals again that are certainly lost."""
+        """Proposes again the open proposals that `which` selects. They must be certainly lost."""
         lost = [p for p in self._pending.values() if which(p)]
         for pending in lost:
             self._remove(pending.number)
@@ -452,7 +470,10 @@ class Proposals:
                 self._enqueue_again(pending)
 
     def state_replaced(self) -> None:
-        """Fails sent proposals: a snapshot has replaced entries that may contain them and were not applied here."""
+        """Fails all sent proposals with OutcomeUnknown, because a snapshot has replaced the state.
+
+        The snapshot skips entries that this member never applied, and these may contain the proposals.
+        """
         for pending in [p for p in self._pending.values() if p.sent_term]:
             self._remove(pending.number)
             if not pending.future.done():
@@ -465,14 +486,16 @@ class Proposals:
         if status.role is not Role.LEADER:
             self._refuse_inbox()
         if status.leader is not None:
-            # It may be the same leader as before. Then messages sent to it may have been lost meanwhile.
+            # The leader may be the same as before, and messages to it may have been lost in between. So resend as after
+            # a new connection.
             self.peer_connected(status.leader)
         self.schedule()
 
     def peer_connected(self, member: int) -> None:
         """Sends proposals to the leader again over a new connection, as they may have been lost with the old one.
 
-        The leader knows the highest number that it took from this member in its term, and ignores those up to it.
+        Duplicates are harmless: the leader knows the highest proposal number that it has accepted from this member in
+        its term, and ignores proposals up to that number.
         """
         status = self._consensus.status
         if status.role is Role.LEADER or status.leader != member:
@@ -488,7 +511,8 @@ class Proposals:
         """Fails proposals whose deadline has passed. Must be called regularly."""
         for pending in [p for p in self._pending.values() if p.deadline <= now or p.future.done()]:
             if pending.deadline > now and pending.sent_term:
-                continue  # Its caller gave up, but the leader may still refuse it.
+                # Keep a sent proposal even though its caller has given up, as the leader may still refuse it.
+                continue
             self._remove(pending.number)
             if pending.future.done():
                 continue
@@ -505,9 +529,10 @@ class Proposals:
             self.schedule()
 
     def abandon(self, refusal: Callable[[float], RequestError | None], unknown: str) -> None:
-        """Fails the proposals for whose deadline `refusal` returns an error: with that, if they were not sent.
+        """Fails each open proposal for which `refusal`, given the proposal's deadline, returns an error.
 
-        `unknown`: the message for the others.
+        A proposal that was not sent yet fails with that error. A proposal that was sent fails with OutcomeUnknown, and
+        `unknown` is the message.
         """
         for pending in list(self._pending.values()):
             if (error := refusal(pending.deadline)) is not None:

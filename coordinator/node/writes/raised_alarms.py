@@ -1,4 +1,4 @@
-"""Alarms that operators raise and clear, as in etcd, and what members refuse meanwhile."""
+"""Alarms that operators raise and clear, as in etcd. While an alarm is raised, members refuse some or all writes."""
 
 from __future__ import annotations
 

@@ -1,10 +1,11 @@
-"""Knows when nothing may be added to the state: while it exceeds its quota, or no majority has room on its disks.
+"""Decides when nothing may be added to the state: while it exceeds its quota, or no majority has free disk space.
 
-A member whose disk is nearly full drops out while the others are a majority that works and has room. Otherwise it takes
-part, as the cluster needs it to delete keys and keep sessions.
+A member whose disk is nearly full *drops out*, which means that it stops storing log entries. It only does so while the
+other members form a majority that works and has free space. Otherwise it keeps taking part, because the cluster needs
+it to delete keys and to keep sessions alive.
 
-A write is refused before it is in the log (`gate.py`): by the member that received it, or else by the leader. Writes
-that only delete are always accepted, and so are those that turn a flag off (`kill_switches.py`).
+A write is refused before it enters the log (`admission.py`), either by the member that received it or by the leader.
+Writes that only delete are always accepted, and so are writes that turn a feature flag off (`kill_switches.py`).
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ from coordinator_common.sizes import size_text
 PERIOD_S = 1.0
 """The time between two checks of the disk."""
 BELIEVED_S = 3.5
-"""How long the report of another member that its disk is nearly full counts. The member repeats it."""
+"""How long another member's report of a nearly full disk stays valid. That member repeats the report while it holds."""
 EASED_SHARE = 0.95
-"""A state that exceeded its quota may grow again once it is below this share of it."""
+"""A state that exceeded its quota may grow again once its size is below this fraction of the quota."""
 
 log = structlog.get_logger()
 
@@ -67,16 +68,17 @@ class Space:
         self._measured_at = -1
         self._unknown = False
         self._short = False
-        # Reports its disk in any case for this time, as other members may still count a report from before a restart.
+        # Until this time, the disk is reported even if it has room. Other members may still believe a report of a
+        # nearly full disk from before this member restarted.
         self._tell_until_s = self._loop.time() + BELIEVED_S
-        # member -> its free bytes, and the time until which its report counts.
+        # For each other member whose disk is nearly full: its free bytes, and the time at which its report expires.
         self._others_short: dict[int, tuple[int, float]] = {}
         self._unfit: Collection[int] = ()
         self.disk_free_bytes: int | None = None
-        """At the last check; None: not known."""
+        """The free bytes on this member's disk at the last check; None if unknown."""
 
     async def start(self) -> None:
-        """Checks the disk, now and then regularly."""
+        """Checks the disk once, and starts the regular checks."""
         if self._disk_free is not None:
             await self.look()
             self._task = self._loop.create_task(self._look_regularly())
@@ -93,7 +95,10 @@ class Space:
             await self.look()
 
     async def look(self) -> None:
-        """Checks the disk. Reports it if it is nearly full, right after that, and for a while after a start."""
+        """Measures the free disk space, and reports it to the other members if necessary.
+
+        Reports are sent while the disk is nearly full, once more when it has room again, and for a while after a start.
+        """
         assert self._disk_free is not None
         try:
             free = await asyncio.to_thread(self._disk_free)
@@ -105,7 +110,7 @@ class Space:
         self._unknown = False
         self.disk_free_bytes = free
         before = self._short
-        # With hysteresis: it takes an eighth more than the minimum until the disk counts as free again.
+        # For hysteresis, a nearly full disk only has room again once it is an eighth above the minimum.
         self._short = free < self._free_min + (self._free_min // 8 if before else 0)
         if self._short != before:
             report_change = log.error if self._short else log.info
@@ -129,7 +134,10 @@ class Space:
         return bool(self._short_members())
 
     def note_unfit(self, members: Collection[int]) -> None:
-        """Takes the members that store no entries although they are connected. It only matters while `any_short`."""
+        """Records which members are connected, but store no log entries.
+
+        This only matters while `any_short` is true.
+        """
         self._unfit = members
         self._decide()
 
@@ -150,14 +158,14 @@ class Space:
         return short
 
     def _majority_has_room(self) -> bool:
-        """Returns whether the voters that are connected, fit and have room are a majority."""
+        """Returns whether a majority of the voters is connected, can store entries, and has free disk space."""
         short, consensus = self._short_members(), self._consensus
         voters = [peer.id for peer in consensus.members if peer.voter]
         running = (m for m in voters if m == self._member_id or consensus.connected(m))
         return 2 * sum(m not in short and m not in self._unfit for m in running) > len(voters)
 
     def received(self, member: int, message: DiskReport) -> None:
-        """Takes the report of another member."""
+        """Records another member's report about its disk."""
         if not message.short:
             self._others_short.pop(member, None)
         elif any(peer.id == member for peer in self._consensus.members):
@@ -185,7 +193,7 @@ class Space:
         return "; ".join(alarm.message for alarm in self.alarms())
 
     def alarms(self) -> list[Alarm]:
-        """Returns the exceeded quota and the members whose nearly full disks keep a majority from having room."""
+        """Returns the alarms: for an exceeded quota, and for each nearly full disk if no majority has free space."""
         found = []
         if self.over_quota:
             message = (

@@ -1,4 +1,4 @@
-"""Caps a whole transaction at the most that any interface allows. Each interface has its own, lower limits."""
+"""Limits every transaction to the largest size that any interface allows. Each interface also has lower limits."""
 
 from __future__ import annotations
 
@@ -10,13 +10,16 @@ from coordinator.settings.core import Limits
 from coordinator.state.commands import VISITED_KEYS_MAX, Put, Txn
 
 INSTANCE_SIZE_BYTES_MIN = 100
-"""Of key and definition. When a node of Consul changes, as many instances are rewritten as fit into a request."""
+"""The smallest size of a service instance, counting its key and its definition.
+
+When a node in Consul's catalog changes, one transaction rewrites as many of its instances as fit into a request.
+"""
 OPERATION_SIZE_BYTES_MIN = 4
-"""In a request of etcd's API."""
+"""The smallest size of an operation in a request of etcd's API."""
 
 
 class TransactionCaps:
-    """The caps that follow from the limits of a member."""
+    """The upper bounds for a transaction, derived from the limits of a member."""
 
     def __init__(self, limits: Limits) -> None:
         request_bytes = limits.request_size_bytes_max
@@ -26,16 +29,17 @@ class TransactionCaps:
             znode_writes.OPS_MAX,
             request_bytes // INSTANCE_SIZE_BYTES_MIN,
         )
-        # Removing a node of Consul takes four operations for each of its instances, of which two visit a key.
+        # Removing a node from Consul's catalog takes four operations for each of the node's instances. Two of the four
+        # count towards `VISITED_KEYS_MAX`.
         self._operations_max = max(2 * VISITED_KEYS_MAX, 4 * self._puts_max)
-        # An import, or the body of an HTTP request. Keys don't count, as gateways add prefixes to them. `Proposals`
-        # limits the encoded command with all its parts.
+        # The values may be as large as an import, or as the body of an HTTP request. Keys don't count, as gateways add
+        # prefixes to them. `Proposals` limits the size of the whole encoded command.
         self._values_bytes_max = max(limits.peer_frame_size_bytes_max // 2, 2 * request_bytes)
         self._etcd_path_max = limits.txn_ops_max
         self._etcd_operations_max = request_bytes // OPERATION_SIZE_BYTES_MIN
 
     def check(self, txn: Txn, puts: Sequence[Put]) -> None:
-        """Raises RequestError if a transaction is too large. `puts`: those in all its branches."""
+        """Raises RequestError if a transaction is too large. `puts` lists the puts in all of its branches."""
         size = sum([len(put.value) for put in puts])
         if size > self._values_bytes_max:
             raise too_many_bytes("the size of all values", size, self._values_bytes_max)
@@ -58,6 +62,9 @@ def _operations(txn: Txn) -> int:
 
 
 def _longest_path(txn: Txn) -> int:
-    """Counts as etcd does, where siblings don't add up: 64 nested transactions of 64 puts each count as 128."""
+    """Returns the size of a transaction as etcd counts it, along the longest path of nested transactions.
+
+    Sibling transactions don't add up: 64 nested transactions of 64 puts each count as 128.
+    """
     nested = (_longest_path(op) for op in txn.success + txn.failure if type(op) is Txn)
     return max(map(len, (txn.compares, txn.success, txn.failure))) + max(nested, default=0)
