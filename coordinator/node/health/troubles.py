@@ -136,7 +136,7 @@ class Troubles:
         # Resign only if the fitter members are a majority. Otherwise the next leader's writes would have to wait for a
         # slow member, too.
         if 2 * len(fitter) > len(others) + 1:
-            self._consensus.resign("it gets too little processor time", fitter)
+            self._consensus.resign("it gets too little CPU time", fitter)
 
     async def _look_for_unfit(self) -> None:
         """Tells `Space` which voters are connected, but can't store entries.
