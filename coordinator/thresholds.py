@@ -1,6 +1,10 @@
-"""All thresholds by which a member judges its health. `node/DESIGN.md` explains the three readings.
+"""All thresholds by which a member judges its own health.
 
-A name that ends with `ELECTIONS` counts the longest election timeouts, `election_timeout_ms_max`.
+A member measures three things: how late its event loop runs, how long its disk takes to sync, and how stale its state
+is. `node/DESIGN.md` explains them.
+
+A constant whose name ends with `ELECTIONS` is a duration, as a multiple of the longest election timeout
+(`election_timeout_ms_max`).
 """
 
 from __future__ import annotations
@@ -10,47 +14,77 @@ from coordinator_common.diagnosis.troubles import SYNC_S_MAX
 # --- the lateness of the event loop: `work/lateness.py` -----------------------------------------------
 
 LAG_S = 0.025
-"""Keep-alives may be late, so this time does not count against sessions. Also for requests that wait in a queue."""
+"""The event loop lags if it runs later than this.
+
+Keep-alives may then be late too, so the lag does not count against the TTLs of sessions. The same threshold applies to
+the time that requests wait in a queue.
+"""
 STALL_S = 0.1
-"""The log names what held the loop."""
+"""The event loop has stalled if it runs later than this. The member then logs which code blocked the loop."""
 PAUSE_S = 1.0
-"""Clients may have left this member. What they and the other members sent meanwhile is read within as long."""
+"""The member was paused if its event loop runs at least this late.
+
+Its clients may have moved to other members. The member expects to read the messages that clients and members sent
+during the pause within the same time after it.
+"""
 OUTAGE_S = 5.0
-"""After a pause of the leader, or a time without one, of this length, clients need their whole TTL to come back."""
+"""An outage is a pause of the leader, or a period without a leader, that lasts at least this long.
+
+After an outage all TTLs start again, because clients need their whole TTL to come back.
+"""
 
 STARVED_WINDOW_S = 3.0
 STARVED_WAITING_SHARE = 0.4
 STARVED_RUNNING_SHARE = 0.2
-"""A process is starved if it waited for a processor for more than the first share of the window, and ran for less than
-the second one. A process that is merely busy runs more, and would be as busy elsewhere."""
+"""The three values above define when a process is starved of CPU time.
+
+It is starved if, within `STARVED_WINDOW_S`, it waited for a CPU for more than `STARVED_WAITING_SHARE` of the time and
+ran for less than `STARVED_RUNNING_SHARE`. A process that is merely busy runs more than that, and would be just as busy
+on another machine.
+"""
 
 # --- the latency of the disk: `metrics.measures.DiskLatency` ------------------------------------------
 
 DISK_FAST_S = 0.001
-"""The event loop may wait for the syncs of such a disk."""
+"""A sync is fast if it takes at most this long. While a disk's syncs are fast, the event loop may block on them."""
 DISK_SLOW_S = SYNC_S_MAX
-"""50 ms. The loop waits no longer for a sync. The number is in the client's package, as `coordctl doctor` needs it."""
+"""A sync is slow if it takes longer than this (50 ms).
+
+The event loop never blocks on a sync for longer. The number is defined in the client's distribution, because
+`coordctl doctor` needs it too.
+"""
 DISK_SLOW_SYNCS = 3
-"""A disk is slow if so many syncs in a row were, or if one takes longer than an election timeout."""
+"""A disk is slow if this many syncs in a row were slow, or if one sync takes longer than an election timeout."""
 DISK_HANGS_ELECTIONS = 3
-"""A disk hangs if a sync has lasted for so long."""
+"""A disk hangs if one sync has been running for this many election timeouts."""
 
 # --- a leader resigns: `consensus/engine/resignation.py`, `node/health/troubles.py` ------------------
 
 FITTER_FACTOR = 5
-"""Only to a majority whose disks are faster by this factor, or that waits less for a processor by this factor."""
+"""A leader with a slow disk or too little CPU time resigns only if a majority is better off by this factor.
+
+That means that the majority's disks are this many times faster, or that the leader waits this many times longer for a
+CPU than they do.
+"""
 RESIGN_ELECTIONS = 2
-"""Only if their disks have been faster for so long."""
+"""A leader with a slow disk resigns only after a majority's disks have been faster for this many election timeouts."""
 
 # --- staleness: `consensus/engine/staleness.py`, judged by `node/health/freshness.py` -----------------
 
 STALE_ELECTIONS = 3
-"""A member is stale once it has not been current for so long."""
+"""A member is stale if this many election timeouts have passed since it last had applied all committed entries."""
 BEHIND_ELECTIONS = 1
-"""A stale member is behind once it has known for so long of entries that it lacks. After each break, it lacks some for
-a moment."""
+"""A stale member is also behind once it has known for this many election timeouts that it lacks committed entries.
+
+The delay is needed because every member lacks some entries for a moment after its connections were interrupted.
+"""
 STALE_WAIT_S = 7.0
-"""For so long, a stale member that is not behind keeps the clients to whom an error would do harm, as Consul does with
-its `rpc_hold_timeout`."""
+"""The stale wait: how long a stale member that is not behind holds requests instead of failing them.
+
+It does so only for clients that an error would harm, as Consul does with its `rpc_hold_timeout`.
+"""
 PROMISE_SHARE = 2 / 3
-"""It keeps none for more than this share of a TTL or a lock delay, so that a holder has the rest to move or to stop."""
+"""A stale member holds a request for at most this share of the client's TTL or lock delay.
+
+The holder of a lock then has the rest of that time to move to another member, or to stop its work.
+"""

@@ -1,8 +1,8 @@
 """Users and roles, and the one check that every operation on keys passes.
 
-Permissions are etcd's: a role may read or write single keys and half-open ranges, a user may do what any of its roles
-may, and the role `root` may do everything. Accounts have a revision of their own: changing them leaves that of the keys
-alone.
+Permissions work as in etcd: a role may read or write single keys and half-open ranges, a user may do whatever any of
+its roles may, and the role `root` may do everything. Users and roles together are called *accounts*. They have a
+revision of their own, so changing them does not raise the revision of the keys.
 """
 
 from __future__ import annotations
@@ -64,16 +64,19 @@ ROLES_MAX = 10_000
 ROLES_PER_USER_MAX = 1_000
 PERMISSIONS_PER_ROLE_MAX = 10_000
 TOKENS_MAX = 10_000
-"""Constants and no settings: every member must refuse the same commands."""
+"""The five limits above are constants rather than settings, because every member must refuse the same commands."""
 
 _SHORT_LIST = 16
 """In msgpack, all lists from this length up to `TOKENS_MAX` have a header of the same size."""
 
 SHOWN_KEY_BYTES = 200
-"""Messages have this much of a key."""
+"""Error messages show at most this many bytes of a key."""
 
 DENIED = Failure(Code.PERMISSION_DENIED, "permission denied")
-"""The member that proposed the command adds which right is missing."""
+"""The result of a command without the necessary rights.
+
+The proposing member adds to the error which right is missing.
+"""
 TOKEN_EXISTS = Failure(Code.TOKEN_EXISTS, "a token with this id or secret exists already")
 
 
@@ -81,14 +84,14 @@ TOKEN_EXISTS = Failure(Code.TOKEN_EXISTS, "a token with this id or secret exists
 
 
 class Need(NamedTuple):
-    """Access that an operation needs, to all keys in [low, high). `high` None: no upper bound."""
+    """The access that an operation needs to all keys in [low, high). If `high` is None, there is no upper bound."""
 
     access: Access
     low: bytes
     high: bytes | None
 
     def __str__(self) -> str:
-        """Returns it in words, such as `read the key '/a'`."""
+        """Returns the access in words, such as `read the key '/a'`."""
         verb, low = "write" if self.access is Access.WRITE else "read", _shown(self.low)
         if self.high == self.low + b"\0":
             return f"{verb} the key {low}"
@@ -108,7 +111,7 @@ def _shown(key: bytes) -> str:
 
 
 def needs_of(op: Op) -> Iterator[Need]:
-    """Yields the access that an operation needs, with all compares and both branches of transactions inside it."""
+    """Yields the access that an operation needs, including all compares and both branches of its transactions."""
     if isinstance(op, Range):
         yield _need(Access.READ, op.selector)
     elif isinstance(op, Put):
@@ -205,7 +208,7 @@ class Rights:
 
     @classmethod
     def together(cls, parts: Sequence[Rights]) -> Rights:
-        """Returns what several rights allow together, none of them `root`."""
+        """Returns the union of several sets of rights. None of them may be `root`."""
         if len(parts) == 1:
             return parts[0]
         combined = cls()
@@ -221,7 +224,10 @@ class Rights:
         return ranges.cover(need.low, need.high)
 
     def ranges(self, access: Access) -> list[tuple[bytes, bytes | None]]:
-        """Returns the ranges of keys to which the user has READ or WRITE access, ascending; they don't touch."""
+        """Returns the ranges of keys to which the user has READ or WRITE access, ascending.
+
+        Adjacent ranges are merged.
+        """
         if self.root:
             return [(b"", None)]
         return list(self._writable if access is Access.WRITE else self._readable)
@@ -235,10 +241,10 @@ class Rights:
         return tuple(Selector(start, end or b"") for start, end in ranges.within(low, high))
 
     def missing(self, op: Op) -> Need | None:
-        """Returns the first access that an operation needs and the user does not have; None: it is allowed."""
+        """Returns the first access that an operation needs and the user does not have; None if nothing is missing."""
         if self.root:
             return None
-        # The most frequent operations, without the objects that others need.
+        # A fast path for the most frequent operations, which creates no `Need` objects.
         if isinstance(op, Put):
             if not op.sequence and not op.prev_kv and self._writable.have(op.key):
                 return None
@@ -259,10 +265,14 @@ def may_use(
     keys: Iterable[bytes],
     access: Access = Access.WRITE,
 ) -> bool:
-    """Returns whether an author may end a session with these keys, and add others to it; or list them, with READ.
+    """Returns whether an author may use a session that owns `keys`.
 
-    It must have this access to all of them. While there are none, only the author who opened the session may; any
-    author may if that is not known, as for sessions from before authentication was on.
+    With WRITE access, using means ending the session or adding keys to it. With READ access, it means listing the
+    session's keys.
+
+    The author must have that access to all of the session's keys. If the session has no keys, only the author who
+    opened it, or root, may use it. If it is unknown who opened such a session, as for sessions from before
+    authentication was on, every author may use it.
     """
     empty = True
     for key in keys:
@@ -292,16 +302,19 @@ class _Everybody(set[str]):
 
 
 class Concerned:
-    """Whom some changes of the accounts concern. What other users have opened need not be checked again."""
+    """The users affected by some changes of the accounts.
+
+    The watches and other open streams of all other users need not be checked again.
+    """
 
     __slots__ = ("credentials", "rights")
 
     def __init__(self, *, everybody: bool = False) -> None:
         names = _Everybody if everybody else set[str]
         self.rights: set[str] = names()
-        """Users whose rights may differ."""
+        """Users whose rights may have changed."""
         self.credentials: set[str] = names()
-        """Users who were added or deleted, or whose password or one of whose API tokens has ended."""
+        """Users who were added or deleted, whose password was changed, or who lost an API token."""
 
 
 class FrozenAccounts:
@@ -321,14 +334,14 @@ class FrozenAccounts:
         self._page_max = page_max
 
     def release(self) -> None:
-        """Ends reading."""
+        """Releases the frozen accounts, which must not be read afterwards."""
         users, roles, former = self._sources
         former.release(self._former)
         users.release(self._users)
         roles.release(self._roles)
 
     def records(self) -> Iterator[Sequence[Record]]:
-        """Yields all of them in pages."""
+        """Yields the users, the roles and the former rights, in pages."""
         yield from self.users()
         yield from self.roles()
         yield from self.former()
@@ -350,19 +363,22 @@ class FrozenAccounts:
 
 
 class Accounts:
-    """The users and roles of the cluster, and whether they are used."""
+    """The users and roles of the cluster, and whether authentication is on."""
 
     def __init__(self, enabled: bool = False, revision: int = 1, secret: bytes = b"") -> None:
         self.enabled = enabled
-        """Whether authentication is on: only users may read and write, each what its roles allow."""
+        """Whether authentication is on. If so, only users may read and write, and only as their roles allow."""
         self.revision = revision
-        """Raised by each change."""
+        """The revision of the accounts, which each change increases."""
         self._concerned = Concerned()
         self.secret = secret
-        """Signs tokens; empty while authentication is off."""
+        """The secret that signs login tokens; empty while authentication is off."""
         self._hash = 0
         self._unhashed: dict[str, None] = {}
-        """Users with many tokens that `_hash` leaves out since one of these changed, as it covers all of them."""
+        """Users who are temporarily left out of `_hash`, because they have many tokens and one token has changed.
+
+        The hash of a user covers all of its tokens, so it is computed again only when `hash` is read.
+        """
         self.size_bytes = 0
         self._users: CopyOnWriteMap[str, User] = CopyOnWriteMap()
         self._roles: CopyOnWriteMap[str, Role] = CopyOnWriteMap()
@@ -371,8 +387,11 @@ class Accounts:
         self._tokens: dict[str, tuple[str, ApiToken]] = {}
         self._token_ids: dict[bytes, str] = {}
         self._expiring_ids: dict[bytes, str] = {}
-        """By `secret_hash`. No command depends on it, as older members don't have it."""
-        # Computed when needed, until a change that concerns them.
+        """The ids of expiring tokens, by `secret_hash`.
+
+        No command may depend on this index, because members of older releases don't have it.
+        """
+        # Caches of the rights of users and roles. An entry is dropped when a change affects it.
         self._rights: dict[str, Rights] = {}
         self._rights_of_roles: dict[str, Rights] = {}
 
@@ -400,11 +419,11 @@ class Accounts:
         return self._former.get(name)
 
     def users(self, start_after: str = "") -> Iterator[User]:
-        """Yields the users with a greater name, ascending. None may change meanwhile."""
+        """Yields the users with a name after `start_after`, ascending. No user may change during the iteration."""
         return self._users.above(start_after)
 
     def roles(self, start_after: str = "") -> Iterator[Role]:
-        """Yields the roles with a greater name, ascending. None may change meanwhile."""
+        """Yields the roles with a name after `start_after`, ascending. No role may change during the iteration."""
         return self._roles.above(start_after)
 
     def token(self, id: str) -> tuple[str, ApiToken] | None:
@@ -412,7 +431,7 @@ class Accounts:
         return self._tokens.get(id)
 
     def token_with(self, hash: bytes) -> tuple[str, ApiToken] | None:
-        """Like `token`, by the hash of the secret. It may have expired."""
+        """Returns an API token with the name of its user, by the hash of its secret. The token may have expired."""
         id = self._expiring_ids.get(hash, self._token_ids.get(hash))
         return None if id is None else self._tokens[id]
 
@@ -425,16 +444,16 @@ class Accounts:
         return len(self._tokens)
 
     def tokens(self, start_after: str = "") -> list[tuple[str, ApiToken]]:
-        """Returns the API tokens with a greater id, ascending, with the names of their users."""
+        """Returns the API tokens with an id after `start_after`, ascending, with the names of their users."""
         return [self._tokens[id] for id in sorted(self._tokens) if id > start_after]
 
     def owns(self, name: str, store_revision: int) -> bool:
-        """Returns whether what was written under a name at a revision belongs to the user who has that name now."""
+        """Returns whether a write made under `name` at a revision came from the user who has that name now."""
         user = self._users.get(name)
         return user is not None and user.created_revision < store_revision
 
     def rights(self, author: str) -> Rights:
-        """Returns what an author may do now. Unknown ones may do nothing."""
+        """Returns what an author may do now. An unknown author may do nothing."""
         if not self.enabled or author == SYSTEM:
             return _EVERYTHING
         rights = self._rights.get(author)
@@ -446,7 +465,7 @@ class Accounts:
         return rights
 
     def rights_of(self, roles: Collection[str]) -> Rights:
-        """Returns what some roles allow together."""
+        """Returns the combined rights of some roles."""
         if ROOT in roles:
             return _EVERYTHING
         return Rights.together([self._rights_of_role(name) for name in roles])
@@ -462,7 +481,7 @@ class Accounts:
     # --- changes ------------------------------------------------------------------------------------
 
     def change(self, change: AccountChange, store_revision: int = 0) -> Done | Failure:
-        """Makes a change, unless it can't be made. `store_revision`: see `User.created_revision`."""
+        """Applies a change, or returns why it can't be applied. For `store_revision`, see `User.created_revision`."""
         if isinstance(change, AddUser):
             return self._add_user(change, store_revision) or Done()
         if isinstance(change, SetRoles):
@@ -470,7 +489,7 @@ class Accounts:
         return _CHANGES[type(change)](self, change) or Done()
 
     def take_concerned(self) -> Concerned:
-        """Returns whom the changes since the last call concern."""
+        """Returns the users affected by the changes since the last call."""
         concerned, self._concerned = self._concerned, Concerned()
         return concerned
 
@@ -484,7 +503,7 @@ class Accounts:
             )
 
     def forget_former(self, kept: Collection[str]) -> None:
-        """Removes the former rights of all other names."""
+        """Removes the former rights of all names that are not in `kept`."""
         for name in self._former.keys_without(kept):
             self._remove(self._former, name)
 
@@ -522,9 +541,13 @@ class Accounts:
     def _changed(
         self, user: str | None = None, role: str | None = None, credentials: str | None = None
     ) -> None:
-        """Notes a change. `user`, `role`: whose rights it concerns. `credentials`: see `Concerned`.
+        """Raises the revision of the accounts, and records whom a change affects.
 
-        The rights of all others are kept: thousands may have open watches, which are checked after each change.
+        `user` and `role` name the user or role whose rights have changed. `credentials` names a user whose credentials
+        have changed; see `Concerned`.
+
+        The cached rights of all other users are kept, because thousands of users may have open watches, which are
+        checked after each change.
         """
         self.revision += 1
         if credentials is not None:
@@ -655,7 +678,7 @@ class Accounts:
     def _set_tokens(
         self, user: User, tokens: tuple[ApiToken, ...], token: ApiToken, sign: int
     ) -> None:
-        """Gives a user one token more, or with `sign` -1 one less."""
+        """Sets a user's tokens after `token` was added (`sign` is 1) or removed (`sign` is -1)."""
         self._changed(credentials=user.name if sign < 0 else None)
         changed = msgspec.structs.replace(user, tokens=tokens)
         if len(tokens) <= _SHORT_LIST:
@@ -804,7 +827,10 @@ _LATER_DEFAULTS = msgspec.structs.astuple(User(""))[_USER_FIELDS_OF_VERSION_2:]
 
 
 def stored_account(record: Record) -> object:
-    """Returns a record as it is saved and counted: like members of version 2, while it has no later fields."""
+    """Returns a record in the form in which it is saved, hashed and measured.
+
+    A user whose newer fields all have their defaults gets the shorter form of version 2 of the state.
+    """
     fields = msgspec.structs.astuple(record)
     if fields[_USER_FIELDS_OF_VERSION_2:] == _LATER_DEFAULTS:
         return fields[:_USER_FIELDS_OF_VERSION_2]

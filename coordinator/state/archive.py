@@ -1,12 +1,13 @@
 """The archive: earlier versions of configuration documents and flags, which compaction does not drop.
 
-A version enters it when it is overwritten or deleted, and stays until a `TrimArchive` names it. The leader decides
-which ones go (`node/upkeep/retention.py`), so no limit is part of the state.
+A version enters the archive when it is overwritten or deleted, and stays until a `TrimArchive` command names it. The
+leader decides which versions to drop (`node/upkeep/retention.py`), so the retention limits are not part of the state.
 
-A key without a version at a revision either did not exist then, or that version is gone. To tell these apart, a dropped
-version leaves a gap: the revisions at which it was current. Gaps take space too, so they merge as their keys go. That
-of a key without versions joins the gap of its group, and the gap of a group can join that of all keys. A merged gap may
-cover more revisions than were lost, never fewer.
+If the archive has no version of a key at a revision, either the key did not exist then, or its version was dropped. To
+tell these cases apart, a dropped version leaves a *gap*: the range of revisions at which it was current. Gaps take
+space too, so they are merged as their keys disappear. When a key has no archived version left, its gap is merged into
+the gap of its *group* (`group_of`). The gap of a group can in turn be merged into one gap for all keys. A merged gap
+may cover more revisions than were lost, but never fewer.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from coordinator.state.view import with_prefix
 DOCUMENTS = b"/config/"
 FLAGS = b"/flags/"
 ROOTS = (DOCUMENTS, FLAGS)
-"""What the archived keys begin with."""
+"""The prefixes of the keys that are archived."""
 
 
 class OldVersion(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -40,7 +41,7 @@ class OldVersion(msgspec.Struct, frozen=True, gc=False, array_like=True):
     end_revision: int
     end_stamp: Stamp | None
     cause: Cause | None
-    """Why the key was deleted; None: it was overwritten."""
+    """Why the key was deleted; None if the version was overwritten."""
 
     @property
     def size_bytes(self) -> int:
@@ -48,7 +49,7 @@ class OldVersion(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Scope(enum.IntEnum):
-    """What a gap is about."""
+    """The keys to which a gap applies."""
 
     KEY = 0
     GROUP = 1
@@ -72,7 +73,10 @@ class Gap(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
     @property
     def place(self) -> bytes:
-        """Identifies and orders gaps: there is one for each restore, and otherwise one for each scope and name."""
+        """The key by which gaps are identified and sorted.
+
+        There is one gap for each restore, and otherwise one gap for each pair of scope and name.
+        """
         if self.scope is Scope.RESTORE:
             return _place(self.scope, self.first_revision.to_bytes(8, "big"))
         return _place(self.scope, self.name)
@@ -82,9 +86,9 @@ class Gap(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Versions(msgspec.Struct, frozen=True, gc=False):
-    """The archived versions of one key, at least one, ascending: the first `count` of `items`.
+    """The archived versions of one key: the first `count` elements of `items`, ascending. There is at least one.
 
-    Later objects share the list and append to it, so a frozen archive needs no copy.
+    Later `Versions` objects of the key share the list and append to it, so a frozen archive needs no copy.
     """
 
     items: list[OldVersion]
@@ -95,12 +99,12 @@ class Versions(msgspec.Struct, frozen=True, gc=False):
         return islice(self.items, self.count)
 
     def count_until(self, revision: int) -> int:
-        """Returns how many were written at a revision or before."""
+        """Returns how many of the versions were written at or before a revision."""
         return bisect_right(self.items, revision, hi=self.count, key=_written_at)
 
 
 def group_of(key: bytes) -> bytes:
-    """Returns the group of an archived key: the prefix of its application, or else its root."""
+    """Returns the group of an archived key: `/config/<application>/`, or else the root `/config/` or `/flags/`."""
     if key.startswith(FLAGS):
         return FLAGS
     return key[: key.find(b"/", len(DOCUMENTS)) + 1] or DOCUMENTS
@@ -111,12 +115,13 @@ class Archive:
 
     def __init__(self) -> None:
         self.versions: CopyOnWriteMap[bytes, Versions] = CopyOnWriteMap()
-        """By key. To be changed by this class only, like `gaps`."""
+        """The archived versions of each key. Only this class may change `versions` and `gaps`."""
         self.gaps: CopyOnWriteMap[bytes, Gap] = CopyOnWriteMap()
-        """By `Gap.place`."""
+        """The gaps, indexed by `Gap.place`."""
         self.hash = 0
         self.size_bytes = 0
-        # Follow from the records. The size of a group is that of its versions and its own gap.
+        # These indexes are derived from the records. The size of a group is the size of its versions plus the size of
+        # its own gap.
         self._group_sizes: dict[bytes, int] = {}
         self._largest_groups: SortedList = SortedList()  # (-size, group)
         self._largest_keys: SortedList = SortedList()  # (group, -size, key)
@@ -136,7 +141,7 @@ class Archive:
             yield group, -size
 
     def largest_keys(self, group: bytes) -> Iterator[Versions]:
-        """Yields the versions of each key of a group, those with the largest size first."""
+        """Yields the versions of each key of a group, beginning with the key whose versions take the most space."""
         for _, _, key in self._largest_keys.irange((group,), (group, 0)):
             versions = self.versions.get(key)
             assert versions is not None
@@ -145,9 +150,9 @@ class Archive:
     # --- changing -------------------------------------------------------------------------------
 
     def begin(self, keyspace: Keyspace) -> None:
-        """Takes over what history still has, when a cluster begins to use the archive.
+        """Fills the archive with the old versions that history still has, when a cluster begins to use the archive.
 
-        Takes time for the archived keys and their changes, not for the history of other keys.
+        The time taken depends on the archived keys and their changes, not on the history of other keys.
         """
         self.add_gap(Gap(Scope.ALL, b"", FIRST_REVISION, keyspace.base_revision))
         revisions = {
@@ -165,7 +170,7 @@ class Archive:
             self.add(ended)
 
     def add(self, added: Iterable[OldVersion]) -> None:
-        """Adds versions, each newer than the others of its key."""
+        """Adds versions to the archive. Each must be newer than the versions that its key already has there."""
         by_key: dict[bytes, list[OldVersion]] = {}
         for version in added:
             by_key.setdefault(version.kv.key, []).append(version)
@@ -206,11 +211,11 @@ class Archive:
             self._move_gap(self.gap(Scope.KEY, key), Scope.GROUP, group)
 
     def drop_gap(self, group: bytes) -> None:
-        """Merges the gap of a group into that of all keys."""
+        """Merges the gap of a group into the gap for all keys."""
         self._move_gap(self.gap(Scope.GROUP, group), Scope.ALL, b"")
 
     def add_gap(self, gap: Gap) -> None:
-        """Adds a gap, or widens the one in its place. Ignores an empty one."""
+        """Adds a gap, or widens the existing gap that has the same `place`. An empty gap is ignored."""
         if gap.first_revision >= gap.end_revision:
             return
         if (old := self.gaps.get(gap.place)) is not None:
@@ -285,7 +290,7 @@ class FrozenArchive:
             yield page
 
     def gaps(self) -> Iterator[list[Gap]]:
-        """Yields pages of the gaps, ascending by their places."""
+        """Yields pages of the gaps, in ascending order of `Gap.place`."""
         for page in self._gaps.pages(self._records_max):
             yield [gap for _, gap in page]
 

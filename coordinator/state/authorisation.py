@@ -1,4 +1,4 @@
-"""Decides whether the author of a command may have it applied, by the rights at its place in the log."""
+"""Decides whether a command may be applied, by the rights that its author has at the command's place in the log."""
 
 from __future__ import annotations
 
@@ -11,14 +11,20 @@ from coordinator.state.sessions import Sessions
 
 
 class Authorisation:
-    """While authentication is on, every command must pass `allows`, which keeps its cache right."""
+    """Checks the rights of commands, and caches who may write the keys of each session.
+
+    While authentication is on, every command must go through `allows`; otherwise the cache would become wrong.
+    """
 
     def __init__(self, accounts: Accounts, sessions: Sessions, keyspace: Keyspace) -> None:
         self._accounts = accounts
         self._sessions = sessions
         self._keyspace = keyspace
         self._writable_sessions: dict[int, tuple[str, int]] = {}
-        """By session: the author who may write all its keys, and the revision of the accounts at that check."""
+        """For each session, the author who was last found to have write access to all of its keys.
+
+        The number is the revision of the accounts at that check.
+        """
 
     def allows(self, command: Description, version: int) -> bool:
         """Returns whether the author has the rights that a command needs, at this version of the state."""
@@ -27,13 +33,13 @@ class Authorisation:
             return True
         rights = self._accounts.rights(author)
         if rights.root:
-            # It may add keys that the author who was checked before can't write.
+            # Root may add keys to a session that the cached author can't write.
             for session in command.sessions:
                 self.forget(session)
             return True
         if command.proposer is not Proposer.USER:
             return False
-        # The user who opens a session may have been deleted since that was proposed.
+        # The user who opens a session may have been deleted since the command was proposed.
         opens = command.session_bytes is not None and version >= IDENTITY_VERSION
         if opens and author and self._accounts.user(author) is None:
             return False
@@ -45,9 +51,10 @@ class Authorisation:
         return self.may_number(author, command.numbered_in)
 
     def may_number(self, author: str | None, session_id: int) -> bool:
-        """Returns whether an author may number a command in this session.
+        """Returns whether an author may send numbered writes in this session.
 
-        The session keeps results, which can contain what others may not read. So only the author who opened it may.
+        The session stores the results of those writes, which can contain data that other users may not read. So only
+        the author who opened the session, or root, may use it. A session without an author is open to all.
         """
         session = self._sessions.get(session_id)
         if session is None or author is None:
@@ -65,10 +72,10 @@ class Authorisation:
         acting = acting_in(record, author, self._accounts, keys.get, version)
         if not may_use(self._accounts.rights(author), acting, record, keys.keys_of(session)):
             return False
-        # From now on only this author adds keys without all being checked again.
+        # From now on, this author can add keys to the session without a new check of all its keys.
         self._writable_sessions[session] = checked
         return True
 
     def forget(self, session: int) -> None:
-        """To be called when a session ends, or gets keys without a check."""
+        """Drops the cached check for a session. Call it when the session ends, or gets keys without a check."""
         self._writable_sessions.pop(session, None)

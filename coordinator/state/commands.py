@@ -1,13 +1,14 @@
 """The commands that change the state, and the bundles in which they travel through the log.
 
-An entry of the log is one byte, the format version, and a msgpack array of proposals, or since version 2 of the state
-`[time, proposals]`; consensus does not look inside. A proposal is `[origin, number, command]`: the member that proposed
-it, and the number by which that member recognises it when it is applied. Neither is part of the state. The proposals of
-a bundle are independent: each has its own result, and one that fails or can't be decoded does not affect the others.
+An entry of the log is a *bundle*: one byte for the format version, followed by a msgpack array of proposals. Since
+version 2 of the state, the array is `[time, proposals]`. The consensus layer does not look inside an entry. A proposal
+is `[origin, number, command]`, where `origin` is the member that proposed the command, and `number` lets that member
+recognise the command when it is applied. Origin and number are not part of the state. The proposals of a bundle are
+independent: each has its own result, and a proposal that fails or can't be decoded does not affect the others.
 
 An old log must keep its meaning. So fields may only be added at the end of a struct, with a default that stands for the
-behaviour before; no field is ever removed or reordered. A new command must change nothing until the cluster uses a new
-version of the state (`model.VERSION`), as older members can't decode it.
+previous behaviour; no field is ever removed or reordered. A new command must change nothing until the cluster uses a
+new version of the state (`model.VERSION`), as older members can't decode it.
 """
 
 from __future__ import annotations
@@ -22,40 +23,47 @@ from coordinator.state.model import Acl, ApiToken, Cause, Identity, Permission, 
 
 FORMAT_VERSION = 1
 TIMED_FORMAT_VERSION = 2
-"""The time of the leader precedes the proposals."""
+"""The format of an entry in which the leader's time precedes the proposals."""
 VISITED_KEYS_MAX = 100_000
-"""The number of keys that one command may read in ranges and in compares over ranges, and delete.
+"""The most keys that one command may visit in total: in ranges, in compares over ranges, and in deletes.
 
-A constant and no setting: every node must refuse the same commands.
+This is a constant rather than a setting, because every node must refuse the same commands.
 """
 DEPTH_MAX = 16
 """The most levels of nested transactions; a command with more is refused."""
 SEQUENCE_DIGITS = 10
-"""What a sequence number adds to a key."""
+"""The number of digits that a sequence number appends to a key."""
 
 
 class Selector(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """The half-open range [key, end). `end` None: only `key`. `end` empty: no upper bound."""
+    """Selects the keys in the half-open range [key, end).
+
+    If `end` is None, only `key` is selected. If `end` is empty, the range has no upper bound.
+    """
 
     key: bytes
     end: bytes | None = None
 
 
 class RequestId(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """Makes a write apply only once: it is number `sequence` of `session`.
+    """Identifies a write as number `sequence` of `session`, so that retries of the write are applied only once.
 
-    Results of requests below `acknowledged_below` are not needed any more.
+    A write with such an id is called a *numbered write*. The client no longer needs the results of the session's writes
+    with numbers below `acknowledged_below`.
     """
 
     session: int
     sequence: int
     acknowledged_below: int = 0
     nonce: Annotated[int, msgspec.Meta(ge=0)] = 0
-    """Tells this write from another one with the same number, as a copy of a process sends it. 0: not known."""
+    """Distinguishes this write from a different write with the same number; 0 if unknown.
+
+    A copy of the client's process, such as a forked child, can send such a write.
+    """
 
 
 class Operator(enum.IntEnum):
-    """The numbers are those of `coordinator.v1.Compare.Operator`."""
+    """The operator of a compare. The numbers match `coordinator.v1.Compare.Operator`."""
 
     EQUAL = 0
     NOT_EQUAL = 1
@@ -90,7 +98,7 @@ class Compare(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 def unchanged(key: bytes, mod_revision: int) -> Compare:
-    """Returns the condition that a key still has this revision; 0: that it does not exist."""
+    """Returns the condition that a key still has this `mod_revision`, or, for 0, that the key does not exist."""
     return Compare(Selector(key), Operator.EQUAL, Target.MOD_REVISION, mod_revision)
 
 
@@ -121,14 +129,17 @@ class Range(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="r"):
     max_mod_revision: int = 0
     min_create_revision: int = 0
     max_create_revision: int = 0
-    """Keys outside these bounds are left out before the limit applies, but are counted; 0: no bound."""
+    """The four fields above filter keys by their revisions; 0 means no bound.
+
+    Keys outside the bounds are left out before the limit applies, but they are included in the count.
+    """
     order: Order = Order.KEY
-    """Equal keys are in ascending order of the key. Sorting happens before the limit applies, too."""
+    """The property to sort by, before the limit applies. Ties are in ascending order of the key."""
     descending: bool = False
 
 
 class Put(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="p"):
-    """Writes a key. With `sequence`, the next number of its parent is appended to it.
+    """Writes a key. With `sequence`, the next sequence number of the key's parent prefix is appended to the key.
 
     With `keep_value` or `keep_session`, the key must exist and keeps its value or session.
     """
@@ -146,7 +157,10 @@ Unsigned = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class DetailedPut(Put, frozen=True, gc=False, array_like=True, tag="pd"):
-    """A put that also sets details of the key (`model.DetailedKeyValue`). None keeps one, as any other put does."""
+    """A put that also sets the key's details for Consul: its flags and lock index (`model.DetailedKeyValue`).
+
+    A field that is None keeps its current value, as it does with a plain put.
+    """
 
     flags: Unsigned | None = None
     lock_index: Unsigned | None = None
@@ -163,9 +177,10 @@ class DeleteRange(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="d
 class Txn(msgspec.Struct, frozen=True, array_like=True, tag="t"):
     """Runs `success` if all compares hold, else `failure`: atomically, in at most one new revision.
 
-    With `decided_first`, which only counts in the outermost transaction, these checks come before the first operation:
-    all compares, also of inner transactions; then, for every put, that its session and a key whose value or session it
-    keeps exist; then, for every range, that its revision can be read.
+    With `decided_first`, which has an effect only in the outermost transaction, three checks are made before the first
+    operation runs. First, all compares are evaluated, including those of inner transactions. Then every put is checked:
+    its session must exist, and so must its key if the put keeps the value or session. Last, the revision of every range
+    must be readable.
     """
 
     compares: tuple[Compare, ...]
@@ -178,7 +193,7 @@ Op = Range | Put | DeleteRange | Txn
 
 
 def leaves_of(op: Op) -> Iterator[Range | Put | DeleteRange]:
-    """Yields what an operation consists of, in all branches of transactions at any depth."""
+    """Yields the ranges, puts and deletes in an operation, from all branches of transactions at any depth."""
     ops = [op]
     while ops:
         inner = ops.pop()
@@ -199,7 +214,8 @@ def writes(op: Op) -> bool:
 
 
 # --- operations of Consul's key-value store -----------------------------------------------------
-# Each is a kind of one of those above, so that rights, quotas and schemas apply to it in the same way.
+# Each operation here is a subclass of one of the general operations above, so that rights, quotas and schemas apply to
+# it in the same way.
 
 
 class Verb(enum.IntEnum):
@@ -217,27 +233,37 @@ class Verb(enum.IntEnum):
 
 
 class EntryPut(DetailedPut, frozen=True, gc=False, array_like=True, tag="ep"):
-    """Writes value and flags. `session` locks or unlocks; for CAS, `index` is the key's revision, or 0 if it is new."""
+    """Writes the value and flags of a key.
+
+    For LOCK and UNLOCK, `session` is the session that locks or unlocks the key. For CAS, `index` is the revision that
+    the key must have, or 0 if the key must not exist.
+    """
 
     verb: Verb = Verb.SET
     index: Unsigned = 0
 
 
 class EntryDelete(DeleteRange, frozen=True, gc=False, array_like=True, tag="ed"):
-    """Deletes keys; with `index`, only if the key is at this revision, or absent."""
+    """Deletes keys. With `index`, the step fails if the key exists and has a different revision."""
 
     index: Unsigned | None = None
 
 
 class EntryRead(Range, frozen=True, gc=False, array_like=True, tag="er"):
-    """Reads the keys of a selector. A check compares the revision or the session of a key with `operand`."""
+    """Reads the keys of a selector.
+
+    CHECK_INDEX and CHECK_SESSION compare a key's revision or session with `operand`.
+    """
 
     verb: Verb = Verb.GET
     operand: Unsigned = 0
 
 
 class EntryTxn(Txn, frozen=True, array_like=True, tag="et"):
-    """Runs its steps, which are in `success`, all or none; see `consul/entries.py`. It has no compares."""
+    """A transaction of Consul: all of its steps take effect, or none; see `consul/entries.py`.
+
+    The steps are in `success`, and there are no compares.
+    """
 
     success: tuple[EntryPut | EntryDelete | EntryRead, ...] = ()
 
@@ -249,11 +275,11 @@ _Time = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 
 
 class SavedZnode(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """What a key had as a znode (`model.Znode`), and the next sequence number of its children."""
+    """The saved znode metadata of a key (`model.Znode`), and the next sequence number for the znode's children."""
 
     key: bytes
     acl: tuple[Acl, ...] | None = None
-    """As it is stored; None: that of a put."""
+    """The ACL in its stored form. None leaves the ACL as a plain put would."""
     sequence: _Int32 = 0
     null: bool = False
     ttl_ms: Annotated[int, msgspec.Meta(ge=-1)] = 0
@@ -264,7 +290,12 @@ class SavedZnode(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class SavedFolder(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """The least next sequence numbers below a prefix that ends with a slash, and the ACL for an implied znode there."""
+    """The saved metadata of a prefix that ends with a slash (`key`).
+
+    `sequence` and `znode_sequence` are lower bounds for the next sequence number below the prefix, for keys and for
+    znodes respectively. `acl` is set on the znode at the prefix if that znode is implied, that is, if it has no key of
+    its own.
+    """
 
     key: bytes
     sequence: Annotated[int, msgspec.Meta(ge=0, le=10**SEQUENCE_DIGITS)] = 0
@@ -273,9 +304,11 @@ class SavedFolder(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class RestoringTxn(Txn, frozen=True, array_like=True, tag="rt"):
-    """If it succeeds, the keys that it puts get these details as znodes, and the folders change.
+    """A transaction that also restores saved metadata, if its compares hold.
 
-    The member that proposes it decides which ACLs its author may set.
+    The keys that it puts get the znode metadata in `znodes`, and the prefixes in `folders` get their counters and ACLs.
+
+    The member that proposes the transaction decides which ACLs the author may set.
     """
 
     znodes: tuple[SavedZnode, ...] = ()
@@ -291,9 +324,9 @@ class Write(msgspec.Struct, frozen=True, array_like=True, tag="w"):
     op: Put | DetailedPut | DeleteRange | Txn | EntryTxn | RestoringTxn
     request: RequestId | None = None
     author: str = ""
-    """Who asks for it, see `Stamp.author`. The right to do so is checked when the command is applied."""
+    """The user who requested the write; see `Stamp.author`. The user's rights are checked when it is applied."""
     proofs: tuple[bytes, ...] = ()
-    """That documents fit their schemas, see `schemas.py`."""
+    """Proofs that the written documents fit their schemas; see `schemas.py`."""
 
 
 class Compact(msgspec.Struct, frozen=True, array_like=True, tag="c"):
@@ -311,11 +344,11 @@ class SessionOpen(msgspec.Struct, frozen=True, array_like=True, tag="so"):
     disconnect_grace_ms: int | None = None
     metadata: tuple[tuple[str, str], ...] = ()
     author: str = ""
-    """As in `Write`."""
+    """The user who requested the command; see `Write.author`."""
 
 
 class ConsulSessionOpen(SessionOpen, frozen=True, array_like=True, tag="sk"):
-    """Opens a session, and writes its record; see `consul/sessions.py`."""
+    """Opens a Consul session, and writes `record`, the key that describes the session; see `consul/sessions.py`."""
 
     record: bytes = b""
 
@@ -326,11 +359,11 @@ class SessionClose(msgspec.Struct, frozen=True, array_like=True, tag="sc"):
     id: int
     request: RequestId | None = None
     author: str = ""
-    """As in `Write`."""
+    """The user who requested the command; see `Write.author`."""
 
 
 class SuccessorSession(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """A session that takes over keys of sessions that end. It is opened with the first key that it takes over."""
+    """A session that takes over keys from sessions that end. It is opened when it takes over its first key."""
 
     id: int
     ttl_ms: int
@@ -338,12 +371,14 @@ class SuccessorSession(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Keep(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """A key that is kept when its session ends: it moves to an heir, and a second key, the mark, records that.
+    """A key that is kept when its session ends: the key moves to a successor session.
 
-    Ignored if the session does not own the key any more. `mark_revision` is the revision of the mark when this was
-    proposed (0: it did not exist). If that is unchanged, the mark is written with `mark_value` and belongs to the heir,
-    unless a third session owns it. If the mark was written since, its value stays, and it moves to the heir only if it
-    belongs to the session that ends.
+    A second key, the *mark*, records that the key was kept.
+
+    The `Keep` is ignored if the session no longer owns the key. `mark_revision` is the revision that the mark had when
+    the command was proposed, or 0 if the mark did not exist. If the mark still has that revision, it is set to
+    `mark_value` and given to the successor, unless a third session owns it. If the mark has been written since, it
+    keeps its value, and moves to the successor only if it belongs to the session that ends.
     """
 
     session: int
@@ -355,16 +390,22 @@ class Keep(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Silences(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """A leader's note for its successors about the sessions that it has not renewed (`node/sessions/silences.py`)."""
+    """A note in which a leader tells later leaders which sessions it has not renewed, and for how long.
+
+    See `node/sessions/silences.py`.
+    """
 
     index: int
-    """The last entry that the leader had applied."""
+    """The index of the last entry that the leader had applied."""
     clock_ms: int
-    """For how long the leader has accepted keep-alives."""
+    """How long the leader has been accepting keep-alives."""
     silent: tuple[tuple[int, int], ...] = ()
-    """Sessions, each with the reading of that clock at which its silence began; negative: in an earlier term."""
+    """Pairs of a session id and the value of `clock_ms` at which the session fell silent.
+
+    A negative value means that the silence began in an earlier term.
+    """
     heard: tuple[int, ...] = ()
-    """Sessions that are not silent any more."""
+    """The ids of sessions that are no longer silent."""
 
 
 class Explanation(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -373,24 +414,28 @@ class Explanation(msgspec.Struct, frozen=True, gc=False, array_like=True):
     session: int
     ttl_ms: int
     last: str
-    """What it last had of the session: `keep_alive`, `opened`, or nothing since an `earlier_term`."""
+    """The last sign of life that the leader had from the session.
+
+    It is `keep_alive`, `opened` (the session was opened and never renewed), or `earlier_term` (nothing has arrived in
+    the leader's term).
+    """
     member: int
-    """Through which that came; 0: not known."""
+    """The member that received the last keep-alive or opened the session; 0 if unknown."""
     silent_ms: int
-    """How long ago."""
+    """The time since the session's last sign of life."""
     broke_ms: int | None
-    """How long ago its stream broke, if its disconnect grace is running."""
+    """The time since the session's keep-alive stream broke; None unless its disconnect grace is running."""
     grace_ms: int
     outage: bool
-    """Whether its TTL began again after an outage."""
+    """Whether the session's TTL was restarted after an outage of the cluster."""
     storm: bool
-    """Whether many streams broke together with its own."""
+    """Whether many other streams broke at the same time as the session's stream."""
     extension_ms: int
-    """The overload that did not count against its grace, if that is running, or else against its TTL."""
+    """The time by which overload extended the session's disconnect grace, if that is running, or else its TTL."""
     overloaded: int
-    """The member that contributed most to that."""
+    """The member whose overload contributed most to the extension; 0 if there was no extension."""
     limit: str
-    """Why no more was excused: `route`, `moving`, `unsure` or `window`."""
+    """The rule that limited the extension: `route`, `moving`, `unsure` or `window`."""
 
 
 class SessionExpire(msgspec.Struct, frozen=True, array_like=True, tag="se"):
@@ -407,18 +452,27 @@ class SessionExpire(msgspec.Struct, frozen=True, array_like=True, tag="se"):
     successors: tuple[SuccessorSession, ...] = ()
     kept: tuple[Keep, ...] = ()
     silences: Silences | None = None
-    """Does not change the state, so members of earlier releases, which ignore it, can apply it."""
+    """A note for later leaders.
+
+    It does not change the state, so members of earlier releases can ignore it and still apply the command.
+    """
     explanations: tuple[Explanation, ...] = ()
-    """Likewise."""
+    """Why each session expired.
+
+    The explanations do not change the state either, so earlier releases can ignore them.
+    """
 
 
 class LeaderElected(msgspec.Struct, frozen=True, array_like=True, tag="le"):
-    """Begins the term of a leader. The first one ever sets the id of the cluster."""
+    """Begins the term of a leader. The first such command in a cluster sets the id of the cluster."""
 
     term: int
     cluster_id: int
     clock_us: int = 0
-    """The cluster's time since 1970. Only a restored state uses it, once; see `revision_jump.py`."""
+    """The cluster's time, in microseconds since 1970.
+
+    Only the first election after a restore uses it, to raise the revision; see `revision_jump.py`.
+    """
 
 
 class DigestCheck(msgspec.Struct, frozen=True, array_like=True, tag="dc"):
@@ -431,22 +485,28 @@ class DigestCheck(msgspec.Struct, frozen=True, array_like=True, tag="dc"):
 
 
 class UseVersion(msgspec.Struct, frozen=True, array_like=True, tag="uv"):
-    """Raises the version of the state (`model.VERSION`), once all members know it. Never lowers it."""
+    """Raises the version of the state (`model.VERSION`), once all members support the new version.
+
+    It never lowers the version.
+    """
 
     version: int
 
 
 class TrimArchive(msgspec.Struct, frozen=True, array_like=True, tag="ta"):
-    """Drops records of the archive (`archive.py`). Those that it does not have are ignored."""
+    """Drops old versions from the archive (`archive.py`). Versions that are not in the archive are ignored."""
 
     revisions: tuple[tuple[bytes, int], ...]
-    """Keys, each with the revision up to which its versions are dropped."""
+    """Pairs of a key and the revision up to which the key's archived versions are dropped."""
     groups: tuple[bytes, ...] = ()
-    """Groups whose gaps then merge into the gap of all keys."""
+    """Groups of keys (`archive.group_of`) whose gaps are merged into the one gap for all keys, after the drop.
+
+    A gap records the revisions for which the archive has dropped versions.
+    """
 
 
 class FreeCounters(msgspec.Struct, frozen=True, array_like=True, tag="fc"):
-    """Frees the sequence counters of parents (`counters.py`). Those that have keys are ignored."""
+    """Frees the sequence counters of parent prefixes (`counters.py`). Parents that still have keys are ignored."""
 
     parents: tuple[bytes, ...]
 
@@ -462,22 +522,22 @@ class SetAlarm(msgspec.Struct, frozen=True, array_like=True, tag="al"):
 
 
 class AddUser(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="ua"):
-    """Adds a user; without a hash, one who needs a certificate."""
+    """Adds a user. A user without a password hash needs a certificate to log in."""
 
     name: str
     password_hash: str = ""
 
 
 class DeleteUser(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="ud"):
-    """Deletes a user. One with many sessions takes several such commands; see `user_deletion.py`."""
+    """Deletes a user. Deleting a user with many sessions takes several such commands; see `user_deletion.py`."""
 
     name: str
     sessions_left: int = 0
-    """After the previous command; 0: this is the first."""
+    """The number of sessions that the user had left after the previous command; 0 in the first command."""
 
 
 class ChangePassword(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="up"):
-    """Replaces the password of a user. One who has none still has none afterwards, as in etcd."""
+    """Replaces the password of a user. A user without a password still has none afterwards, as in etcd."""
 
     name: str
     password_hash: str
@@ -523,7 +583,7 @@ class DeleteRole(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="rd
 
 
 class GrantPermission(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="rg"):
-    """Gives a permission to a role; it replaces one for the same key and end."""
+    """Gives a permission to a role. It replaces any permission of the role with the same key and end."""
 
     role: str
     permission: Permission
@@ -538,7 +598,7 @@ class RevokePermission(msgspec.Struct, frozen=True, gc=False, array_like=True, t
 
 
 class EnableAuth(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="ae"):
-    """Turns authentication on. `secret` signs tokens; those signed with an earlier one are void."""
+    """Turns authentication on. `secret` signs login tokens; tokens signed with an earlier secret become invalid."""
 
     secret: bytes
 
@@ -554,17 +614,17 @@ class SetPermissions(msgspec.Struct, frozen=True, array_like=True, tag="rs"):
     permissions: tuple[Permission, ...]
     new: bool = False
     note: tuple[bytes, bytes] | None = None
-    """A key and a value that describe the account. They are written if the change is made."""
+    """A key and a value that describe the role. The key is written only if the change succeeds."""
 
 
 class SetRoles(msgspec.Struct, frozen=True, array_like=True, tag="us"):
-    """Replaces all roles of a user. With `new`, it adds the user, who must not exist, without a password."""
+    """Replaces all roles of a user. With `new`, the user must not exist yet, and is added without a password."""
 
     user: str
     roles: tuple[str, ...]
     new: bool = False
     note: tuple[bytes, bytes] | None = None
-    """As in `SetPermissions`."""
+    """A key and a value that describe the user. The key is written only if the change succeeds."""
 
 
 class ReplaceToken(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="ks"):
@@ -575,7 +635,7 @@ class ReplaceToken(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="
 
 
 Replacement = SetPermissions | SetRoles | ReplaceToken
-"""Each does at once what takes several of the other changes; see `access/replacements.py`."""
+"""Changes that do atomically what would otherwise take several grants and revocations; see `access/replacements.py`."""
 AccountChange = (
     AddUser
     | DeleteUser
@@ -595,13 +655,16 @@ AccountChange = (
 
 
 def note_of(change: AccountChange) -> Put | None:
-    """Returns the write that belongs to a change."""
+    """Returns the put that writes the `note` of a change; None if the change has no note."""
     note = change.note if isinstance(change, SetPermissions | SetRoles) else None
     return None if note is None else Put(*note)
 
 
 class ChangeAccounts(msgspec.Struct, frozen=True, array_like=True, tag="ac"):
-    """Changes users, roles, or whether they are used. While they are, only the role root may."""
+    """Changes users or roles, or turns authentication on or off.
+
+    While authentication is on, the author needs the role root.
+    """
 
     change: AccountChange
     author: str = ""
@@ -611,7 +674,7 @@ class ChangeAccounts(msgspec.Struct, frozen=True, array_like=True, tag="ac"):
 
 
 class CreateZnode(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zc"):
-    """Creates a znode. `mode`: the flags of ZooKeeper's protocol. `ttl_ms`: of a TTL node."""
+    """Creates a znode. `mode` holds the create flags of ZooKeeper's protocol, and `ttl_ms` the TTL of a TTL node."""
 
     path: bytes
     data: bytes | None
@@ -621,14 +684,14 @@ class CreateZnode(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="z
 
 
 class DeleteZnode(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zd"):
-    """Deletes a znode without children, if it has this version; -1: any."""
+    """Deletes a znode that has no children, if it has this version. The version -1 matches any version."""
 
     path: bytes
     version: int = -1
 
 
 class SetZnodeData(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zs"):
-    """Replaces the data of a znode, if it has this version; -1: any."""
+    """Replaces the data of a znode, if the znode has this version. The version -1 matches any version."""
 
     path: bytes
     data: bytes | None
@@ -636,7 +699,7 @@ class SetZnodeData(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="
 
 
 class SetZnodeAcl(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="za"):
-    """Replaces the ACL of a znode, if that has this version; -1: any."""
+    """Replaces the ACL of a znode, if the ACL has this version. The version -1 matches any version."""
 
     path: bytes
     acl: tuple[Acl, ...]
@@ -644,16 +707,17 @@ class SetZnodeAcl(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="z
 
 
 class CheckZnode(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zk"):
-    """Fails unless a znode exists and has this version; -1: any."""
+    """Fails unless a znode exists and has this version. The version -1 matches any version."""
 
     path: bytes
     version: int = -1
 
 
 class RestoreZnode(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zr"):
-    """Creates or replaces a znode with the numbers that it has in another ensemble (`model.Znode`), for a super user.
+    """Creates or replaces a znode with the versions and times that it has in another ensemble (`model.Znode`).
 
-    `created`: the next sequence number of its children. Its parent must exist, and keeps its own.
+    Only a super user may do this. `created` is the next sequence number for the znode's children. The znode's parent
+    must exist, and the parent's own sequence counter does not advance.
     """
 
     path: bytes
@@ -672,31 +736,39 @@ ZnodeOp = CreateZnode | DeleteZnode | SetZnodeData | SetZnodeAcl | CheckZnode | 
 
 
 class WriteZnodes(msgspec.Struct, frozen=True, array_like=True, tag="zw"):
-    """A multi of a client with these identities: write number `sequence` of a session; 0: of none, in any order."""
+    """A ZooKeeper multi: operations that take effect together or not at all.
+
+    ACLs are checked against the client's `identities`. The command is write number `sequence` of `session`, and is
+    applied only in that order (`znodes/order.py`). If `session` is 0, the write belongs to no session, and its order is
+    not checked.
+    """
 
     ops: tuple[ZnodeOp, ...]
     identities: tuple[Identity, ...] = ()
     session: int = 0
     sequence: int = 0
     author: str = ""
-    """As in `Write`."""
+    """The user who requested the command; see `Write.author`."""
 
 
 class ResumeZnodes(msgspec.Struct, frozen=True, array_like=True, tag="zn"):
-    """Moves a session to a new connection: writes of earlier ones are not applied any more."""
+    """Moves a session to a new connection: writes from its earlier connections are no longer applied."""
 
     session: int
     author: str = ""
 
 
 class MountZnodes(msgspec.Struct, frozen=True, array_like=True, tag="zm"):
-    """Makes znodes of the keys below a prefix. Ignored while there are keys below the previous prefix."""
+    """Exposes the keys below a prefix as the tree of znodes.
+
+    The command is ignored while there are keys below the previously mounted prefix.
+    """
 
     prefix: bytes
 
 
 class RemoveZnodes(msgspec.Struct, frozen=True, array_like=True, tag="zx"):
-    """Deletes those of some znodes that are emptied containers, or TTL nodes whose time is up."""
+    """Deletes each listed znode if it is a container that has become empty, or a TTL node that has expired."""
 
     paths: tuple[bytes, ...]
 
@@ -713,7 +785,7 @@ ClientCommand = (
     | ResumeZnodes
     | MountZnodes
 )
-"""What may be proposed for a client, if it has the rights."""
+"""The commands that a member may propose for a client that has the necessary rights."""
 LeaderCommand = (
     SessionExpire
     | LeaderElected
@@ -723,23 +795,23 @@ LeaderCommand = (
     | FreeCounters
     | RemoveZnodes
 )
-"""What only the leader proposes, of its own accord. No user may, not even root."""
+"""The commands that only the leader proposes, on its own initiative. No user may request them, not even root."""
 Command = ClientCommand | LeaderCommand
 
 AnswerT = TypeVar("AnswerT")
 
 
 def unhandled(command: Never, answer: AnswerT) -> AnswerT:
-    """Returns `answer`, the safe one for a command that a function has no case for.
+    """Returns `answer`, which the caller chooses as the safe result for a command that it has no case for.
 
-    As with `assert_never`, mypy reports the call if a case is missing. But it does not raise, which applying a command
-    never may.
+    As with `assert_never`, mypy reports the call if a case is missing. Unlike `assert_never`, this function does not
+    raise, because applying a command must never raise.
     """
     return answer
 
 
 class Proposal(msgspec.Struct, frozen=True, array_like=True):
-    """A command with the member that proposed it and the number by which that member recognises it."""
+    """A command, the member that proposed it, and the number by which that member recognises the proposal."""
 
     origin: int
     number: int
@@ -747,7 +819,7 @@ class Proposal(msgspec.Struct, frozen=True, array_like=True):
 
 
 class DecodedProposal(msgspec.Struct, frozen=True, array_like=True):
-    """A proposal with its command; None if that can't be decoded."""
+    """A proposal with its decoded command. `command` is None if it can't be decoded."""
 
     origin: int
     number: int
@@ -755,7 +827,10 @@ class DecodedProposal(msgspec.Struct, frozen=True, array_like=True):
 
 
 UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
-"""What decoding raises. Deeply nested bytes exhaust the decoder's stack; transactions that deep are refused anyway."""
+"""The exceptions that decoding can raise.
+
+RecursionError comes from deeply nested input; transactions that deep are refused anyway.
+"""
 
 _encoder = msgspec.msgpack.Encoder()
 _command_decoder: msgspec.msgpack.Decoder[Command] = msgspec.msgpack.Decoder(Command)
@@ -787,7 +862,10 @@ def decode_proposal(data: bytes | msgspec.Raw) -> Proposal:
 
 
 def encode_bundle(proposals: Iterable[bytes], time_ms: int | None = None) -> bytes:
-    """Returns an entry of the log that contains encoded proposals; members of the first version know no time."""
+    """Returns an entry of the log that contains encoded proposals.
+
+    Without `time_ms`, the entry has the old format, which members at version 1 of the state can read.
+    """
     raw = [msgspec.Raw(p) for p in proposals]
     if time_ms is None:
         return bytes((FORMAT_VERSION,)) + _encoder.encode(raw)
@@ -800,7 +878,10 @@ def decode_bundle(entry: bytes) -> list[msgspec.Raw]:
 
 
 def decode_timed_bundle(entry: bytes) -> tuple[int, list[msgspec.Raw]]:
-    """Returns the time in milliseconds (0: none), and the encoded proposals. Raises as `decode_bundle`."""
+    """Returns an entry's time in milliseconds (0 if it has none) and its encoded proposals.
+
+    Raises the same errors as `decode_bundle`.
+    """
     version = entry[0] if entry else 0
     if version == FORMAT_VERSION:
         return 0, _bundle_decoder.decode(memoryview(entry)[1:])
@@ -810,7 +891,10 @@ def decode_timed_bundle(entry: bytes) -> tuple[int, list[msgspec.Raw]]:
 
 
 def decode_commands(entry: bytes) -> tuple[int, list[DecodedProposal]]:
-    """Returns the time in milliseconds (0: none), and the proposals. Raises as `decode_bundle`."""
+    """Returns an entry's time in milliseconds (0 if it has none) and its decoded proposals.
+
+    Raises the same errors as `decode_bundle`.
+    """
     if entry[:1] == bytes((TIMED_FORMAT_VERSION,)):
         try:
             return _whole_bundle_decoder.decode(memoryview(entry)[1:])

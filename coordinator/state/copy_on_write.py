@@ -27,7 +27,7 @@ class FrozenMap(Generic[Key, Value]):
 
     def __init__(self, source: CopyOnWriteMap[Key, Value]) -> None:
         self._source = source
-        # By keys that were set or removed since; None: the key did not exist.
+        # The old values of the keys that were set or removed since the freeze. None means that the key did not exist.
         self._old_values: dict[Key, Value | None] = {}
         self._removed: SortedList = (
             SortedList()
@@ -38,7 +38,7 @@ class FrozenMap(Generic[Key, Value]):
         return self._old_values[key] if key in self._old_values else self._source.get(key)
 
     def pages(self, limit: int) -> Iterator[list[tuple[Key, Value]]]:
-        """Yields the entries in ascending order of the key; each page takes looking at `limit` keys.
+        """Yields the entries in ascending order of the key; visiting at most `limit` keys for each page.
 
         Between pages the source may change.
         """
@@ -47,7 +47,7 @@ class FrozenMap(Generic[Key, Value]):
             keys: list[Any] = self._source.keys_after(last, limit)
             removed = list(islice(self._removed.irange(last, None, (False, False)), limit))
             if removed:
-                # A key that was removed and set again is in both.
+                # A key that was removed and set again is in both lists.
                 keys = sorted({*keys, *removed})[:limit]
             entries = ((key, self.get(key)) for key in keys)
             yield [(key, value) for key, value in entries if value is not None]
@@ -56,7 +56,7 @@ class FrozenMap(Generic[Key, Value]):
             last = keys[-1]
 
     def save_old_value(self, key: Key, value: Value | None, removed: bool) -> None:
-        """Called by the source before a key changes, with its value until now."""
+        """Saves the current value of a key. The source map calls this just before the key changes."""
         if key not in self._old_values:
             self._old_values[key] = value
             if removed:
@@ -66,15 +66,21 @@ class FrozenMap(Generic[Key, Value]):
 
 
 class CopyOnWriteMap(Generic[Key, Value]):
-    """Values by key. Once a frozen map may share a value, it must be replaced, not changed (see `freeze_count`)."""
+    """A sorted map that can be frozen.
+
+    A value that a frozen map may share must be replaced, not changed in place (see `freeze_count`).
+    """
 
     def __init__(self) -> None:
         self._values: dict[Key, Value] = {}
         self.get: Callable[[Key], Value | None] = self._values.get
-        self._keys: SortedList = SortedList()  # of _values
+        self._keys: SortedList = SortedList()  # the keys of _values, ascending
         self._frozen: list[FrozenMap[Key, Value]] = []
         self.freeze_count = 0
-        """How often the map was ever frozen. No frozen map shares a value that was set after the last time."""
+        """How many times the map has been frozen.
+
+        A value that was set after the last freeze is shared with no frozen map.
+        """
 
     def __len__(self) -> int:
         return len(self._values)
@@ -83,7 +89,7 @@ class CopyOnWriteMap(Generic[Key, Value]):
         return key in self._values
 
     def above(self, key: Key) -> Iterator[Value]:
-        """Yields the values of greater keys, ascending by the key. The map must not change meanwhile."""
+        """Yields the values of the keys after `key`, in the order of the keys. The map must not change meanwhile."""
         return map(self._values.__getitem__, self._keys.irange(key, None, (False, False)))
 
     def between(self, low: Key, high: Key) -> Iterator[Value]:
@@ -91,16 +97,16 @@ class CopyOnWriteMap(Generic[Key, Value]):
         return map(self._values.__getitem__, self._keys.irange(low, high, (True, False)))
 
     def count(self, low: Key, high: Key | None) -> int:
-        """Returns how many keys are within [low, high). `high` None: no upper bound."""
+        """Returns how many keys are within [low, high). If `high` is None, there is no upper bound."""
         stop = len(self._keys) if high is None else self._keys.bisect_left(high)
         return max(int(stop) - int(self._keys.bisect_left(low)), 0)
 
     def keys_after(self, key: Key | None, limit: int) -> list[Key]:
-        """Returns at most `limit` keys, ascending, that are greater than `key`; None: from the first key on."""
+        """Returns at most `limit` keys after `key`, ascending. If `key` is None, it starts at the first key."""
         return list(islice(self._keys.irange(key, None, (False, False)), limit))
 
     def keys_without(self, others: Container[Key]) -> list[Key]:
-        """Returns the keys that are not among others, in no particular order."""
+        """Returns the keys that are not in `others`, in no particular order."""
         return list(filterfalse(others.__contains__, self._values))
 
     def set(self, key: Key, value: Value) -> None:

@@ -1,7 +1,8 @@
-"""The next sequence number of each parent.
+"""The sequence counters: the next sequence number of each parent, which is a key's prefix up to its last slash.
 
-The counter of a parent without keys can be freed. All counters that begin later begin at the floor, which is at least
-as high as every freed one. So no parent ever gets a number twice, or a lower one than before.
+The counter of a parent without keys can be freed. Every counter that is created later starts at the *floor*, a number
+that is at least as high as every freed counter. So no parent ever gets the same number twice, or a lower number than
+before.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ def is_unused(keyspace: Keyspace, parent: bytes) -> bool:
 
 
 def free(keyspace: Keyspace, parents: Iterable[bytes]) -> None:
-    """Frees the counters of those parents that have no keys."""
+    """Frees the counter of each listed parent that has no keys."""
     for parent in parents:
         if is_unused(keyspace, parent):
             number = keyspace.remove_counter(parent)

@@ -1,4 +1,8 @@
-"""Describes commands. Rights are checked by these descriptions while a log is applied, so old logs rely on them."""
+"""Builds the `Description` of each type of command.
+
+Rights are checked against these descriptions when the log is applied. So changing a description can change the state
+that an old log produces.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,10 @@ _NO_OP = c.Txn(())
 
 
 def describe(command: c.Command, znode_prefix: bytes) -> Description | None:
-    """Returns the description of a command; None if there is no case for its exact type, and it must be refused."""
+    """Returns the description of a command; None if `CASES` lacks its exact type.
+
+    A command without a description must be refused.
+    """
     case = CASES.get(type(command))
     return None if case is None else case(command, znode_prefix)
 
@@ -29,13 +36,13 @@ def _write(command: c.Write, _: bytes) -> Description:
     op, author, request = command.op, command.author, command.request
     numbered_in = 0 if request is None else request.session
     only = put_with_compare(op) if type(op) is c.Txn else op
-    if type(only) is c.Put and not only.sequence:  # Nearly all commands.
+    if type(only) is c.Put and not only.sequence:  # Nearly all commands take this path.
         sessions = (only.session,) if only.session else ()
         return Description(_USER, author, op, op, (only,), request, numbered_in, sessions)
     puts = c.puts_in(op)
     detailed = isinstance(op, c.EntryTxn) or any(isinstance(put, c.DetailedPut) for put in puts)
     if isinstance(op, c.Txn) and nests_too_deep(op):
-        op, puts = _NO_OP, []  # It fails, and no check may recurse into it.
+        op, puts = _NO_OP, []  # The transaction will fail anyway, and no check may recurse into it.
     described = Description(
         _USER,
         author,
@@ -54,7 +61,7 @@ def _write(command: c.Write, _: bytes) -> Description:
 
 
 def _restoring(op: c.RestoringTxn, plain: Description) -> Description:
-    """A folder concerns all keys in it, so it needs the right to write them."""
+    """Describes a `RestoringTxn`. Restoring a folder affects all keys in it, so it needs the right to write them."""
     folders = [c.DeleteRange(with_prefix(folder.key)) for folder in op.folders]
     return replace(
         plain,
@@ -80,7 +87,7 @@ def _open_for_consul(command: c.ConsulSessionOpen, prefix: bytes) -> Description
 
 def _close(command: c.SessionClose, _: bytes) -> Description:
     request = command.request
-    # The results of a session are removed with it, so this one can't be stored there.
+    # The results of a session are removed with it, so the result of closing it can't be stored in the same session.
     if request is None or request.session == command.id:
         return Description(_USER, command.author, sessions=(command.id,))
     return Description(
@@ -91,7 +98,7 @@ def _close(command: c.SessionClose, _: bytes) -> Description:
 def _change_accounts(command: c.ChangeAccounts, _: bytes) -> Description:
     any_change = Description(Proposer.ROOT, command.author, repairs=True)
     if (note := c.note_of(command.change)) is not None:
-        # It is not among the `puts`, as rights must be revocable while there is no space.
+        # The note is left out of `puts`, because it must be possible to revoke rights while there is no space.
         any_change = replace(any_change, effect=note)
     if isinstance(command.change, c.Replacement):
         return replace(any_change, version=model.REPLACEMENTS_VERSION)

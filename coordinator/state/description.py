@@ -1,4 +1,8 @@
-"""What checks need to know of a command. They read this, and never the command; `describing.py` has the cases."""
+"""The facts about a command that the checks of rights, limits and space need.
+
+The checks read only this description, never the command itself. `describing.py` builds the description for each type of
+command.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +15,16 @@ from coordinator.state.commands import Op, Put, RequestId, Txn, writes
 from coordinator.state.results import Code, Failure
 
 SMALL_METADATA_BYTES_MAX = 64
-"""Sessions with at most this need no space: clients need one to number their deletes. Their number is limited."""
+"""A session with at most this much metadata can be opened even when the store has no space left.
+
+Clients need a session to number the deletes that free space. The number of sessions has a limit of its own.
+"""
 
 _UPGRADE = "and the upgrade is finalized: see `coordctl status`"
 NEEDS_VERSION_3 = Failure(
     Code.OLD_VERSION, f"this can be used when all members run a release that knows it, {_UPGRADE}"
 )
-"""A command with this failure is refused before it enters the log."""
+"""The result of a command that needs a newer version of the state. It is refused before it enters the log."""
 NEEDS_ACCOUNTS = Failure(
     Code.OLD_VERSION,
     f"users and roles can be used when all members run a release that knows them, {_UPGRADE}",
@@ -30,44 +37,52 @@ class Proposer(enum.Enum):
     USER = enum.auto()
     ROOT = enum.auto()
     LEADER = enum.auto()
-    """Only the leader, of its own accord. No user may, not even root."""
+    """Only the leader, on its own initiative. No user may, not even root."""
 
 
 class Description(msgspec.Struct, frozen=True, gc=False):
-    """Whatever its protocol, a command is described in terms of keys and sessions."""
+    """Describes a command of any protocol in terms of keys and sessions."""
 
     proposer: Proposer
     author: str | None = None
-    """None: the command has no such field, so only the member that proposes it can check rights."""
+    """The user who requested the command.
+
+    None means that the command has no author field, so only the proposing member can check rights.
+    """
     access: Op | None = None
-    """An operation that needs the same rights."""
+    """An operation that needs the same rights as the command."""
     effect: Op | None = None
-    """An operation that changes the same keys by as many bytes."""
+    """An operation that changes the same keys as the command, by the same number of bytes."""
     puts: Sequence[Put] = ()
-    """Those of `effect`, in all branches."""
+    """The puts in `effect`, from all branches."""
     request: RequestId | None = None
-    """The number under which its result is stored, so that it is applied only once."""
+    """The request id under which the command's result is stored, so that the command is applied only once."""
     numbered_in: int = 0
-    """The session in which it has a number, with or without a stored result; 0: none."""
+    """The session in which the command is numbered, whether or not its result is stored; 0 if there is none."""
     sessions: Sequence[int] = ()
-    """Those that it ends or adds keys to."""
+    """The sessions that the command ends or adds keys to."""
     counted_keys: Sequence[bytes] = ()
     """The keys that get a number from the sequence counter of their parent."""
     session_bytes: int | None = None
-    """If it opens a session, the size of what the client says about it."""
+    """The size of the client's metadata if the command opens a session; otherwise None."""
     adds_details: bool = False
-    """Whether it may add data besides keys and values, such as ACLs."""
+    """Whether the command may add data besides keys and values, such as ACLs."""
     repairs: bool = False
-    """Whether it is accepted while the alarm CORRUPT is raised."""
+    """Whether the command is accepted while the alarm CORRUPT is raised."""
     version: int = 1
-    """The least version of the state that has it."""
+    """The first version of the state that supports the command."""
     too_early: Failure = NEEDS_VERSION_3
-    """Its result at an earlier version."""
+    """The result of the command while the cluster uses an earlier version of the state."""
 
     @property
     def grows(self) -> bool:
-        """Whether it may add to the state. Accounts have a limit of their own, as operators need them to make room."""
+        """Whether the command may make the state larger.
+
+        Changes of users and roles don't count here, because operators need them in order to make room. Users and roles
+        have limits of their own.
+        """
         if self.puts or self.adds_details or (self.session_bytes or 0) > SMALL_METADATA_BYTES_MAX:
             return True
-        # The result of a numbered transaction is stored, so one that only reads does nothing but add.
+        # The result of a numbered transaction is stored. So a numbered transaction that only reads makes the state
+        # larger, and can free nothing.
         return self.request is not None and isinstance(self.effect, Txn) and not writes(self.effect)

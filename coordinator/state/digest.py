@@ -2,7 +2,7 @@
 
 The digest is made of sums of hashes, so that a change only adds and subtracts the hashes of what it changed, however
 large the state is. Sums do not depend on the order of changes. They detect accidents, not forgeries: a client that
-chooses its records for it could make two states with equal sums.
+crafts its records for the purpose could make two states with equal sums.
 
     keys        every live key
     history     every revision since compaction, with its events, the previous versions of their keys, and causes
@@ -39,10 +39,13 @@ import xxhash
 from coordinator.state.model import ARCHIVE_VERSION, Event, Head, KeyValue, Stamp, ZnodeStep
 
 RECORD_OVERHEAD_BYTES = 256
-"""About the memory that a record of any kind takes beyond its bytes. Part of the state: must never change."""
+"""About the memory that a record of any kind takes beyond its bytes.
+
+The value is part of the state, so it must never change.
+"""
 
 DIGEST_VERSION = 2
-"""To be raised with any change that gives an equal state another digest than before."""
+"""The version of the digest's formula. Raise it with any change that gives the same state a different digest."""
 
 _MASK = (1 << 128) - 1
 
@@ -64,7 +67,7 @@ class DigestParts(NamedTuple):
     size_bytes: int
 
     def digest(self, head: Head) -> str:
-        """Returns a hash of these parts and the values of the whole state: 128 bits, in hexadecimal."""
+        """Returns a hash of these parts and of the state's head: 128 bits, in hexadecimal."""
         # Members of earlier releases have no archive, and must get the same digest.
         parts = self[:-1] if head.version >= ARCHIVE_VERSION else self[:-2]
         sums = [(sum & _MASK).to_bytes(16, "big") for sum in parts]
@@ -90,10 +93,11 @@ def contribution_of_steps(revision: int, steps: tuple[ZnodeStep, ...]) -> tuple[
 def contribution_of(
     revision: int, place: int, event: Event, stamp: Stamp | None
 ) -> tuple[int, int, int, int]:
-    """Returns what an event, the one at `place` in its revision, adds to hashes and sizes.
+    """Returns how much an event adds to the hashes and sizes of the state. `place` is its index in its revision.
 
-    These are: hash and size of its change of the keys, then hash and size of what it adds to history. Each version is
-    encoded and hashed only once: the hash in history is made from the digests of the versions.
+    The four results are the change in the hash of the live keys, the change in their size, the hash added to history,
+    and the size added to history. Each version is encoded and hashed only once: the hash for history is computed from
+    the digests of the versions.
     """
     key, kv, prev = event.key, event.kv, event.prev
     after = before = b""
@@ -113,13 +117,13 @@ def contribution_of(
         old_size += RECORD_OVERHEAD_BYTES
         keys_size -= old_size
         history_size += old_size
-    # A version that was written has its stamp in it.
+    # The stamp is hashed separately only for a delete, because a written version contains its stamp.
     change = encode((revision, place, key, event.cause, None if after else stamp)) + after + before
     return keys_hash, keys_size, _hash(change), history_size
 
 
 def contribution_of_keys(kvs: Sequence[KeyValue]) -> tuple[int, int]:
-    """Returns the hash and the size that versions add to the keys."""
+    """Returns the hash and the size that these versions add to the totals of the live keys."""
     return sum(map(_hash, map(encode, kvs))), sum(map(size_of_key, kvs))
 
 
@@ -128,7 +132,8 @@ def contribution_of_created(
 ) -> tuple[int, int, list[int], list[int]]:
     """Like `contribution_of`, for all events of revisions that only create keys without details.
 
-    Returns the sums for the keys, and an item for each event for history.
+    Returns the total hash and the total size for the live keys, then two lists with the hash and the size that each
+    event adds to history.
     """
     kvs = list(chain.from_iterable(revisions))
     digests = list(map(_digest, map(encode, kvs)))
@@ -143,7 +148,10 @@ def contribution_of_created(
 
 
 def hash_of_result(session: int, sequence: int, revision: int, result: bytes, nonce: int) -> int:
-    """Returns the hash of the encoded result of a numbered write. The nonce is its seed, which is 0 by default."""
+    """Returns the hash of the encoded result of a numbered write.
+
+    The nonce is used as the seed of the hash, so a write without a nonce gets the default seed, 0.
+    """
     return _hash(encode((session, sequence, revision)) + result, nonce)
 
 
@@ -153,9 +161,10 @@ def size_of_key(kv: KeyValue) -> int:
 
 
 def hash_of_floor(session: int, floor: int) -> int:
-    """Returns the hash of the number up to which a session acknowledged results; 0 for 0.
+    """Returns the hash of a session's floor, the number up to which its results are acknowledged.
 
-    It is proportional to that number, so that raising the number only adds the hash of the difference.
+    The hash is proportional to the floor, so it is 0 for a floor of 0, and raising the floor only adds the hash of the
+    difference.
     """
     return _hash_of_id(session) * floor
 

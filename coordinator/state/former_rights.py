@@ -1,8 +1,8 @@
-"""Keeps the rights to the catalog that authors have lost, for what they wrote before.
+"""Remembers the rights to the service catalog that users have lost, for the entries that they wrote earlier.
 
-Some entries of the catalog count by the rights of their author (`catalog/ownership.py`), and must outlast its token.
-These rights allow no request. They are forgotten at the first change of the accounts after the author's last key in the
-catalog is gone.
+Whether some entries of the catalog take effect depends on the rights of their author (`catalog/ownership.py`), and
+those entries must outlast the author's token. Former rights never authorise a request. They are forgotten at the first
+change of the accounts after the author's last key in the catalog is gone.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from coordinator.state.results import Done, Failure
 from coordinator.state.view import bounds, with_prefix
 
 NAMESAKES_MAX = 64
-"""Of the users who have had one name, the lost rights of this many are kept: the last ones."""
+"""If several users have had the same name in turn, lost rights are kept for this many of the most recent of them."""
 
 _KEPT = (
     (Access.READ, with_prefix(CATALOG)),
@@ -40,9 +40,12 @@ _NONE = Rights()
 def change_accounts(
     accounts: Accounts, change: AccountChange, authors: Collection[str], revision: int
 ) -> Done | Failure:
-    """Like `Accounts.change`. `authors`: those of the keys in the catalog. `revision`: that of the store."""
+    """Makes a change as `Accounts.change` does, and records the rights to the catalog that authors lose by it.
+
+    `authors` are the authors of the keys in the catalog. `revision` is the revision of the store.
+    """
     users = [*_losing(accounts, change, authors)]
-    # Thousands of tokens may have the same policies.
+    # Compute the rights once for each set of roles, because thousands of Consul tokens may share the same policies.
     before = {roles: accounts.rights_of(roles) for roles in {user.roles for user in users}}
     result = accounts.change(change, revision)
     if isinstance(result, Failure):
@@ -61,7 +64,7 @@ def change_accounts(
 
 
 def since(accounts: Accounts, author: str, revision: int) -> Rights:
-    """Returns all rights to the catalog that the author of a revision has had from then on."""
+    """Returns all rights to the catalog that the user who wrote at `revision` has had at any time since."""
     present = accounts.rights(author) if accounts.owns(author, revision) else _NONE
     if present.root or (former := accounts.former(author)) is None:
         return present
@@ -80,7 +83,7 @@ def _losing(accounts: Accounts, change: AccountChange, authors: Collection[str])
         if (role := accounts.role(name)) is None:
             return
         if isinstance(change, GrantPermission | RevokePermission):
-            # A new permission replaces that for the same keys.
+            # A granted permission replaces the existing permission for the same keys.
             keys = change.permission if isinstance(change, GrantPermission) else change
             old = (p for p in role.permissions if (p.key, p.end) == (keys.key, keys.end))
             if not any(_lost(Rights(old), _NONE)):

@@ -1,8 +1,9 @@
-"""What becomes of the sessions of an earlier cluster when its state begins a new one.
+"""Replaces the sessions of an earlier cluster when its state is restored as a new cluster.
 
-They cease to exist, so every interface tells their clients what it does after an expiry. But a holder of a lock needs
-time to learn of that. So the keys of each session move to its heir, a session of the cluster with the same TTL, which
-no client can renew. The heir also has the results of numbered writes, so that none is applied twice.
+The old sessions cease to exist, so every interface tells their clients that the session has expired. But the holder of
+a lock needs time to learn that. So the keys of each session move to a *successor session*, which has the same TTL and
+belongs to the cluster, so that no client can renew it. The successor also takes over the results of numbered writes, so
+that no write is applied twice.
 """
 
 from __future__ import annotations
@@ -19,12 +20,15 @@ from coordinator.state.model import SYSTEM_PREFIX, Cause, Event, Session, is_sys
 from coordinator.state.sessions import Sessions
 
 FORMER_ID = f"{SYSTEM_PREFIX}restored"
-"""In the metadata of an heir: the id of the session that it replaces."""
+"""The metadata key under which a successor session stores the id of the session that it replaces."""
 _ID_MASK = (1 << 62) - 1
 
 
 def replace_by_successors(keyspace: Keyspace, sessions: Sessions) -> None:
-    """Replaces the sessions of clients. Keys keep their revisions, so history must be dropped afterwards."""
+    """Replaces the sessions of clients by successor sessions.
+
+    The moved keys keep their revisions, so the caller must drop history afterwards.
+    """
     events: list[Event] = []
     former = [session for session in sessions.above(0) if not is_system(session)]
     for session in former:
@@ -42,12 +46,15 @@ def replace_by_successors(keyspace: Keyspace, sessions: Sessions) -> None:
     for session in former:
         sessions.end(session.id)
     if events:
-        # Znodes stay as they are: their owner is that of the key.
+        # The tree of znodes needs no update, because the owner of a znode is read from its key.
         keyspace.commit(tuple(events), adopted=True)
 
 
 def as_request_of_successor(sessions: Sessions, request: RequestId) -> RequestId | None:
-    """Returns the number under which an heir may have the result of a request; None: its session has no heir."""
+    """Returns the request id under which a successor session may have the result of a request.
+
+    Returns None if the request's session has no successor.
+    """
     successor = sessions.get(_successor_id(request.session))
     if successor is None or _mark(request.session) not in successor.metadata:
         return None
@@ -63,14 +70,18 @@ def _mark(session: int) -> tuple[str, str]:
 
 
 def _successor_of(session: Session, id: int) -> Session:
-    # One without a TTL is left to the first leader, so that its lock delay runs in the new cluster.
+    # The successor of a Consul session without a TTL expires as soon as the first leader is elected. It does not end
+    # during the restore, so that its lock delay runs in the new cluster.
     ttl_ms = 1 if session.ttl_ms == WITHOUT_TTL_MS else session.ttl_ms
     metadata = tuple(sorted((*session.metadata, _mark(session.id))))
     return replace(session, id=id, ttl_ms=ttl_ms, disconnect_grace_ms=None, metadata=metadata)
 
 
 def _moves(keyspace: Keyspace, session: int, successor: int) -> Iterator[Event]:
-    """Yields the changes that give an heir the keys of a session, and its record for Consul. `successor` 0: none."""
+    """Yields the events that move the keys of a session, and its Consul record, to its successor session.
+
+    `successor` is 0 if the session has no successor.
+    """
     record = keyspace.get(record_key(session))
     for key in keyspace.keys_of(session):
         kv = keyspace.get(key)

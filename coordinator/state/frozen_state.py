@@ -1,8 +1,10 @@
-"""The state at one moment, which captures and scrubs read in pages while the state machine goes on.
+"""The state as of one moment, which can be read in pages while the state machine keeps applying entries.
 
-Freezing copies nothing. Keys and history have several versions: a pin keeps those that can be read now. Sessions and
-counters have only one: their maps save each old value before it changes (`copy_on_write.py`). Everything is read on the
-event loop, in pages that take about a millisecond.
+Captures (`snapshot.py`) and scrubs (`scrub.py`) read it.
+
+Freezing copies nothing. Keys and history have several versions, and a pin (`Keyspace.pin`) keeps the versions that are
+readable now from being freed. Sessions and counters have only one version, so their maps save each old value before it
+changes (`copy_on_write.py`). Everything is read on the event loop, in pages that take about a millisecond.
 """
 
 from __future__ import annotations
@@ -18,11 +20,14 @@ from coordinator.state.znodes.tree import Folder
 
 PAGE_RECORDS_MAX = 1500
 PAGE_SIZE_BYTES = 256 * 1024
-"""A page of keys or batches closes at this size, or holds one larger record."""
+"""A page of keys or batches ends once it reaches this size. A larger record is never split."""
 
 
 class FrozenState:
-    """The state when this object was made. Must be released; its iterators must not be used after that."""
+    """The state as it was when this object was made.
+
+    The caller must release it, and must not use its iterators afterwards.
+    """
 
     def __init__(
         self,
@@ -83,7 +88,10 @@ class FrozenState:
             yield kvs
 
     def batches(self) -> Iterator[Batch]:
-        """Yields history since that compaction. The reader may pause after each batch for any time."""
+        """Yields the batches of history after the revision of `keys_at_base`.
+
+        The reader may pause after each batch for any length of time.
+        """
         revision = self._base + 1
         while revision <= self.head.revision:
             limit = min(PAGE_RECORDS_MAX, self.head.revision + 1 - revision)

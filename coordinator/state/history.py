@@ -1,4 +1,7 @@
-"""The changes of each revision since compaction, with the total hash and size from any revision on."""
+"""Stores the changes of each revision since the last compaction.
+
+Running sums give the total hash and size of the history from any revision on.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +15,17 @@ from coordinator.state.key_containers import untrack
 from coordinator.state.model import Batch, Event, KeyValue
 
 Kept = Batch | Event | KeyValue
-"""How a revision is kept. Most are a single put: that takes only its event, or only its version if the key is new."""
+"""The forms in which a revision is stored.
+
+Most revisions are a single put. For those, only the event is stored, or only the written version if the key is new.
+"""
 
 SUM_BYTES = 24
-"""Holds a sum of up to 2^64 hashes, in less than half of the memory of an `int`."""
+"""The bytes of one stored sum: enough for 2^64 hashes, and less than half of the memory that an `int` would take."""
 
 
 class DatedKeys:
-    """Keys in the order of the revisions in which something happened to them."""
+    """A list of keys, each with the revision at which it was created or deleted, in the order of the revisions."""
 
     def __init__(self) -> None:
         self.keys: list[bytes] = []
@@ -35,11 +41,11 @@ class DatedKeys:
         self._revisions.extend([kv.mod_revision for kv in kvs])
 
     def count_after(self, revision: int) -> int:
-        """Returns the number of entries of later revisions."""
+        """Returns the number of entries after `revision`."""
         return len(self.keys) - bisect_right(self._revisions, revision)
 
     def count_within(self, low: bytes, high: bytes | None, revision: int) -> int:
-        """Returns how many entries of later revisions are within the bounds. Goes through all of these revisions."""
+        """Returns how many entries after `revision` have a key in [low, high). Scans all entries after `revision`."""
         keys = self.keys[bisect_right(self._revisions, revision) :]
         if high is None:
             return len([key for key in keys if low <= key])
@@ -58,13 +64,14 @@ class History:
         self._kept: list[Kept] = []
         self.first_revision = first_revision
         """The revision of the first batch, or of the next one if there is none."""
-        # Item i is the sum over all revisions before _kept[i]; the sum over a range is a difference of two.
+        # Item i of `_hashes` and `_sizes` is the sum over all revisions before _kept[i]. So the sum over a range of
+        # revisions is the difference of two items.
         self._hashes = bytearray(SUM_BYTES)
         self._sizes = array("Q", (0,))
         self._hash = 0
         """The last item of `_hashes`."""
         self.created, self.deleted = DatedKeys(), DatedKeys()
-        """The only changes that affect how many keys there are."""
+        """The creations and deletions of keys, which are the only changes that affect the number of keys."""
         untrack(self._kept)
 
     def __len__(self) -> int:
@@ -101,7 +108,7 @@ class History:
         self.created.add_created(list(chain.from_iterable(revisions)))
 
     def slice(self, revision: int, limit: int) -> list[Batch]:
-        """Returns at most `limit` batches from a revision on, which must not be freed yet."""
+        """Returns at most `limit` batches from a revision on, which must not have been freed."""
         start = revision - self.first_revision
         assert start >= 0
         return [_batch_of(kept) for kept in self._kept[start : start + limit]]
@@ -114,16 +121,16 @@ class History:
         return kept.events if isinstance(kept, Batch) else (Event(kept.key, kept, None),)
 
     def hash_since(self, revision: int) -> int:
-        """Returns the sum of the hashes of all later revisions."""
+        """Returns the sum of the hashes of all revisions after `revision`."""
         start = (revision + 1 - self.first_revision) * SUM_BYTES
         return self._hash - int.from_bytes(self._hashes[start : start + SUM_BYTES])
 
     def size_since(self, revision: int) -> int:
-        """Returns the size of all later revisions."""
+        """Returns the size of all revisions after `revision`."""
         return self._sizes[-1] - self._sizes[revision + 1 - self.first_revision]
 
     def first_within(self, size_bytes_max: int) -> int:
-        """Returns the lowest revision such that all later ones (not counting freed ones) have at most this size."""
+        """Returns the lowest revision after which the stored history takes at most `size_bytes_max`."""
         above = self._sizes[-1] - size_bytes_max
         return self.first_revision - 1 + (bisect_left(self._sizes, above) if above > 0 else 0)
 
@@ -135,7 +142,10 @@ class History:
         self.deleted.free(self.first_revision)
 
     def containers(self) -> Iterator[list[Any]]:
-        """Yields the lists that take long to free. Arrays of numbers do not."""
+        """Yields the lists that take long to free.
+
+        The arrays of numbers are left out, because they are freed quickly.
+        """
         yield from (self._kept, self.created.keys, self.deleted.keys)
 
 

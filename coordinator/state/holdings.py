@@ -1,4 +1,7 @@
-"""How much of the state each user holds. It follows from the authors of keys and sessions, so it is in no snapshot."""
+"""Counts how much of the state each user holds.
+
+The counts are derived from the authors of keys and sessions, so snapshots don't contain them.
+"""
 
 from __future__ import annotations
 
@@ -11,30 +14,33 @@ CATALOG = b"/services/"
 
 
 class Holding(msgspec.Struct, gc=False):
-    """The keys, or the sessions, of one author."""
+    """The number and size of one author's keys, or of one author's sessions."""
 
     count: int = 0
     size_bytes: int = 0
-    """As it counts in the size of the state; see `digest.py`."""
+    """The size of the records, as counted in the size of the state; see `digest.py`."""
     results_size_bytes: int = 0
-    """Of the results that the sessions keep; not part of `size_bytes`."""
+    """The size of the results that the sessions store. It is not included in `size_bytes`."""
 
 
 _NOTHING = Holding()
 
 
 class Holdings:
-    """Holdings by author. What has no author, or was written by a member, belongs to nobody."""
+    """The `Holding` of each author.
+
+    Records without an author, and records that the cluster itself wrote, count for nobody.
+    """
 
     __slots__ = ("by_author", "in_catalog")
 
     def __init__(self) -> None:
         self.by_author: dict[str, Holding] = {}
         self.in_catalog: dict[str, int] = {}
-        """By author, the number of its keys below CATALOG, if it has any."""
+        """The number of each author's keys below CATALOG. Authors without such keys have no entry."""
 
     def of(self, author: str) -> Holding:
-        """Returns what an author holds, not to be changed."""
+        """Returns the holding of an author. The caller must not change it."""
         return self.by_author.get(author, _NOTHING)
 
     def add(self, author: str, count: int, size_bytes: int) -> None:
@@ -63,7 +69,7 @@ class Holdings:
         prev = event.prev
         holding = self.by_author.get(author)
         if holding is not None and event.kv is not None:
-            # Nearly all writes: an author adds a key, or overwrites its own.
+            # A fast path for nearly all writes: an author adds a key, or overwrites a key that it wrote last.
             if prev is None and not event.key.startswith(CATALOG):
                 holding.count += 1
                 holding.size_bytes += grown_bytes

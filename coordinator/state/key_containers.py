@@ -16,10 +16,10 @@ from sortedcontainers import SortedList
 Value = TypeVar("Value")
 
 PARTS = 64
-"""A power of two. A part with 50,000 keys takes 4 ms to grow."""
+"""The number of dicts in a `KeyMap`; a power of two. A dict with 50,000 keys takes 4 ms to grow."""
 
 untrack = ctypes.pythonapi.PyObject_GC_UnTrack
-"""Hides a list from the garbage collector; for lists whose items refer to nothing that could refer to the list."""
+"""Hides a list from the garbage collector. Use it only for lists that can't be part of a reference cycle."""
 untrack.argtypes = (ctypes.py_object,)
 untrack.restype = None
 
@@ -53,10 +53,10 @@ class KeyMap(Generic[Value]):
 
 
 class KeyIndex(SortedList):  # type: ignore[misc]  # sortedcontainers has no types
-    """An ascending list of keys, at which the garbage collector does not look, as they refer to nothing."""
+    """An ascending list of keys. It is hidden from the garbage collector, as keys refer to no other objects."""
 
     def add_all(self, keys: Iterable[bytes]) -> None:
-        """Adds keys that are not present; those that are greater than all present ones take hardly any time."""
+        """Adds keys that are not in the list yet. Keys that sort after all existing keys are appended very quickly."""
         ascending = sorted(keys)
         between = bisect_left(ascending, self._maxes[-1]) if self._maxes else 0
         for key in ascending[:between]:

@@ -1,4 +1,4 @@
-"""The keys with all their versions since compaction: current ones, old ones, and the changes of each revision.
+"""The keys with all their versions since the last compaction: live versions, old versions, and each revision's changes.
 
 An example with the key `a` alone:
 
@@ -10,8 +10,8 @@ An example with the key `a` alone:
     Compact(3), then tidy              [2@3, deleted@4]
     Compact(4), then tidy              []
 
-The version of a key at revision r is the live one if it was written at r or before, else the newest old version that
-was. A key that was created and never changed has no old versions.
+The version of a key at revision r is the live version if that was written at or before r. Otherwise it is the newest
+old version that was written at or before r. A key that was created and never changed has no old versions.
 """
 
 from __future__ import annotations
@@ -65,19 +65,23 @@ class Keyspace:
         self.revision = base_revision
         self.compacted_revision = compacted_revision
         self.counters: CopyOnWriteMap[bytes, int] = CopyOnWriteMap()
-        """The next sequence number of each parent; see `counters.py`. Changed by `set_counter` and `remove_counter`."""
+        """The next sequence number of each parent; see `counters.py`.
+
+        Change it only through `set_counter` and `remove_counter`.
+        """
         self.holdings = Holdings()
-        """The live keys by their authors."""
+        """The number and size of the live keys of each author."""
         self.tree = Tree()
         self.hash_of_keys = self.hash_of_counters = 0
-        self._size = 0  # of live keys and counters
+        self._size = 0  # the size of live keys and counters
         self._live: KeyMap[KeyValue] = KeyMap()
         self._index = KeyIndex()  # the keys of _live, ascending
         self._versions: dict[bytes, list[KeyValue]] = {}  # ascending; a tombstone has version 0
         self._deleted: SortedList = SortedList()  # keys of _versions that are not live, ascending
-        self._owned: dict[int, set[bytes]] = {}  # live keys by session, of sessions that own any
+        # The live keys of each session. Sessions without keys have no entry.
+        self._owned: dict[int, set[bytes]] = {}
         self._history = History(base_revision + 1)
-        self._tidied = 0  # events of the first batch of history that `tidy` has processed
+        self._tidied = 0  # How many events of the first batch of history `tidy` has processed.
         self._pins: list[int] = []  # revisions that a `FrozenState` still reads, compacted or not
 
     # --- the view -----------------------------------------------------------------------------
@@ -86,7 +90,7 @@ class Keyspace:
         return len(self._index)
 
     def get(self, key: bytes) -> KeyValue | None:
-        # As `KeyMap.get`, without a further call: each write of a key gets here several times.
+        # This is `KeyMap.get`, inlined to save a call: each write of a key gets here several times.
         return self._live.parts[hash(key) % PARTS].get(key)
 
     def scan(self, low: bytes, high: bytes | None) -> Iterator[KeyValue]:
@@ -96,12 +100,12 @@ class Keyspace:
         return count_within(self._index, low, high)
 
     def sample(self, low: bytes, high: bytes | None, count_max: int) -> list[KeyValue]:
-        """Returns keys from all parts of the bounds; all keys unless there are more than `count_max`."""
+        """Returns at most `count_max` keys, spread over [low, high). If there are no more than that, returns all."""
         count = self.count(low, high)
         if count <= count_max:
             return list(islice(self.scan(low, high), count))
         first = self._index.bisect_left(low)
-        # Equal steps could meet only one of several kinds of keys that alternate.
+        # The steps are uneven, because if several kinds of keys alternate, equal steps could hit only one kind.
         places = (first + int(count * (step * GOLDEN_RATIO % 1)) for step in range(count_max))
         return [self._live[self._index[place]] for place in places]
 
@@ -110,7 +114,7 @@ class Keyspace:
         return list(self._index.irange(low, high, (True, False)))
 
     def at(self, revision: int) -> View | Failure:
-        """Returns the keys at a revision (0: now), or a Failure if history does not hold it."""
+        """Returns a view of the keys at a revision, or a Failure if history does not have it. 0 means now."""
         if revision in (0, self.revision):
             return self
         if revision > self.revision:
@@ -126,9 +130,9 @@ class Keyspace:
     def count_live_or_deleted(self, low: bytes, high: bytes | None, limit: int) -> int:
         """Returns how many keys within the bounds are live, or were deleted since compaction; stops above `limit`.
 
-        This is the most that a range at an old revision looks at. The number must not depend on what `tidy` has freed
-        on this member: keys that only wait to be freed are not counted. They are freed here, unless they are pinned,
-        so that the next call does not meet them again.
+        The result is the most keys that a range at an old revision can visit. It must not depend on how much `tidy` has
+        freed on this member, so keys that are only waiting to be freed are not counted. Such keys are freed here,
+        unless they are pinned, so that the next call does not visit them again.
         """
         count = self.count(low, high)
         stale = []
@@ -146,13 +150,13 @@ class Keyspace:
         return count
 
     def live_or_deleted(self, low: bytes, high: bytes | None) -> Iterator[bytes]:
-        """Yields the keys within the bounds that are live, then those that were deleted and are not freed yet."""
+        """Yields the keys within the bounds that are live, then the deleted keys that are not freed yet."""
         return chain(
             *(keys.irange(low, high, (True, False)) for keys in (self._index, self._deleted))
         )
 
     def known_keys(self, low: bytes, high: bytes | None) -> Iterator[bytes]:
-        """Like `live_or_deleted`, in one ascending order."""
+        """Yields the same keys as `live_or_deleted`, merged in ascending order."""
         return merge(
             *(keys.irange(low, high, (True, False)) for keys in (self._index, self._deleted))
         )
@@ -162,14 +166,15 @@ class Keyspace:
         return self._versions.get(key, ())
 
     def last_keys(self, low: bytes, high: bytes, limit: int) -> Iterator[bytes]:
-        """Like `live_or_deleted`, but only the last `limit` keys of each kind."""
+        """Yields the last `limit` live keys within the bounds, then the last `limit` deleted keys not yet freed."""
         for keys in (self._index, self._deleted):
             yield from islice(keys.irange(low, high, (True, False), reverse=True), limit)
 
     def is_unchanged(self, low: bytes, high: bytes | None, revision: int, limit: int) -> bool:
         """Returns whether no key within the bounds has changed from a revision on.
 
-        False if that is not known: the revision is compacted, or more than `limit` keys are live or deleted.
+        Also returns False if the answer is unknown: if the revision is compacted, or if the bounds contain more than
+        `limit` live or deleted keys.
         """
         if revision <= self.compacted_revision or self.count(low, high) > limit:
             return False
@@ -190,15 +195,17 @@ class Keyspace:
     # --- history ------------------------------------------------------------------------------
 
     def versions_of(self, key: bytes) -> list[KeyValue]:
-        """Returns the versions of a key since compaction, ascending, with the one before if it is still readable.
+        """Returns the versions of a key since the last compaction, ascending.
 
-        A delete is a version with the number 0.
+        The list starts with the version that was current at the compaction, if the key existed then.
+
+        A delete appears as a tombstone, whose `version` is 0.
         """
         versions = list(self._versions.get(key, ()))
         live = self._live.get(key)
         if live is not None:
             versions.append(live)
-        # What `tidy` has not freed yet on this member is left out.
+        # Leave out compacted versions that `tidy` has not freed yet on this member.
         first = max(bisect_right(versions, self.base_revision, key=_mod_revision) - 1, 0)
         if (
             versions
@@ -209,9 +216,10 @@ class Keyspace:
         return versions[first:]
 
     def deletions(self, low: bytes, high: bytes | None, limit: int) -> list[KeyValue]:
-        """Returns the last deletes since compaction of keys within the bounds that are not live, the newest first.
+        """Returns the tombstones of the most recently deleted keys within the bounds, the newest first.
 
-        Takes time for each such key, whatever the limit.
+        Only keys that were deleted since the last compaction and are not live again count. The time taken is
+        proportional to the number of deleted keys within the bounds, whatever the limit.
         """
         deleted = self._deleted.irange(low, high, (True, False))
         # The last version of a deleted key is its tombstone.
@@ -245,10 +253,10 @@ class Keyspace:
         *,
         adopted: bool = False,
     ) -> Batch:
-        """Applies changes, at least one and no key twice, as the next revision.
+        """Applies events as the next revision. There must be at least one event, and no key may occur twice.
 
-        Each event's `prev` is the live version of its key, and its `kv` already has the new revision and the stamp.
-        The tree of znodes follows, unless it has the changes already (`adopted`).
+        Each event's `prev` is the live version of its key, and its `kv` already has the new revision and the stamp. The
+        tree of znodes is updated to match, unless `adopted` says that the caller has already updated it.
         """
         root = self.tree.root
         if root and not adopted:
@@ -320,16 +328,16 @@ class Keyspace:
 
     @property
     def live_size_bytes(self) -> int:
-        """The size of keys and counters. All keys together take less in a message."""
+        """The size of keys and counters. It is an upper bound for the size of all keys in a message."""
         return self._size
 
     @property
     def size_bytes(self) -> int:
-        """The size of keys, history, counters and folders."""
+        """The size of keys, history, counters and the folders of znodes."""
         return self._size + self.history_size_bytes + self.tree.size_bytes
 
     def revision_to_compact(self, revisions_max: int, size_bytes_max: int) -> int | None:
-        """Returns the lowest revision to compact to, to bring history within these limits; None if it is."""
+        """Returns the lowest revision to compact to, so that history fits these limits; None if it already fits."""
         revision = max(
             self.revision - revisions_max,
             min(self._history.first_within(size_bytes_max), self.revision),
@@ -390,7 +398,10 @@ class Keyspace:
         return None
 
     def skip_to(self, revision: int) -> bool:
-        """Continues at a higher revision, as if all before it were compacted; False unless history is empty."""
+        """Jumps to a higher revision, as if all earlier revisions were compacted.
+
+        Returns False and changes nothing if history is not empty.
+        """
         if len(self._history):
             return False
         self.revision = self.compacted_revision = revision
@@ -403,7 +414,7 @@ class Keyspace:
 
     @property
     def _horizon(self) -> int:
-        """The oldest revision that is still read. Versions that only earlier revisions show can be freed."""
+        """The oldest revision that is still read. Versions that are visible only at earlier revisions can be freed."""
         return min(self.base_revision, *self._pins) if self._pins else self.base_revision
 
     @property
@@ -412,7 +423,7 @@ class Keyspace:
         return self._horizon >= self._history.first_revision
 
     def tidy(self, budget: int) -> bool:
-        """Frees history that is compacted and not pinned, up to `budget` events; True if more is left."""
+        """Frees history that is compacted and not pinned, up to `budget` events. Returns True if more is left."""
         horizon = self._horizon
         stale = horizon + 1 - self._history.first_revision
         done = 0
@@ -431,7 +442,7 @@ class Keyspace:
         return done < stale
 
     def _free_versions(self, key: bytes, horizon: int) -> None:
-        """Frees the old versions of a key that no revision from the horizon on shows."""
+        """Frees the old versions of a key that are not visible at `horizon` or any later revision."""
         versions = self._versions.get(key)
         if versions is None:
             return
@@ -454,7 +465,8 @@ class Keyspace:
     def pin(self) -> int:
         """Keeps the base revision and all later ones readable until `unpin`; returns the base revision.
 
-        Compaction still raises the compacted revision, but `tidy` frees nothing that a pinned revision shows.
+        Compaction still raises the compacted revision, but `tidy` frees no version that is visible at a pinned
+        revision.
         """
         self._pins.append(self.base_revision)
         return self.base_revision
@@ -468,8 +480,9 @@ class Keyspace:
     ) -> tuple[list[KeyValue], bytes | None]:
         """Returns keys from `start` on as they were at a readable or pinned revision, and the start of the next page.
 
-        That start is None after the last page. A page takes looking at `keys_max` keys, or ends with the key that
-        makes it reach `size_bytes_max`. The key space may change between pages, which affects none of them.
+        The start of the next page is None after the last page. A page ends after `keys_max` keys were visited, or with
+        the key that brings its size to `size_bytes_max`. The key space may change between pages without affecting their
+        content.
         """
         keys = list(islice(self._index.irange(start), keys_max))
         deleted = list(islice(self._deleted.irange(start), keys_max))
@@ -493,15 +506,15 @@ class Keyspace:
         return kvs, None if last is None else last + b"\0"
 
     def retained_batches(self, revision: int, limit: int) -> list[Batch]:
-        """Like `batches`, also for revisions that are compacted but pinned."""
+        """Returns batches as `batches` does, but also for revisions that are compacted and still pinned."""
         return self._history.slice(revision, limit)
 
     def load(self, kvs: Sequence[KeyValue]) -> None:
-        """Adds keys of the base revision to a key space without changes."""
+        """Adds keys as they were at the base revision. No change may have been committed to the key space yet."""
         self._add_all(kvs, *contribution_of_keys(kvs))
 
     def are_new(self, keys: Sequence[bytes]) -> bool:
-        """Returns whether keys differ from each other, and from all that are live or have old versions."""
+        """Returns whether the keys are distinct, and none of them is live or has old versions."""
         return (
             not self._live.has_any(keys)
             and self._versions.keys().isdisjoint(keys)
@@ -509,7 +522,7 @@ class Keyspace:
         )
 
     def load_created(self, revisions: Sequence[list[KeyValue]]) -> None:
-        """Applies the next revisions, which only create keys: a quicker way to the result of `commit`.
+        """Applies the next revisions, which only create keys. The result is the same as with `commit`, but quicker.
 
         The keys must be new (`are_new`) and have no details, and no znodes may be mounted.
         """
@@ -545,7 +558,7 @@ class Keyspace:
 
 
 class PastView:
-    """A `View` of the keys as they were at an old revision, from the live keys and the old versions of all keys."""
+    """A `View` of the keys as they were at an old revision, computed from the live and the old versions."""
 
     def __init__(self, keyspace: Keyspace, revision: int) -> None:
         self._keyspace = keyspace
@@ -565,7 +578,7 @@ class PastView:
         parts, versions = self._keyspace._live.parts, self._keyspace._versions
         revision = self._revision
         for key in self._keyspace.known_keys(low, high):
-            # Most keys are unchanged or new, which is decided without a call.
+            # Most keys are unchanged or new since the revision, and both cases are handled without calling `get`.
             kv = parts[hash(key) % PARTS].get(key)
             if kv is None or kv.mod_revision > revision:
                 kv = self.get(key) if key in versions else None
@@ -573,7 +586,11 @@ class PastView:
                 yield kv
 
     def count(self, low: bytes, high: bytes | None) -> int:
-        """Goes through the creations and deletes since, or the keys within the bounds, whichever is quicker."""
+        """Counts the keys within the bounds at the view's revision.
+
+        It either scans those keys, or corrects the current count by the creations and deletes since the revision,
+        whichever is quicker.
+        """
         keyspace, revision = self._keyspace, self._revision
         created, deleted = keyspace._history.created, keyspace._history.deleted
         now = keyspace.count(low, high)

@@ -114,7 +114,7 @@ from coordinator.state.znodes.paths import check_prefix
 from coordinator.state.znodes.reads import Znodes
 
 _SPECIAL = (*ROOTS, schemas.SCHEMAS)
-"""What keys begin with that are archived, or may need a proof."""
+"""The prefixes of keys that are archived, or whose writes may need a schema proof."""
 
 
 class StateMachine:
@@ -128,21 +128,27 @@ class StateMachine:
         self._leader_term = 0
         self._version = 1
         self.time = StampTime()
-        """To be changed by entries only."""
+        """The time with which changes are stamped. Only applying an entry may change it."""
         self.change_count = 0
-        """Grows with each entry and each `restore`: what was derived from the state stays true until then."""
+        """Increases with each entry and each `restore`.
+
+        Data derived from the state stays valid while this number is unchanged.
+        """
         self._stamp: Stamp | None = None
         self.alarms: tuple[RaisedAlarm, ...] = ()
-        """Those that operators raised. To be changed by commands only."""
+        """The alarms that operators have raised. Only commands may change them."""
         self._applied = Applied([], [], [], [])
         self.accounts = Accounts()
-        """The users and roles. To be changed by commands only."""
+        """The users and roles. Only commands may change them."""
         self.archive = Archive()
-        """Earlier versions of documents and flags. To be changed by commands only."""
+        """Earlier versions of documents and flags. Only commands may change the archive."""
         self._authorisation = Authorisation(self.accounts, self._sessions, self._keyspace)
         self.znodes = Znodes(self._keyspace)
         self.before_znode_write: dict[tuple[int, int], Callable[[], None]] = {}
-        """By session and sequence: what reads the state just before that write. It must not raise."""
+        """Callbacks that read the state just before a ZooKeeper write is applied.
+
+        The key is the write's session and sequence number. A callback must not raise.
+        """
 
     # --- numbers and sizes ------------------------------------------------------------------------
 
@@ -153,23 +159,26 @@ class StateMachine:
 
     @property
     def compacted_revision(self) -> int:
-        """History up to this revision was dropped; 0: none was."""
+        """The revision up to which history was dropped; 0 if history was never compacted."""
         return self._keyspace.compacted_revision
 
     @property
     def cluster_id(self) -> int:
-        """Set by the first LeaderElected; 0 before."""
+        """The id of the cluster, which the first LeaderElected sets; 0 until then."""
         return max(self._cluster_id, 0)
 
     @property
     def restored_revision(self) -> int:
-        """The revision with which this cluster began, or a later one that was compacted; 0: it was not restored.
+        """The revision at which this cluster began after a restore; 0 if it was not restored.
 
-        A client that knows only an earlier one may have seen changes that this cluster does not have.
+        If the cluster began without an archive, that revision is not recorded, and the compacted revision is returned,
+        which may be later.
+
+        A client that knows only an earlier revision may have seen changes that this cluster does not have.
         """
         ends = [gap.end_revision for gap in self.archive.gaps_within(Scope.RESTORE)]
         if not ends and self.compacted_revision >= revision_jump.RESTORED_REVISION_MIN:
-            return self.compacted_revision  # It began without an archive.
+            return self.compacted_revision  # The cluster began without an archive.
         return max(ends, default=0)
 
     @property
@@ -192,7 +201,10 @@ class StateMachine:
 
     @property
     def hash_of_keys(self) -> int:
-        """The sum of `digest.hash_of` of all keys. Subtract the changes since to get that of an earlier revision."""
+        """The sum of `digest.hash_of` over all live keys.
+
+        To get the sum at an earlier revision, undo the contributions of the changes since.
+        """
         return self._keyspace.hash_of_keys
 
     @property
@@ -201,13 +213,16 @@ class StateMachine:
         return counters.count_parents(self._keyspace)
 
     def count_sequence_parents(self, low: bytes, high: bytes | None) -> int:
-        """Returns how many of these parents are within [low, high)."""
+        """Returns how many parents with a sequence counter are within [low, high)."""
         return counters.count_parents(self._keyspace, low, high)
 
     def unused_sequence_parents(
         self, after: bytes | None, limit: int
     ) -> tuple[tuple[bytes, ...], bytes | None]:
-        """Returns those of the next `limit` parents that have no keys, and `after` of the next page; None: the end."""
+        """Examines the next `limit` parents that have a sequence counter, and returns the parents without keys.
+
+        Also returns the value of `after` for the next page, or None after the last page.
+        """
         page = self._keyspace.counters.keys_after(after, limit)
         unused = tuple(parent for parent in page if counters.is_unused(self._keyspace, parent))
         return unused, page[-1] if len(page) == limit else None
@@ -222,12 +237,12 @@ class StateMachine:
 
     @property
     def key_holdings(self) -> Holdings:
-        """The live keys, by the authors who wrote them last."""
+        """The number and size of the live keys of each author. A key counts for the author who wrote it last."""
         return self._keyspace.holdings
 
     @property
     def session_holdings(self) -> Holdings:
-        """Sessions and their results, by the authors who opened them."""
+        """The number and size of the sessions that each author opened, and the size of their stored results."""
         return self._sessions.holdings
 
     @property
@@ -236,7 +251,10 @@ class StateMachine:
         return self._sessions.results_size_bytes
 
     def held_by_nobody(self) -> tuple[int, int, int]:
-        """Returns the number of keys and of sessions that are in no holding, and their size with that of counters."""
+        """Returns the number of keys and the number of sessions that count for no user, and their total size.
+
+        The size includes the sequence counters.
+        """
         keys, sessions = self.key_holdings.by_author, self.session_holdings.by_author
         size_bytes = self._keyspace.live_size_bytes + self._sessions.size_bytes
         return (
@@ -269,13 +287,13 @@ class StateMachine:
     def unfreed_size_bytes(self) -> int:
         """The size of compacted history that `tidy` has not freed, or can't free during a capture or scrub.
 
-        Not part of the state.
+        This size is local to the member, and not part of the state.
         """
         return self._keyspace.unfreed_size_bytes
 
     @property
     def size_bytes(self) -> int:
-        """The size of the state; see `digest.py`. The same on every member, whatever memory it has freed."""
+        """The size of the state; see `digest.py`. It is the same on every member, whatever memory it has freed."""
         return (
             self._keyspace.size_bytes
             + self._sessions.size_bytes
@@ -284,9 +302,9 @@ class StateMachine:
         )
 
     def revision_to_compact(self, revisions_max: int, size_bytes_max: int) -> int | None:
-        """Returns the lowest revision to compact to, to bring history within these limits; None if it is.
+        """Returns the lowest revision to compact to, so that history fits these limits; None if it already fits.
 
-        Costs a bisection.
+        The cost is one binary search.
         """
         return self._keyspace.revision_to_compact(revisions_max, size_bytes_max)
 
@@ -310,8 +328,8 @@ class StateMachine:
         """Reads keys; returns a Failure if history does not have the requested revision.
 
         With `size_bytes_max` the result ends, with `more` set, before its items take more than that in a message (see
-        `view.size_of`); at least one item is returned. `counted`: see `read_range`. `archived`: documents and flags at
-        a compacted revision are read from the archive.
+        `view.size_of`); at least one item is returned. For `counted`, see `read_range`. With `archived`, documents and
+        flags at a compacted revision are read from the archive.
         """
         view = self._keyspace.at(query.revision)
         if (
@@ -326,13 +344,13 @@ class StateMachine:
         if isinstance(view, Failure):
             return view
         if size_bytes_max and view is self._keyspace and view.live_size_bytes <= size_bytes_max:
-            size_bytes_max = None  # Everything fits, so that the keys need not be measured.
+            size_bytes_max = None  # Everything fits, so the keys need not be measured.
         return read_range(view, query, size_bytes_max, counted=counted)
 
     def evaluate(self, txn: Txn) -> TxnResult | Failure:
-        """Runs a transaction that only reads, with the limits of one that writes.
+        """Runs a read-only transaction, under the same limits as a transaction that writes.
 
-        Callers must not pass one that writes (AssertionError).
+        Raises AssertionError if the transaction writes.
         """
         if nests_too_deep(txn):
             return UNDECODABLE
@@ -352,28 +370,34 @@ class StateMachine:
     def versions_of(self, key: bytes) -> list[tuple[KeyValue, Cause]]:
         """Returns the versions of a key in history and in the archive, ascending by revision.
 
-        A delete is a version with the number 0, and has a cause.
+        Each version is paired with a cause. A delete appears as a tombstone, whose `version` is 0, and the cause says
+        why the key was deleted.
         """
         return list(self._past().changes_of(key, self.revision + 1))[::-1]
 
     def changes(self, selector: Selector, before: int = 0) -> Iterator[Change] | Failure:
         """Returns the versions of one key or of archived keys, as `versions_of` does, but the newest first.
 
-        `before`: only those before this revision; 0: all. Must be consumed before the next `apply`.
+        Only versions written before the revision `before` are returned; 0 means all versions. The iterator must be
+        consumed before the next `apply`.
         """
         return self._past().changes(selector, before or self.revision + 1)
 
     def deletions(self, selector: Selector, limit: int) -> list[tuple[KeyValue, Cause]]:
         """Returns the last deletes of keys that have not been written again, the newest first.
 
-        Those of compacted history are missing. Takes time for each such key, whatever the limit.
+        Deletes in compacted history are not included. The time taken is proportional to the number of deleted keys that
+        the selector matches, whatever the limit.
         """
         found = self._keyspace.deletions(*bounds(selector), limit)
         past = self._past()
         return [(kv, past.cause_of(kv)) for kv in found]
 
     def last_change_of(self, key: bytes) -> int:
-        """Returns the revision of the last write or delete of a key; 0 if that was a delete, and is compacted."""
+        """Returns the revision of the last write or delete of a key.
+
+        Returns 0 if the key never existed, or if its delete has been compacted.
+        """
         if (kv := self._keyspace.get(key)) is not None:
             return kv.mod_revision
         old = self._keyspace.old_versions(key)
@@ -398,7 +422,7 @@ class StateMachine:
         return self._sessions.above(start_after)
 
     def sessions_of(self, author: str, start_after: int) -> Iterator[Session]:
-        """Like `sessions`, for those of one author."""
+        """Yields sessions as `sessions` does, but only the sessions of one author."""
         return self._sessions.of(author, start_after)
 
     def session_keys(self, id: int) -> tuple[bytes, ...]:
@@ -416,18 +440,22 @@ class StateMachine:
     def foresee(self, request: RequestId) -> Failure | None:
         """Returns the Failure of a numbered write if its session already keeps too many results on this member.
 
-        None is no promise: this member may not have applied the start of the session or its latest writes yet.
+        None does not guarantee that the write will be admitted: this member may not yet have applied the opening of the
+        session, or its latest writes.
         """
         return self._sessions.foresee(request)
 
     # --- snapshots, digest and memory -------------------------------------------------------------
 
     def capture(self) -> Capture:
-        """Returns the current state, to be written as a snapshot. Keeps memory until it was read or is released."""
+        """Returns the current state, to be written as a snapshot.
+
+        The capture holds on to memory until it has been read to its end or is released.
+        """
         return Capture(self.freeze())
 
     def freeze(self) -> FrozenState:
-        """Returns the current state, to be read in pages. Keeps memory until it is released."""
+        """Returns the current state, to be read in pages. It holds on to memory until it is released."""
         return FrozenState(self.head, self._keyspace, self._sessions, self.accounts, self.archive)
 
     @property
@@ -450,17 +478,18 @@ class StateMachine:
 
     @staticmethod
     def prepare(slices: Iterable[bytes], existing: schemas.Get | None = None) -> Prepared:
-        """Builds the state of a snapshot, cut into any slices, for `restore`.
+        """Builds a state for `restore` from the bytes of a snapshot, which may be split into slices anywhere.
 
-        Changes no state machine, so it may run on any thread. Raises DamageError if the bytes are no valid snapshot.
-        `existing`: the `get` of the state that will be replaced, so that unchanged keys are not in memory twice.
+        It changes no state machine, so it may run on any thread. Raises DamageError if the bytes are not a valid
+        snapshot. `existing` is the `get` method of the state that will be replaced. The new state shares unchanged keys
+        with that state, so that they are not in memory twice.
         """
         return snapshot.prepare(slices, existing)
 
     def restore(self, prepared: Prepared) -> None:
-        """Replaces the state with one that `prepare` returned, which can be used only once.
+        """Replaces the state with a state that `prepare` returned. Each prepared state can be used only once.
 
-        Quick, as `tidy` frees the old state later.
+        The call is quick, because `tidy` frees the old state later.
         """
         self._replaced.add(self._keyspace, self._sessions, self.accounts, self.archive)
         head, self._keyspace, self._sessions, self.accounts, self.archive = prepared.take()
@@ -473,7 +502,10 @@ class StateMachine:
         self.znodes = Znodes(self._keyspace)
 
     def replace_sessions_by_successors(self) -> None:
-        """Only for a state that begins a new cluster; see `former_sessions.replace_by_successors`."""
+        """Replaces the sessions of clients by successor sessions; see `former_sessions.replace_by_successors`.
+
+        Call it only on a state that begins a new cluster.
+        """
         former_sessions.replace_by_successors(self._keyspace, self._sessions)
 
     def digest(self) -> str:
@@ -508,16 +540,17 @@ class StateMachine:
         return self._replaced.can_free
 
     def tidy(self, budget: int) -> bool:
-        """Frees memory of compacted history and replaced states, in about `budget` steps; True if more is left.
+        """Frees memory of compacted history and replaced states, in about `budget` steps. Returns True if more is left.
 
-        Leaves what captures and scrubs still read. Has no effect on reads, snapshots or the digest.
+        Data that a capture or scrub is still reading is not freed. Freeing has no effect on reads, snapshots or the
+        digest.
         """
         return self._keyspace.tidy(budget) or self._replaced.free(budget)
 
     # --- applying -------------------------------------------------------------------------------
 
     def describe(self, command: Command) -> Description | None:
-        """Returns what checks need to know of a command; see `describing.describe`."""
+        """Returns the description of a command for the checks of rights and limits; see `describing.describe`."""
         return describe(command, self._keyspace.tree.prefix)
 
     def apply(self, entry: bytes) -> Applied:
@@ -561,18 +594,23 @@ class StateMachine:
 
     @property
     def batches_of_entry(self) -> Sequence[Batch]:
-        """The revisions that the entry which is being applied has made so far."""
+        """The revisions created so far by the entry that is being applied."""
         return self._applied.batches
 
     def _execute(self, command: Command) -> tuple[int, Result]:
-        """Executes a command, unless it is a numbered one with a stored result; returns its revision and result."""
-        checked: Description | None = None  # While authentication is on.
+        """Executes a command, and returns its revision and result.
+
+        If the command is a retry of a numbered write, the stored result is returned instead.
+        """
+        checked: Description | None = None  # Set only while authentication is on.
         if type(command) is Write and type(command.op) is Put and not self.accounts.enabled:
-            request = command.request  # Every version has a plain put, so nothing is left to check.
+            # Every version of the state supports a plain put, so nothing is left to check.
+            request = command.request
         elif (described := self.describe(command)) is None:
             return self._keyspace.revision, UNDECODABLE
         elif self._version < described.version:
-            # The version comes first: members that can't decode a command don't store its result, either.
+            # The version is checked before a result is stored, because older members, which can't decode the command,
+            # don't store a result either.
             return self._keyspace.revision, described.too_early
         else:
             request, checked = described.request, described if self.accounts.enabled else None
@@ -593,7 +631,7 @@ class StateMachine:
             return self._keyspace.revision, refused
         result = self._change(command)
         if result is schemas.UNPROVEN:
-            # The member that proposed it will do so again, with a proof.
+            # The result is not stored, because the proposing member will propose the write again, with a proof.
             return self._keyspace.revision, result
         revision = self._keyspace.revision
         nonce = request.nonce if self._version >= NONCES_VERSION else 0
@@ -601,7 +639,11 @@ class StateMachine:
         return revision, result
 
     def _result_without_session(self, author: str | None, request: RequestId) -> tuple[int, Result]:
-        """Returns the result of a request that the cluster before a restore has applied, or else a Failure."""
+        """Answers a numbered request whose session does not exist.
+
+        If the request was applied before a restore, a successor session may still have its result, which is then
+        returned. Otherwise the result is a Failure.
+        """
         moved = former_sessions.as_request_of_successor(self._sessions, request)
         if moved is not None and self._authorisation.may_number(author, moved.session):
             results = self._sessions.results_of(moved.session)
@@ -797,7 +839,7 @@ class StateMachine:
             command.disconnect_grace_ms,
             tuple(sorted(command.metadata)),
             self._keyspace.revision,
-            # Members of earlier releases would not record it, and all states must stay equal.
+            # Members of earlier releases would not record the author, and all states must stay equal.
             "" if self._version < 2 else command.author,
         )
         self._sessions.open(session)

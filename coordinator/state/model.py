@@ -1,4 +1,4 @@
-"""The values in the state. All are immutable, so they can be shared freely."""
+"""The types of the records in the state. All records are immutable, so they can be shared freely."""
 
 from __future__ import annotations
 
@@ -29,41 +29,48 @@ A cluster uses a version when all its members know it. From then on, older progr
 receive an entry that requires the version (`Consensus.propose`), and refuse files with such entries.
 """
 ARCHIVE_VERSION = 3
-"""The version of the state from which on there is an archive."""
+"""The first version of the state that has the archive (`archive.py`)."""
 FREE_COUNTERS_VERSION = 3
-"""The version from which on sequence counters can be freed."""
+"""The first version of the state in which sequence counters can be freed."""
 IDENTITY_VERSION = 3
-"""The version of the state from which on a user is told from earlier ones with the same name."""
+"""The first version of the state that distinguishes a user from earlier, deleted users with the same name."""
 NONCES_VERSION = 4
-"""The version of the state from which on the result of a numbered write is stored with the write's nonce."""
+"""The first version of the state that stores the result of a numbered write together with the write's nonce."""
 DETAILS_VERSION = 3
-"""The version of the state from which on keys can have details; see `DetailedKeyValue`."""
+"""The first version of the state in which keys can have details for Consul and ZooKeeper; see `DetailedKeyValue`."""
 RESTORING_VERSION = 4
-"""The version of the state from which on there is `commands.RestoringTxn`."""
+"""The first version of the state that has `commands.RestoringTxn`."""
 FORMER_RIGHTS_VERSION = 4
-"""The version of the state from which on there are `FormerRights`, and Consul's sessions outlast their token."""
+"""The first version of the state that has `FormerRights`, and in which Consul's sessions outlast their token."""
 DELETION_STEPS_VERSION = 4
-"""The version of the state from which on a user with many sessions is deleted in steps."""
+"""The first version of the state in which a user with many sessions is deleted in steps."""
 REPLACEMENTS_VERSION = 5
-"""The version of the state from which on there is `commands.Replacement`."""
+"""The first version of the state that has `commands.Replacement`."""
 CONFIRMING_REQUESTS_VERSION = 5
-"""The version of the state from which on all members know the requests with which a follower confirms the leader."""
+"""The first version at which all members understand the requests by which a follower confirms the leader."""
 SET_BACK_VERSION = 4
-"""The version from which on the time of the state can go back (`stamp_time.py`), and its jumps end no lock delay."""
+"""The first version of the state whose time can go back (`stamp_time.py`).
+
+From this version on, a large forward jump of the time does not end Consul's lock delays.
+"""
 
 DELETED = "\0deleted"
-"""The author of the sessions of deleted users, so that they don't pass to a new user with the same name."""
+"""The author that the sessions of a deleted user get, so that they don't pass to a new user with the same name."""
 SYSTEM_NAME = "system"
-"""The author of what members write by themselves, as clients see it."""
+"""The author that clients see for changes that members make on their own initiative."""
 SYSTEM_PREFIX = "coordinator."
 """Metadata keys with this prefix mark the sessions that belong to the cluster."""
 RESTORED = -2
-"""In place of the id of a cluster that was restored, until it has a leader.
+"""The placeholder for the cluster id in a restored state, until the first leader is elected.
 
-Releases that would not raise its revision then, or would raise it otherwise (`revision_jump.py`), refuse such a state.
+The first leader must raise the revision (`revision_jump.py`). Releases that would not raise it, or would use a
+different formula, refuse a state with this placeholder.
 """
 RESTORED_LONG = -1
-"""The same from an earlier release, whose logs mean that the revision is raised to the microseconds since 1970."""
+"""The placeholder that an earlier release used instead of RESTORED.
+
+With it, the first election raises the revision to the microseconds since 1970, as the logs of that release expect.
+"""
 
 
 class Cause(enum.IntEnum):
@@ -86,14 +93,14 @@ def author_and_time(stamp: Stamp | None) -> tuple[str, int]:
 
 
 class Identity(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """What a client of ZooKeeper's protocol has proven to be, in one scheme."""
+    """An identity that a ZooKeeper client has proven, in one authentication scheme."""
 
     scheme: str
     id: str
 
 
 def with_details(kv: KeyValue, flags: int, lock_index: int, znode: Znode | None) -> KeyValue:
-    """Returns a version with these details in place of its own."""
+    """Returns a copy of a key's version in which these details replace the existing details."""
     fields = kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.session, kv.stamp
     if flags or lock_index or znode is not None:
         return DetailedKeyValue(*fields, flags, lock_index, znode)
@@ -101,7 +108,7 @@ def with_details(kv: KeyValue, flags: int, lock_index: int, znode: Znode | None)
 
 
 def without_details(kv: KeyValue) -> KeyValue:
-    """Returns a version as a plain one."""
+    """Returns a key's version as a plain `KeyValue`, without flags, lock index and znode metadata."""
     return kv if type(kv) is KeyValue else with_details(kv, 0, 0, None)
 
 
@@ -121,16 +128,22 @@ class Batch(msgspec.Struct, frozen=True, gc=False, array_like=True):
     revision: int
     events: tuple[Event, ...]
     stamp: Stamp | None = None
-    """That of every version in the batch; the only one for deletes."""
+    """The author and time of the revision.
+
+    Every written version carries the same stamp; for deletes, the stamp is recorded only here.
+    """
 
     @property
     def znode_steps(self) -> tuple[ZnodeStep, ...] | None:
-        """What happened to znodes, in order; None: one step for each event of a znode's key."""
+        """The changes of znodes, in order.
+
+        None means that there is exactly one step for each event on a znode's key.
+        """
         return None
 
 
 class ZnodeBatch(Batch, frozen=True, gc=False, array_like=True):
-    """A revision whose changes of znodes don't follow from its changes of keys."""
+    """A revision that lists its changes of znodes, because they can't be derived from its changes of keys."""
 
     znode_steps: tuple[ZnodeStep, ...] = ()
 
@@ -144,7 +157,7 @@ class Access(enum.IntFlag):
 
 
 class Permission(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """Access to a key or a range of keys; `end` is that of a `Selector`."""
+    """Access to a key or a range of keys. `end` has the same meaning as in `Selector`."""
 
     key: bytes
     end: bytes | None
@@ -156,9 +169,10 @@ class ApiToken(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
     id: str
     hash: bytes
-    """The SHA-256 of its secret, followed by `expires_ms` if it has one.
+    """The SHA-256 of the token's secret, followed by `expires_ms` if the token expires.
 
-    So members that know no expiry store such a token like all others, but never accept it.
+    With this encoding, members of releases without token expiry store an expiring token like any other token, but never
+    accept it.
     """
     description: str = ""
     created_ms: int = 0
@@ -169,7 +183,7 @@ class ApiToken(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
     @property
     def expires_ms(self) -> int:
-        """Since 1970; 0: never."""
+        """The time at which the token expires, in milliseconds since 1970; 0 if it never expires."""
         return int.from_bytes(self.hash[32:])
 
 
@@ -178,13 +192,16 @@ class User(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
     name: str
     password_hash: str = ""
-    """In the PHC string format; empty: the user has no password."""
+    """The hash in the PHC string format; empty if the user has no password."""
     roles: tuple[str, ...] = ()
-    """In ascending order."""
+    """The names of the user's roles, in ascending order."""
     epoch: int = 0
-    """The revision of the accounts at which the password was set: older tokens are void."""
+    """The revision of the accounts at which the password was set.
+
+    Login tokens from before that revision are invalid.
+    """
     created_revision: int = 0
-    """The revision of the store when the user was added; 0: that was before IDENTITY_VERSION."""
+    """The revision of the store when the user was added; 0 for users added before IDENTITY_VERSION."""
     tokens: tuple[ApiToken, ...] = ()
 
 
@@ -193,11 +210,14 @@ class Role(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
     name: str
     permissions: tuple[Permission, ...] = ()
-    """In ascending order, at most one for each key and end."""
+    """The role's permissions, in ascending order. There is at most one for each pair of key and end."""
 
 
 class LostRight(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """A permission that still counts for what its user wrote at the revisions of the store in (after, until]."""
+    """A permission that a user has lost, but that still counts for keys that the user wrote earlier.
+
+    It applies to keys written at store revisions in (after, until].
+    """
 
     permission: Permission
     after: int
@@ -205,7 +225,7 @@ class LostRight(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class FormerRights(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """What the users with one name have lost; see `former_rights.py`."""
+    """The permissions lost by all users who have had this name; see `former_rights.py`."""
 
     name: str
     lost: tuple[LostRight, ...]
@@ -215,19 +235,25 @@ class Session(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """A lease that a client keeps alive. Its keys are deleted when it ends."""
 
     id: int
-    """From 1 to 2^64 - 1. Clients see it as a signed number, as etcd's clients also create leases with negative ids."""
+    """The id, from 1 to 2^64 - 1.
+
+    Clients see it as a signed number, because etcd's clients also create leases with negative ids.
+    """
     ttl_ms: int
     disconnect_grace_ms: int | None
     metadata: tuple[tuple[str, str], ...]
-    """Pairs in ascending order."""
+    """Pairs of a name and a value, in ascending order."""
     open_revision: int
     """The revision of the store when the session was opened."""
     author: str = ""
-    """Who opened it, as in `Stamp.author`."""
+    """The user who opened the session; see `Stamp.author`."""
 
 
 def is_system(session: Session) -> bool:
-    """Returns whether a session belongs to the cluster. No client can keep it alive, so it ends after its TTL."""
+    """Returns whether a session belongs to the cluster.
+
+    No client can keep such a session alive, so it ends after its TTL.
+    """
     metadata = session.metadata
     return bool(metadata) and any(key.startswith(SYSTEM_PREFIX) for key, _ in metadata)
 
@@ -236,13 +262,13 @@ class RaisedAlarm(msgspec.Struct, frozen=True, gc=False, array_like=True, order=
     """An alarm that an operator raised and has not cleared yet."""
 
     member: int
-    """The id for which it was raised; need not be that of a member."""
+    """The member id for which the alarm was raised. No member needs to have this id."""
     corrupt: bool
-    """Whether data is damaged; otherwise, there is no space."""
+    """True for an alarm about damaged data, and False for an alarm about lack of space."""
 
 
 class SetBack(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """After this revision, the time of the state went back to this one."""
+    """Records that the time of the state went back to `time_ms` after `revision`; see `stamp_time.py`."""
 
     revision: int
     time_ms: int
@@ -254,43 +280,46 @@ class Head(msgspec.Struct, frozen=True, gc=False, array_like=True):
     revision: int
     compacted_revision: int
     cluster_id: int
-    """0, RESTORED or RESTORED_LONG before the first leader."""
+    """The id of the cluster. Until the first leader is elected, it is 0, RESTORED or RESTORED_LONG."""
     leader_term: int
     version: int = 1
     """See `VERSION`."""
     time_ms: int = 0
-    """Of the newest change; see `Stamp`."""
+    """The time of the state, with which the newest changes are stamped; see `Stamp`."""
     auth_enabled: bool = False
     auth_revision: int = 1
     auth_secret: bytes = b""
     alarms: tuple[RaisedAlarm, ...] = ()
-    """In ascending order."""
+    """The alarms that operators have raised, in ascending order."""
 
     @property
     def set_back(self) -> SetBack | None:
-        """The last time that `time_ms` went back; None: it never did."""
+        """The most recent occasion on which `time_ms` went back; None if it never did."""
         return None
 
 
 class SetBackHead(Head, frozen=True, gc=False, array_like=True):
-    """The head of a state whose time was set back. Other heads have the same bytes in every release."""
+    """The head of a state whose time was set back.
+
+    It is a subclass so that all other heads keep the same encoding in every release.
+    """
 
     set_back: SetBack | None = None
 
 
 def with_set_back(head: Head, set_back: SetBack | None) -> Head:
-    """Returns a head with this value in place of its own."""
+    """Returns a copy of a head in which `set_back` is replaced."""
     fields = msgspec.structs.astuple(head)[: len(Head.__struct_fields__)]
     return Head(*fields) if set_back is None else SetBackHead(*(*fields, set_back))
 
 
 def session_id(signed: int) -> int:
-    """Returns the id in the state for an id from a client; see `Session.id`."""
+    """Converts the signed session id that clients use to the unsigned id in the state; see `Session.id`."""
     return signed & _ID_MAX
 
 
 def signed_id(session: int) -> int:
-    """Returns the id for clients of a session in the state; see `Session.id`."""
+    """Converts the unsigned session id in the state to the signed id that clients use; see `Session.id`."""
     return session - _ID_MAX - 1 if session > _SIGNED_MAX else session
 
 

@@ -1,9 +1,11 @@
-"""Converts the state of one cluster to the initial state of a new one, when a backup or a last survivor is restored.
+"""Converts the state of one cluster to the initial state of a new cluster.
 
-Keys and the archive stay, and heirs replace the sessions (`former_sessions.py`). History is dropped. The first leader
-gives the new cluster its id, and raises the revision beyond any that a client of an earlier cluster can have seen
-(`revision_jump.py`). So a watch that resumes at an old revision ends with an error that it was compacted, and no client
-mistakes a change of the new cluster for one of the old.
+This happens when a cluster is restored from a backup, or from its last surviving member.
+
+Keys and the archive stay, and successor sessions replace the sessions of clients (`former_sessions.py`). History is
+dropped. The first leader gives the new cluster its id, and raises the revision beyond any that a client of an earlier
+cluster can have seen (`revision_jump.py`). So a watch that resumes at an old revision ends with an error that it was
+compacted, and no client mistakes a change of the new cluster for one of the old.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from coordinator_common.snapshot_format import STATE_MAGIC as MAGIC
 def as_new_cluster(machine: StateMachine, revision_bump: int) -> Iterator[bytes]:
     """Yields a snapshot of the state for a new cluster, in slices. Changes the machine, which must not be used again.
 
-    Depends on nothing but its arguments. Raises ValueError if the revision would become too large.
+    The result depends only on the arguments. Raises ValueError if the revision would become too large.
     """
     before = machine.revision
     revision = bumped(before, revision_bump)
@@ -40,7 +42,10 @@ def as_new_cluster(machine: StateMachine, revision_bump: int) -> Iterator[bytes]
 
 
 def with_secret(secret: bytes, slices: Iterable[bytes]) -> Iterator[bytes]:
-    """Yields a snapshot with another secret for tokens, so that its reader can't sign those of the running cluster."""
+    """Yields a snapshot in which the secret that signs tokens is replaced.
+
+    Whoever reads the snapshot then can't sign tokens for the running cluster.
+    """
 
     def change(head: Head) -> Head:
         return msgspec.structs.replace(head, auth_secret=secret) if head.auth_secret else head
@@ -49,7 +54,10 @@ def with_secret(secret: bytes, slices: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def split_head(slices: Iterator[bytes]) -> tuple[Head, bytes]:
-    """Returns the head of a snapshot, and what else the slices had that were read for it. Raises ValueError."""
+    """Reads the head of a snapshot, and returns it with the bytes that were consumed beyond it.
+
+    Raises ValueError if the head can't be decoded.
+    """
     start = stop = len(MAGIC) + 1
     buffer = bytearray()
     for piece in slices:

@@ -24,7 +24,7 @@ TOO_MANY = Failure(
 _COMPACTED_AND_TOO_MANY = f"the revision was compacted, and {TOO_MANY.message}"
 
 Change = tuple[KeyValue, Cause]
-"""A write, or a delete, which is a version with the number 0 and has a cause."""
+"""A version of a key, with a cause. A delete is a tombstone, whose `version` is 0; only deletes have a real cause."""
 
 
 def revision_of(change: Change) -> int:
@@ -32,7 +32,7 @@ def revision_of(change: Change) -> int:
 
 
 def is_archived(selector: Selector) -> bool:
-    """Returns whether the archive is for all keys that a selector can match."""
+    """Returns whether all keys that a selector can match are below a prefix that the archive covers."""
     return any(_is_within(selector, root) for root in ROOTS)
 
 
@@ -63,7 +63,7 @@ class Past:
     # --- keys at a revision -----------------------------------------------------------------------
 
     def at(self, selector: Selector, revision: int) -> View | Failure:
-        """Returns archived keys as they were at a revision; a Failure unless that is known of each of them."""
+        """Returns archived keys as they were at a revision, or a Failure if the version of any of them is unknown."""
         archive = self._archive
         if any(gap.covers(revision) for gap in archive.gaps_within(Scope.RESTORE)):
             return self._lost(f"revision {revision} was skipped when the cluster was restored")
@@ -97,14 +97,15 @@ class Past:
         return version.kv if revision < version.end_revision else None
 
     def _shared_gaps(self, selector: Selector) -> Iterator[Gap | None]:
-        """Yields the gaps that keys of a selector may have left, other than those of single keys."""
+        """Yields the merged gaps, of groups and of all keys, that may cover lost versions of the selector's keys."""
         archive, (low, high) = self._archive, bounds(selector)
         assert high is not None
         yield archive.gap(Scope.ALL)
         yield archive.gap(Scope.GROUP, group_of(low))
         yield from archive.gaps_within(Scope.GROUP, low, high)
         if not _is_within(selector, group_of(low)):
-            # Between two applications, there can be keys that belong to none.
+            # The range spans several groups. So it can include keys directly below the root, which belong to no
+            # application.
             yield from (archive.gap(Scope.GROUP, root) for root in ROOTS if low.startswith(root))
 
     def _lost_in(self, gap: Gap, what: str, revision: int) -> Failure:
@@ -119,9 +120,11 @@ class Past:
     # --- changes ----------------------------------------------------------------------------------
 
     def changes(self, selector: Selector, before: int) -> Iterator[Change] | Failure:
-        """Returns the changes before a revision, the newest first; those of one revision ascending by key.
+        """Returns the changes before a revision, the newest first.
 
-        The selector names one key, or archived keys.
+        Changes of the same revision are in ascending order of the key.
+
+        The selector must name a single key, or only keys that the archive covers.
         """
         keys = self._keys(selector)
         if isinstance(keys, Failure):
@@ -130,7 +133,8 @@ class Past:
 
     def changes_of(self, key: bytes, before: int) -> Iterator[Change]:
         """Yields the changes of a key before a revision, the newest first."""
-        # Each source has the newest changes without a gap, and either one may reach further back.
+        # History and the archive each have an unbroken run of the newest changes, and either of them may reach further
+        # back.
         for kv in reversed(self._keyspace.versions_of(key)):
             if kv.mod_revision < before:
                 before = kv.mod_revision
@@ -145,7 +149,7 @@ class Past:
             yield old.kv, Cause.NONE
 
     def cause_of(self, kv: KeyValue) -> Cause:
-        """Returns the cause of a version in history, if it is a delete."""
+        """Returns why a key was deleted, given its tombstone in history; `Cause.NONE` for any other version."""
         if kv.version:
             return Cause.NONE
         causes = self._causes.get(kv.mod_revision)

@@ -1,4 +1,7 @@
-"""Frees states that `restore` replaced, in small steps: a million keys at once would block for a third of a second."""
+"""Frees the states that `restore` has replaced, in small steps.
+
+Freeing a million keys at once would block the event loop for a third of a second.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,10 @@ from coordinator.state.sessions import Sessions
 
 
 class ReplacedStates:
-    """Replaced states that are not freed yet. Captures and scrubs that began before may still read them."""
+    """Replaced states that are not freed yet.
+
+    Captures and scrubs that began before the replacement may still read them.
+    """
 
     def __init__(self) -> None:
         self._states: list[tuple[Keyspace, Sessions, Accounts, Archive]] = []
@@ -29,7 +35,7 @@ class ReplacedStates:
         return any(not state[0].pinned for state in self._states)
 
     def free(self, budget: int) -> bool:
-        """Frees about `budget` records of states that are not read any more; True if more is left."""
+        """Frees about `budget` records of states that are no longer read. Returns True if more is left."""
         for state in [state for state in self._states if not state[0].pinned]:
             for container in (container for part in state for container in part.containers()):
                 budget -= _remove_some(container, budget)
@@ -46,5 +52,6 @@ def _remove_some(container: dict[Any, Any] | list[Any] | SortedList, budget: int
     for _ in range(count):
         remove()
     if count and not container:
-        container.clear()  # Frees the table of a dict now, as those of all dicts together take 20 ms.
+        # Free the dict's hash table now, because freeing the tables of all dicts at once takes 20 ms.
+        container.clear()
     return count

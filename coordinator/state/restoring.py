@@ -1,4 +1,4 @@
-"""Runs a transaction that writes keys with all that belonged to them elsewhere, or earlier."""
+"""Runs a transaction that writes copied or restored keys with their saved ACLs, znode metadata and counters."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ from coordinator.state.znodes.restoring import RestoringChange
 
 
 class RestoringTransaction(Transaction):
-    """Runs a `RestoringTxn`. Folders change even if no key does, and take no revision then."""
+    """Runs a `RestoringTxn`.
+
+    Its folders are restored even if no key changes, and no revision is created in that case.
+    """
 
     def __init__(
         self, keyspace: Keyspace, sessions: Container[int], stamp: Stamp | None, op: RestoringTxn

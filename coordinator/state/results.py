@@ -1,4 +1,7 @@
-"""The results of commands and queries. A failure is a value, not an exception, as every node must compute the same."""
+"""The results of commands and queries.
+
+A failure is a value, not an exception, because every node must compute the same result.
+"""
 
 from __future__ import annotations
 
@@ -21,15 +24,15 @@ class Code(enum.IntEnum):
     SESSION_EXISTS = 5
     DUPLICATE_KEY = 6
     SEQUENCE_EXHAUSTED = 7
-    """The counter of the parent has passed its ten digits."""
+    """The sequence counter of the key's parent has used up its ten digits."""
     REQUEST_FORGOTTEN = 8
-    """The session of the request ended: the outcome is unknown."""
+    """The session that numbered the request has ended, so the outcome of the request is unknown."""
     REQUEST_WINDOW = 9
-    """Too many results of the session, or too large ones, are not acknowledged."""
+    """The session's unacknowledged results are too many or too large."""
     TOO_MUCH_WORK = 10
     """The command reads or changes more keys than one command may."""
     KEY_NOT_FOUND = 11
-    """A put keeps the value or session of a key that does not exist."""
+    """A put asks to keep the value or session of a key, but the key does not exist."""
     PERMISSION_DENIED = 12
     USER_EXISTS = 13
     USER_NOT_FOUND = 14
@@ -42,34 +45,42 @@ class Code(enum.IntEnum):
     ROOT_ROLE_MISSING = 20
     """Authentication needs the user root to have the role root."""
     ROOT_PROTECTED = 21
-    """The command would take from root what authentication needs."""
+    """The command would remove the user root or its role root, which authentication needs."""
     INVALID_NAME = 22
-    """Of a user or a role."""
+    """The name of a user or a role is not valid."""
     ACCOUNTS_FULL = 23
     OLD_VERSION = 24
-    """Not all members know the command."""
+    """The command needs a newer version of the state than the cluster uses."""
     UNPROVEN = 25
     """A document lacks a proof that it fits its schema."""
     OUT_OF_ORDER = 26
-    """A write of znodes has overtaken another one of its session."""
+    """A ZooKeeper write has overtaken an earlier write of its session."""
     TOKEN_EXISTS = 27
     TOKEN_NOT_FOUND = 28
     REQUEST_REUSED = 29
-    """Another write has the number of the request."""
+    """A different write of the session has already used the request's number."""
     REQUEST_ACKNOWLEDGED = 30
-    """The client acknowledged the result already: the outcome is unknown."""
+    """The client has already acknowledged the result, so the result was dropped and the outcome is unknown."""
     UNFINISHED = 31
-    """Only a step of the command was done. Its proposer continues it, so no client sees this."""
+    """Only one step of the command was done.
+
+    The proposing member continues with the next step, so no client sees this code.
+    """
 
 
 class Failure(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="f"):
-    """The command changed nothing, unless it is UNFINISHED. `message` is for people; `value` depends on the code."""
+    """The result of a failed command.
+
+    The command changed nothing, unless the code is UNFINISHED. `message` is meant for people, not for programs.
+    """
 
     code: Code
     message: str
     value: int = 0
-    """COMPACTED: the compacted revision; FUTURE_REVISION: the current one; SESSION_*: the session;
-    REQUEST_REUSED: the nonce of the refused request; UNFINISHED: the sessions that are left.
+    """A number whose meaning depends on the code.
+
+    It is the compacted revision for COMPACTED, the current revision for FUTURE_REVISION, the session id for SESSION_*,
+    the nonce of the refused request for REQUEST_REUSED, and the number of remaining sessions for UNFINISHED.
     """
 
 
@@ -78,15 +89,19 @@ class KeySize(msgspec.Struct, frozen=True, gc=False):
 
     key: bytes
     size_bytes: int
-    """Of its live version; 0: it has none, or this is not the last part."""
+    """The size of the key's live version; 0 if the key is deleted, or if more parts of its history follow."""
     history_size_bytes: int
-    """Of its changes and earlier versions, in history and in the archive."""
+    """The size of the key's changes and earlier versions, in history and in the archive."""
     until_revision: int = 0
-    """The last change that was counted, if there are more."""
+    """The revision of the last change that was counted, if more changes follow; otherwise 0."""
 
 
 class RangeResult(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="r"):
-    """Keys in the order of the range, child prefixes in ascending order, and the number of matches without a limit."""
+    """The result of a range.
+
+    `kvs` is in the order that the range asked for, and `children`, the child prefixes, is in ascending order. `count`
+    is the number of matches, regardless of the limit.
+    """
 
     kvs: tuple[KeyValue, ...]
     children: tuple[bytes, ...] = ()
@@ -119,10 +134,10 @@ class Problem(enum.IntEnum):
     """Why a step of an `EntryTxn` failed."""
 
     STALE = 1
-    """The key is at another revision."""
+    """The key's revision differs from the expected revision."""
     NO_SESSION = 2
     OTHER_HOLDER = 3
-    """Another session than the given one holds the key, or none."""
+    """The key is not held by the given session: another session holds it, or no session does."""
     DELAYED = 4
     """The lock delay of the key's last holder is not over."""
     ABSENT = 5
@@ -130,15 +145,15 @@ class Problem(enum.IntEnum):
 
 
 class EntriesResult(TxnResult, frozen=True, gc=False, array_like=True, tag="e"):
-    """The keys that each step of an `EntryTxn` wrote or read. If it has problems, nothing has changed."""
+    """The keys that each step of an `EntryTxn` wrote or read. If `problems` is not empty, nothing has changed."""
 
     responses: tuple[RangeResult, ...]
     problems: tuple[tuple[int, Problem], ...]
-    """Each with the place of its step."""
+    """Pairs of the index of a failed step and the reason why it failed."""
 
 
 class SessionResult(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="s"):
-    """The session that was opened, or that ended. `deleted`: the number of keys deleted with it."""
+    """The session that was opened or ended. `deleted` is the number of keys that were deleted with it."""
 
     session: Session
     deleted: int = 0
@@ -149,7 +164,7 @@ class Done(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="o"):
 
 
 class ZnodeError(enum.IntEnum):
-    """The numbers are those of ZooKeeper's protocol."""
+    """The error code of an operation on a znode. The numbers match ZooKeeper's protocol."""
 
     OK = 0
     BAD_ARGUMENTS = -8
@@ -165,7 +180,7 @@ class ZnodeError(enum.IntEnum):
 
 
 class Stat(NamedTuple):
-    """The numbers of a znode, in the order and within the ranges of ZooKeeper's protocol."""
+    """ZooKeeper's `Stat` of a znode, with the field order and the value ranges of its protocol."""
 
     czxid: int
     mzxid: int
@@ -181,21 +196,28 @@ class Stat(NamedTuple):
 
 
 class ZnodeDone(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """The path of an operation, with its sequence number, and the stat after it; None after a delete or a check."""
+    """The result of one successful operation of a multi.
+
+    `path` includes any sequence number. `stat` is the znode's stat after the operation, or None after a delete or a
+    check.
+    """
 
     path: bytes
     stat: Stat | None = None
 
 
 class ZnodeResult(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="z"):
-    """The results of the operations of a multi. With an error, nothing changed, and the next operation has failed."""
+    """The results of the operations of a multi.
+
+    After an error nothing has changed, and the failed operation is the first one that has no entry in `done`.
+    """
 
     error: ZnodeError
     done: tuple[ZnodeDone, ...] = ()
 
 
 class Resumed(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="zn"):
-    """The number of the first write of a new connection."""
+    """The result of `ResumeZnodes`: the sequence number that the first write of the new connection must have."""
 
     sequence: int
 
@@ -223,16 +245,16 @@ class Outcome(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """The store's revision after the proposal."""
     result: Result
     nonce: int = 0
-    """That of a numbered `Write`."""
+    """The nonce of the request if the command was a numbered `Write`; otherwise 0."""
 
 
 class Applied(msgspec.Struct, frozen=True):
     """The results of applying one entry."""
 
     outcomes: list[Outcome]
-    """One per proposal, in order."""
+    """One outcome for each proposal, in order."""
     batches: list[Batch]
-    """The new revisions, in order; consecutive."""
+    """The new revisions, which are consecutive and in order."""
     opened: list[Session]
     """Sessions opened, in order."""
     ended: list[int]
@@ -242,6 +264,9 @@ class Applied(msgspec.Struct, frozen=True):
     check: int | None = None
     """The digest version in the last DigestCheck in the entry, if there was one."""
     silences: tuple[Silences, ...] = ()
-    """The notes of the current leader in the entry, in order."""
+    """The current leader's notes about silent sessions in the entry, in order."""
     expired: list[tuple[int, Explanation]] = []
-    """The expiries that the leader has explained, each with its revision; 0: the session had no keys."""
+    """The expiries that the leader has explained, as pairs of a revision and an explanation.
+
+    The revision is that of the session's end, or 0 if the session had no keys.
+    """

@@ -1,43 +1,63 @@
-"""Where the revisions of a restored cluster begin: above those of all earlier clusters, of which it may know nothing.
+"""Chooses the first revision of a restored cluster.
 
-Only time orders clusters that never met. So the first leader raises the revision to a number that grows with the time,
-by 50,000 a second. No cluster keeps up that rate of writes, so none gets ahead of the time. Until the year 2086, these
-numbers have at most 14 digits, which is all that Lua's JSON keeps.
+It must be above all revisions of earlier clusters, although the restored cluster may know nothing about those clusters.
 
-Revisions that are longer already go on with the microseconds since 1970, which an earlier release used for all
-restores. JavaScript holds those exactly until the year 2255.
+Only the time can put clusters in order that never communicated. So the first leader raises the revision to a number
+that is derived from its clock and grows by 50,000 a second. No cluster sustains that rate of writes, so no cluster's
+revision overtakes that number. Until the year 2086 the number has at most 14 digits, which is the precision that Lua's
+JSON library preserves.
+
+An earlier release used the microseconds since 1970 for all restores. If a revision already has more than 14 digits, a
+restore keeps using that formula. JavaScript represents such numbers exactly until the year 2255.
 """
 
 from __future__ import annotations
 
 REVISION_BUMP_DEFAULT = 1_000_000_000
-"""More than a cluster writes between the snapshot and its loss: ten thousand writes a second for a day."""
+"""The default amount that a restore adds to the revision of the snapshot.
+
+It is meant to exceed the writes between the snapshot and the loss of the cluster: it covers ten thousand writes a
+second for a day.
+"""
 REVISION_MAX = 1 << 62
-"""A revision can't be raised above this one."""
+"""The highest value to which a restore may raise the revision."""
 CLOCK_MIN_US = 1_700_000_000_000_000
 CLOCK_MAX_US = 9_000_000_000_000_000
-"""A clock outside of these bounds is wrong."""
+"""A time outside of these two bounds means that the clock is wrong."""
 US_PER_REVISION = 20
 RESTORED_REVISION_MIN = 10**12
-"""The revision at CLOCK_MIN_US. No cluster gets there by writes, so a higher one comes from a restore."""
+"""The revision that corresponds to the time CLOCK_MIN_US.
+
+No cluster reaches it by writes alone, so a higher revision shows that the cluster was restored.
+"""
 LONG_REVISION_MIN = 10**14
 """The first revision with more than 14 digits."""
 COVERED_BUMP_MAX = 100_000_000_000
-"""Up to this bump, revisions that come from the clock are left to it."""
+"""If the revision already comes from the clock, a requested bump up to this size adds only 1.
+
+The first leader raises the revision by its clock anyway.
+"""
 
 
 def bumped(revision: int, bump: int) -> int:
-    """Returns the revision of a restored state before it has a leader. Raises ValueError if it is out of bounds."""
+    """Returns the revision that a restored state has until its first leader is elected.
+
+    `bump` is the requested increase. Raises ValueError if it is below 1, or if the sum exceeds REVISION_MAX.
+    """
     if bump < 1 or revision + bump > REVISION_MAX:
         raise ValueError(f"revision {revision} can't be raised by {bump}")
     if revision >= RESTORED_REVISION_MIN and bump <= COVERED_BUMP_MAX:
-        # Adding it could lead beyond the clock, and the next restore of an older backup would then go back.
+        # Adding the whole bump could put the revision ahead of the clock. If an older backup were restored later, it
+        # would then get a lower revision than this cluster has used.
         return revision + 1
     return revision + bump
 
 
 def revision_by_clock(revision: int, clock_us: int, *, long: bool = False) -> int | None:
-    """Returns the revision for a time; None if the clock is wrong, or behind `revision`. `long`: in microseconds."""
+    """Returns the revision that corresponds to a time; None if the clock is wrong or gives no more than `revision`.
+
+    With `long`, the result is the microseconds since 1970, as in the earlier release.
+    """
     if not CLOCK_MIN_US < clock_us <= CLOCK_MAX_US:
         return None
     if long or revision >= LONG_REVISION_MIN:

@@ -1,9 +1,9 @@
-"""Documents that have a JSON Schema are only written with a proof that they fit it.
+"""Ensures that a configuration document with a JSON Schema is written only with a proof that it fits the schema.
 
-Whether a document fits is not computed here, as the result could depend on the release of a library. Instead, the
-member that proposes a write checks it, and adds proofs to the command: hashes of documents with their schemas. A write
-is applied if there is a proof for each document that it leaves with a schema. So it does not matter what has changed
-since the check, and through which interface a write comes.
+The state machine does not validate documents, because the result could depend on the release of a library. Instead, the
+member that proposes a write validates the documents, and adds *proofs* to the command. A proof is a hash of a document
+together with its schema. A write is applied only if it has a proof for each pair of document and schema that it
+produces. So the rule holds whatever has changed since the validation, and whichever interface the write comes from.
 """
 
 from __future__ import annotations
@@ -17,12 +17,15 @@ from coordinator.state.model import Event, KeyValue
 from coordinator.state.results import Code, Failure
 
 VERSION = 2
-"""The version of the state from which on proofs are required."""
+"""The first version of the state in which proofs are required."""
 DOCUMENTS = b"/config/"
 SCHEMAS = b"/system/schemas"
-"""The key of a schema is this, followed by the key of the document."""
+"""The key of a document's schema is this prefix, followed by the key of the document."""
 NEXT = b"+next"
-"""The end of the key of a document that replaces another one step by step. Both have the same schema."""
+"""The key suffix of the next version of a document, which replaces the current version in a gradual rollout.
+
+Both versions have the same schema.
+"""
 
 UNPROVEN = Failure(Code.UNPROVEN, "a document needs a proof that it fits its schema")
 
@@ -37,7 +40,10 @@ def schema_key(document: bytes) -> bytes:
 
 
 def proof_of(key: bytes, document: bytes | None, schema: bytes) -> bytes:
-    """Returns the proof that a document fits a schema. None: there is no document, but the schema itself is valid."""
+    """Returns the proof that a document fits a schema.
+
+    If `document` is None, the proof says only that the schema itself is valid.
+    """
     sizes = f"{len(key)} {-1 if document is None else len(document)} ".encode()
     found = xxhash.xxh3_128(sizes)
     for part in (key, document or b"", schema):
@@ -46,16 +52,16 @@ def proof_of(key: bytes, document: bytes | None, schema: bytes) -> bytes:
 
 
 def may_need_proof(key: bytes, get: Get) -> bool:
-    """Returns whether a write of a key has to be looked at: it is a schema, or has one."""
+    """Returns whether a write of a key may need a proof, because the key is a schema or has a schema."""
     if not key.startswith(_CHECKED):
         return False
     return key.startswith(SCHEMAS) or get(schema_key(key)) is not None
 
 
 def is_proven(events: Iterable[Event], get: Get, proofs: Container[bytes]) -> bool:
-    """Returns whether there is a proof for each document that these changes leave with a schema, if either is new.
+    """Returns whether `proofs` covers every pair of document and schema in which these events change either part.
 
-    `get`: returns a key as it is after the changes.
+    `get` returns a key as it is after the events.
     """
     for event in events:
         kv, key = event.kv, event.key
@@ -79,7 +85,10 @@ def is_proven(events: Iterable[Event], get: Get, proofs: Container[bytes]) -> bo
 
 
 def would_be_proven(write: Write, get: Get, revision: int) -> bool:
-    """Like `is_proven`, before puts and deletes of single keys are applied at a revision."""
+    """Predicts `is_proven` for a write that would be applied at `revision`.
+
+    The write must consist of puts and deletes of single keys.
+    """
     after: dict[bytes, KeyValue | None] = {}
     for op in write.op.success if isinstance(write.op, Txn) else (write.op,):
         if isinstance(op, DeleteRange):
@@ -91,7 +100,10 @@ def would_be_proven(write: Write, get: Get, revision: int) -> bool:
 
 
 def _documents_of(schema: bytes, get: Get) -> Iterator[tuple[bytes, bytes | None]]:
-    """Yields the documents that a schema is for. If there is none, the schema needs a proof of its own."""
+    """Yields the key and content of each document to which a schema applies.
+
+    If there is no document, yields None as the content, because the schema then needs a proof of its own.
+    """
     key = schema[len(SCHEMAS) :]
     found = [kv for kv in (get(key), get(key + NEXT)) if kv is not None]
     if not found:
@@ -101,9 +113,9 @@ def _documents_of(schema: bytes, get: Get) -> Iterator[tuple[bytes, bytes | None
 
 
 def pairs_in(op: Op, get: Get) -> dict[bytes, tuple[bytes, bytes | None, bytes]]:
-    """Returns all documents with their schemas that a write may lead to, whatever its conditions; by their proofs.
+    """Returns every (key, document, schema) that a write may produce in any of its branches, indexed by proof.
 
-    `get`: returns a key as it is before the write.
+    `get` returns a key as it is before the write.
     """
     puts: dict[bytes, list[bytes]] = {}
     for put in puts_in(op):

@@ -1,7 +1,8 @@
-"""Checks memory: computes the hashes and the size of the whole state again, and compares them with the kept ones.
+"""A scrub checks memory: it recomputes the hashes and the size of the whole state, and compares them with the digest.
 
-The state machine keeps its digest by adding and subtracting (`digest.py`). A difference means that memory does not hold
-what was applied, because of a flipped bit or a mistake in the code. A scrub runs on the event loop, in small steps.
+The state machine updates its digest incrementally with each change (`digest.py`). A difference means that memory does
+not hold what was applied, because of a flipped bit or a mistake in the code. A scrub runs on the event loop, in small
+steps.
 """
 
 from __future__ import annotations
@@ -29,22 +30,26 @@ from coordinator.state.sessions import RequestResults, size_of_result, size_of_s
 from coordinator.state.znodes.tree import contribution_of_folder
 
 RECORD_SIZE_BYTES = 2048
-"""In the budget of a step, larger records count as several."""
+"""In the budget of a step, a large record counts as one record for each multiple of this size."""
 
 
 class ScrubResult(msgspec.Struct, frozen=True):
     """The result of a scrub."""
 
     revision: int
-    """Of the state that was checked."""
+    """The revision of the state that was checked."""
     damaged: tuple[str, ...]
     """The parts that differ, by their names in `DigestParts`; empty if all is well."""
 
 
 Step = Generator[int, None, int]
-"""Yields how many records it looked at since the last time; returns the sum of the hashes of those it checked.
+"""A generator that checks one part of the state.
 
-These may be far fewer: a page of a state that has grown since can consist of new records alone.
+It yields how many records it has visited since its last yield, and returns the sum of the hashes of the records that it
+checked.
+
+It may check far fewer records than it visits: records that were added after the scrub began are skipped, and a page can
+consist of such records alone.
 """
 
 
@@ -60,7 +65,7 @@ class Scrub:
         self._result: ScrubResult | None = None
 
     def step(self, budget: int) -> ScrubResult | None:
-        """Checks about `budget` records, but at least a page; on the event loop.
+        """Checks about `budget` records, but at least one page. Must be called on the event loop.
 
         Returns None while there is more to check, then the result.
         """
@@ -109,7 +114,8 @@ class Scrub:
                 sum += hash_of(kv)
                 size += size_of_key(kv)
             self._size += size
-            # A page of less size took looking at more keys, which did not exist yet.
+            # A page below the size limit may have visited up to PAGE_RECORDS_MAX keys, including keys that did not
+            # exist yet when the scrub began.
             yield len(page) if size >= PAGE_SIZE_BYTES else PAGE_RECORDS_MAX
         return sum
 

@@ -1,7 +1,8 @@
-"""What happens to the keys of a session that ends: they are deleted, or move to another session, their heir.
+"""Plans the end of a session: its keys are deleted, or move to another session, called the successor session.
 
-The state machine has no rule for keeping a key. The `SessionExpire` command names the keys to keep, the heir of each,
-and a second key, the mark, which is written with it so that readers can see that the key was kept.
+The state machine has no rule for keeping a key. The `SessionExpire` command names the keys to keep, and for each of
+them the successor session and a second key, the *mark*. The mark is written in the same revision, so that readers can
+see that the key was kept.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from coordinator.state.keyspace import Keyspace
 from coordinator.state.model import Cause, Event, KeyValue, Stamp, with_details
 
 Transfers = Mapping[bytes, tuple[Keep, SuccessorSession]]
-"""The keys of one session that are kept."""
+"""The kept keys of one session, each with its `Keep` and its successor session."""
 
 
 @dataclass(frozen=True)
@@ -22,9 +23,9 @@ class SessionEnd:
     """The changes that the end of a session makes."""
 
     events: tuple[Event, ...]
-    """Ascending by key."""
+    """The events, in ascending order of the key."""
     successors: tuple[SuccessorSession, ...]
-    """The sessions that take over a key, in the order in which they do."""
+    """The successor sessions that take over at least one key, in the order of their first key."""
     deleted: int
     """The number of deleted keys."""
 
@@ -34,7 +35,7 @@ def transfers_by_session(
 ) -> dict[int, dict[bytes, tuple[Keep, SuccessorSession]]]:
     """Returns the keys that a command keeps, by session.
 
-    A key is not kept if the command does not define its heir, or ends the heir too.
+    A key is not kept if the command does not define the key's successor session, or if it ends that session too.
     """
     successors: dict[int, SuccessorSession] = {}
     ending = set(command.ids) if command.kept else set()

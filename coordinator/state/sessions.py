@@ -1,4 +1,9 @@
-"""Open sessions, and the results of numbered writes that their clients may still ask for."""
+"""Open sessions, and the results of numbered writes that their clients may still ask for.
+
+A client numbers its writes within a session (`commands.RequestId`). A retry of a write gets the stored result instead
+of being applied again. The *floor* of a session is the lowest number that the client has not acknowledged yet; results
+below the floor are dropped.
+"""
 
 from __future__ import annotations
 
@@ -33,19 +38,24 @@ from coordinator.state.results import (
 from coordinator_common.sizes import size_text
 
 RESULTS_MAX = 1024
-"""Results that one session keeps for requests not yet acknowledged."""
+"""The most results that one session stores for requests that are not acknowledged yet."""
 RESULTS_SIZE_BYTES_MAX = 4 * 1024 * 1024
-"""Of those results, encoded: from this size on none is added. So they take less than this and one more result.
+"""Once a session's stored results reach this encoded size, no further result is added.
 
-A constant and no setting, as RESULTS_MAX is: every node must refuse the same requests.
+So they exceed this size by less than one result.
+
+Like RESULTS_MAX, this is a constant rather than a setting, because every node must refuse the same requests.
 """
 USER_RESULTS_SIZE_BYTES_MAX = 128 * 1024 * 1024
-"""Of the results of all sessions of one user in a shared cluster: from this size on, none with keys is added.
+"""The limit for the stored results of all sessions of one user, in a cluster with several users (`Accounts.shared`).
 
-The size of a result is not known before its command is applied, so no check before that can limit it.
+From this size on, the user's numbered writes are refused if their result could contain keys with values.
+
+The size of a result is not known before its command is applied, so the limit can't be enforced when the command is
+proposed.
 """
 USER_RESULTS_VERSION = 3
-"""The version of the state from which on that limit holds."""
+"""The first version of the state in which USER_RESULTS_SIZE_BYTES_MAX is enforced."""
 
 
 def returns_keys(op: Op) -> bool:
@@ -60,16 +70,19 @@ class StoredResult(msgspec.Struct, frozen=True, gc=False):
     """The result of one numbered write."""
 
     revision: int
-    """The store's after the write."""
+    """The revision of the store after the write."""
     result: Result
     size_bytes: int
-    """Of the result, encoded."""
+    """The size of the encoded result."""
     hash: int
     nonce: int
-    """Of the write; 0: not known."""
+    """The nonce of the write (`RequestId.nonce`); 0 if unknown."""
 
     def answer(self, request: RequestId) -> tuple[int, Result] | Failure:
-        """Returns the revision and the result to a retry of the write, and a Failure to any other write."""
+        """Returns the stored revision and result if the request is a retry of this write.
+
+        Returns a Failure if the request is a different write with the same number.
+        """
         if self.nonce and request.nonce not in (0, self.nonce):
             return Failure(
                 Code.REQUEST_REUSED,
@@ -82,19 +95,22 @@ class StoredResult(msgspec.Struct, frozen=True, gc=False):
 class RequestResults(msgspec.Struct, gc=False):
     """The results of the numbered writes of one session.
 
-    No reference leads back to it, so the garbage collector need not look at it.
+    The object can't be part of a reference cycle, so the garbage collector need not track it.
     """
 
     floor: int = 0
     """The lowest request number whose result may still be asked for."""
     by_number: dict[int, StoredResult] = {}
-    """Of the requests at or above the floor that were applied. Only `keep` adds results."""
+    """The results of the applied requests at or above the floor, by number. Only `keep` adds results."""
     size_bytes: int = 0
     """The sum of the sizes of the results."""
     freeze_count: int = 0
-    """That of the map when this object was made. If it is higher now, a frozen map may share this object: copy it."""
+    """The `freeze_count` of the containing map when this object was made.
+
+    If the map's count is higher now, a frozen map may share this object, so it must be copied before it is changed.
+    """
     holding: Holding | None = None
-    """That of the session's author."""
+    """The usage totals of the session's author, in which the size of the results is counted."""
 
     def admit(self, request: RequestId) -> tuple[int, Result] | Failure | None:
         """Returns the stored result of a request, the Failure that refuses it, or None if it is to be applied."""
@@ -178,14 +194,14 @@ ResultT = TypeVar("ResultT", bound=Result)
 
 
 def _is_plain_put(result: Result) -> bool:
-    """Returns whether a result is that of one put without a previous value, as most are."""
+    """Returns whether a result comes from a single put and has no previous value. Most results are of this kind."""
     if type(result) is TxnResult and len(result.responses) == 1:
         result = result.responses[0]
     return type(result) is PutResult and result.prev is None
 
 
 def _plain(result: ResultT) -> ResultT:
-    """Returns a result without the details of its keys, for which the results in a snapshot have no place."""
+    """Returns a result without the details of its keys, because snapshots can't store details in results."""
     replace = msgspec.structs.replace
     if isinstance(result, TxnResult):
         return replace(result, responses=tuple(map(_plain, result.responses)))
@@ -199,14 +215,15 @@ def _plain(result: ResultT) -> ResultT:
 
 
 def size_of_result(result: Result, encoded: bytes) -> int:
-    """Returns what a stored result counts."""
+    """Returns the size with which a stored result counts against the limits."""
     return len(encoded) - _empty_new_fields(result)
 
 
 def _empty_new_fields(result: Result) -> int:
-    """Returns how many fields of a result are empty that members with version 1 of the state don't have.
+    """Returns the number of empty fields in a result that did not exist in version 1 of the state.
 
-    Each takes one byte. They are not counted, because all members must agree when a session has too many results.
+    Each such field takes one byte when encoded. These bytes are left out of the size, because old and new members must
+    agree on when a session's results are too large.
     """
     if isinstance(result, PutResult):
         return result.prev is not None and result.prev.stamp is None
@@ -250,7 +267,7 @@ class FrozenSessions:
             yield [(session, self._floor(id)) for id, session in page]
 
     def results(self) -> Iterator[list[tuple[int, RequestResults]]]:
-        """Yields the results by session, ascending, in pages. These objects do not change any more."""
+        """Yields the results by session, ascending, in pages. The yielded objects no longer change."""
         return self._results.pages(self._page_max)
 
     def _floor(self, id: int) -> int:
@@ -265,15 +282,15 @@ class Sessions:
         self._sessions: CopyOnWriteMap[int, Session] = CopyOnWriteMap()
         self.get = self._sessions.get
         self._by_author: dict[str, SortedList] = {}
-        """The ids of the sessions that have an author."""
-        # Only of sessions that ever numbered a request.
+        """The ids of each author's sessions. Sessions without an author are not listed."""
+        # Has entries only for sessions that have numbered a request.
         self._results: CopyOnWriteMap[int, RequestResults] = CopyOnWriteMap()
         self.hash_of_sessions = self.hash_of_results = 0
         self.size_bytes = 0
-        """Of sessions and results."""
+        """The total size of the sessions and their stored results."""
         self.results_size_bytes = 0
         self.holdings = Holdings()
-        """Sessions and results by the authors of the sessions."""
+        """The number and size of each author's sessions, and the size of their results."""
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -286,7 +303,7 @@ class Sessions:
         return self._sessions.above(id)
 
     def of(self, author: str, above: int) -> Iterator[Session]:
-        """Like `above`, for the sessions of one author; it looks at no others."""
+        """Yields one author's sessions with an id greater than `above`, ascending, without visiting other sessions."""
         if (ids := self._by_author.get(author)) is not None:
             yield from filter(None, map(self.get, ids.irange(above, None, (False, False))))
 
@@ -320,19 +337,25 @@ class Sessions:
         return session
 
     def disown(self, author: str, count_max: int | None = None) -> None:
-        """Takes the sessions of a deleted user from it, and drops their results. They last until they expire."""
+        """Gives the sessions of a deleted user the author DELETED, and drops their results.
+
+        The sessions stay open until they expire.
+        """
         for session in list(islice(self.of(author, 0), count_max)):
             self.end(session.id)
             self.open(msgspec.structs.replace(session, author=DELETED))
 
     def results_of(self, id: int) -> RequestResults | None:
-        """Returns the results of an open session, not to be changed; None if it never numbered a request."""
+        """Returns the results of an open session; None if it never numbered a request.
+
+        The caller must not change them.
+        """
         return self._results.get(id)
 
     def admit(self, request: RequestId) -> tuple[int, Result] | Failure | None:
         """Returns the stored result of a request, the Failure that refuses it, or None if it is to be applied.
 
-        Its session must be open. First removes the results that the request acknowledges.
+        The request's session must be open. The results that the request acknowledges are removed first.
         """
         results = self._results.get(request.session) or _NO_RESULTS
         if request.acknowledged_below > results.floor:
@@ -394,7 +417,10 @@ class Sessions:
         return results
 
     def foresee(self, request: RequestId) -> Failure | None:
-        """Returns the Failure of a request whose session keeps too many results; None if the session is not open."""
+        """Returns the Failure that a request would get because its session stores too many results.
+
+        Returns None otherwise, and also if the session is not open.
+        """
         results = self._results.get(request.session)
         return None if results is None else results.foresee(request)
 

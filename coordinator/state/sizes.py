@@ -1,4 +1,4 @@
-"""What each key adds to the size of the state (`digest.py`), measured a page at a time."""
+"""Measures how much each key adds to the size of the state (`digest.py`), one page at a time."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from coordinator.state.results import KeySize
 from coordinator.state.view import bounds
 
 _ARCHIVE_END = b"\xff"
-"""Above all archived keys."""
+"""A bound that sorts after all archived keys."""
 _mod_revision = attrgetter("mod_revision")
 
 
@@ -25,8 +25,8 @@ def sizes_of(
 ) -> Iterator[KeySize]:
     """Yields the sizes of keys that are live or have earlier versions, ascending. The state must not change meanwhile.
 
-    A key with more than `changes_max` changes ends the sequence with an `until_revision`. To continue, start at that
-    key, with that as `after_revision`.
+    If a key has more than `changes_max` changes, its `KeySize` has an `until_revision` and is the last item. To
+    continue, start at that key, and pass the `until_revision` as `after_revision`.
     """
     low, high = bounds(selector)
     archived = (
@@ -40,7 +40,7 @@ def sizes_of(
         complete = first + len(changes) == len(old)
         if complete and live is not None and live.mod_revision > after:
             changes = [*changes, live]
-        # Each change takes an event, and keeps the version before it.
+        # Each change costs the size of an event, plus the size of the version that it replaced.
         replaced = old[max(first - 1, 0) : max(first + len(changes) - 1, 0)] if changes else ()
         history = len(changes) * (len(key) + RECORD_OVERHEAD_BYTES)
         history += sum(size_of_key(kv) for kv in replaced if kv.version)

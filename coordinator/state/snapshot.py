@@ -1,19 +1,18 @@
-"""Snapshots: the whole state as bytes, for the disk and for members that need it; written and read here.
+"""Writes and reads snapshots: the whole state as bytes, for the disk and for members that need to catch up.
 
     stream  = "CSTATE" version frame…
     frame   = length (4 bytes, big endian) body
     body    = msgpack [section, [record, …]]
 
-The version is that of the state (`model.VERSION`). Sections come in the order in which `_parts` yields them, each in as
-many frames as it takes. The stream travels in slices, whose
-boundaries have no meaning.
+The version is the version of the state (`model.VERSION`). Sections come in the order in which `_parts` yields them,
+each in as many frames as it needs. The stream travels in slices, whose boundaries have no meaning.
 
-A snapshot holds the keys at the base revision (that of the last compaction) and all changes since, so that history is
-restored too. Data that follows from other data is not written: a change has no previous version of its key, and a key
-has no entry in the counter of its parent.
+A snapshot holds the keys at the base revision (the revision of the last compaction) and all changes since, so that
+history is restored too. Data that can be derived from other data is not written. For example, a change does not include
+the previous version of its key. Sequence counters have their own section, and are not stored with the keys.
 
-Equal states give equal bytes, whatever led to them. In particular frames end depending on the records alone, not on the
-parts in which `Capture` reads them.
+Equal states give equal bytes, whatever led to them. In particular, where a frame ends depends only on the records, not
+on the parts in which `Capture` reads them.
 """
 
 from __future__ import annotations
@@ -65,11 +64,15 @@ from coordinator_common.snapshot_format import Section as Section
 
 FRAME_RECORDS_MAX = 1000
 FRAME_SIZE_BYTES = 64 * 1024
-"""A frame closes at this size, or holds one larger record."""
+"""A frame ends once it reaches this size. A larger record is never split."""
 
 
 class SessionRecord(msgspec.Struct, frozen=True, array_like=True):
-    """In ascending order of the id. `floor`: the lowest request number whose result may still be asked for."""
+    """A session in a snapshot.
+
+    Sessions are stored in ascending order of the id. `floor` is the lowest request number whose result may still be
+    asked for.
+    """
 
     session: Session
     floor: int
@@ -85,13 +88,16 @@ class ResultRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ResultWithNonce(ResultRecord, frozen=True, array_like=True):
-    """Every result is decoded as this."""
+    """A result with the nonce of its write. All results are decoded as this type, whether or not they have a nonce."""
 
     nonce: Annotated[int, msgspec.Meta(ge=0)] = 0
 
 
 class PlainPut(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True):
-    """A change that is a put without details. Frames with no other changes are also decoded as these."""
+    """A change that is a put without details.
+
+    A frame that has only such changes can be decoded quickly as this type.
+    """
 
     key: bytes
     value: bytes
@@ -118,9 +124,12 @@ class End(msgspec.Struct, frozen=True, array_like=True):
 # --- writing ------------------------------------------------------------------------------------
 
 CHANGE_OVERHEAD_BYTES = 16
-"""The most that a change takes in the stream beyond its key and its value."""
+"""The most bytes that a change takes in the stream in addition to its key and its value."""
 DRAIN_SIZE_BYTES = 1024 * 1024
-"""A part returns at most twice as much of the stream. One revision or one session may have more than that."""
+"""One part of a capture returns at most twice this many bytes of the stream.
+
+A single revision or session can be larger; further parts then return the remaining bytes.
+"""
 
 COUNTED = (
     Section.SESSIONS,
@@ -135,7 +144,7 @@ COUNTED = (
     Section.FOLDERS,
     Section.FORMER_RIGHTS,
 )
-"""In the order of the fields of `End`."""
+"""The sections whose records are counted, in the order of the fields of `End`."""
 
 Part = Callable[[], bytes]
 
@@ -153,7 +162,8 @@ class Capture:
     def read(self) -> Part | None:
         """Takes the next part, on the event loop, within about a millisecond; None after the last one.
 
-        Returns a function that encodes the part. It is to be called once, on any thread, in the order of the reads.
+        Returns a function that encodes the part. Call each such function once, on any thread, in the order in which
+        `read` returned them.
         """
         if self._parts is None:
             return None
@@ -230,8 +240,8 @@ def _result_records(by_session: Iterable[tuple[int, RequestResults]]) -> Iterato
 def _history_parts(writer: _Writer, batches: Iterator[Batch]) -> Iterator[Part]:
     """Yields parts with a limited number of events.
 
-    A batch above that number is encoded in one part. But looking through it is spread over several reads, and so is
-    returning what was encoded.
+    A batch with more events than the limit is still encoded in one part. But measuring its size is spread over several
+    reads, and so is returning its encoded bytes.
     """
     gathered: list[Batch] = []
     size = looked_at = 0
@@ -254,7 +264,7 @@ def _history_parts(writer: _Writer, batches: Iterator[Batch]) -> Iterator[Part]:
 
 
 def _drains(writer: _Writer, size: int) -> Iterator[Part]:
-    """Yields as many parts as it takes to return what a large part left in the writer."""
+    """Yields enough extra parts to return the bytes that a large part has left in the writer."""
     for _ in range(size // DRAIN_SIZE_BYTES):
         yield writer.drain
 
@@ -392,10 +402,11 @@ def prepare(slices: Iterable[bytes], existing: Get | None = None) -> Prepared:
 def prepare_readable(
     slices: Iterable[bytes], earlier: FrozenState | None = None
 ) -> tuple[Prepared, Section | None]:
-    """Returns the state in a damaged snapshot as far as it can be read, and where that ends; None: all was read.
+    """Returns as much of the state in a damaged snapshot as can be read, and the section in which reading stopped.
 
-    The section is SESSIONS, KEYS, CHANGES, USERS or ARCHIVE, and stands for those up to the next of these. Raises
-    DamageError if not even the head can be read. An `earlier` state stands in for what can't be read.
+    The section is None if everything was read. Otherwise it is SESSIONS, KEYS, CHANGES, USERS or ARCHIVE, each of which
+    also stands for the sections that follow it, up to the next one in this list. Raises DamageError if not even the
+    head can be read. If an `earlier` state is given, it supplies the data that can't be read.
     """
     try:
         records = _Records(slices, lenient=True)
@@ -413,17 +424,17 @@ class _Records:
     """Reads a stream section by section."""
 
     def __init__(self, slices: Iterable[bytes], *, lenient: bool = False) -> None:
-        """`lenient`: the stream ends where it is damaged."""
+        """With `lenient`, damage ends the stream instead of raising an error."""
         self._frames = _until_damage(_split(slices)) if lenient else _split(slices)
         self._next = next(self._frames, None)
 
     def of(self, *sections: Section) -> Iterator[Any]:
-        """Yields the records of the next frames, up to the first one of another section."""
+        """Yields the records of the next frames, as long as the frames belong to one of `sections`."""
         for section, body in self.frames(*sections):
             yield from _RECORDS[section].decode(body)
 
     def frames(self, *sections: Section) -> Iterator[tuple[Section, msgspec.Raw]]:
-        """Yields the next frames, not decoded, up to the first one of another section."""
+        """Yields the next frames without decoding them, as long as they belong to one of `sections`."""
         while self._next is not None and self._next[0] in sections:
             yield self._next
             self._next = next(self._frames, None)
@@ -559,9 +570,11 @@ class _Restoration:
     def _fill_in(self, earlier: FrozenState, stopped_in: Section) -> None:
         keyspace, revision = self._keyspace, self._keyspace.revision
         if stopped_in <= Section.KEYS:
-            # An earlier key that is missing before the last one was deleted.
+            # Keys are read in ascending order. So if a key of the earlier state sorts before the last key read and is
+            # missing, it was deleted. Only the keys after the last key read are filled in.
             last = max(keyspace.copy_keys(b"", None), default=b"")
-            # After a gap in the log, the revisions of the earlier state may be too high.
+            # If entries are missing from the log, the earlier state may have higher revisions than this state, so they
+            # are capped.
             keyspace.load(
                 [
                     msgspec.structs.replace(
@@ -574,7 +587,8 @@ class _Restoration:
                 ]
             )
         if stopped_in <= Section.CHANGES:
-            # Writes that the keys lack may follow. They need their sessions, and must not count as applied.
+            # The log may still replay writes that are missing from the recovered keys. Those writes need their
+            # sessions, and must not count as already applied, so the sessions are kept without their results.
             former = (session for page in earlier.sessions.sessions() for session, _ in page)
             sessions = {each.id: each for each in chain(former, self._sessions.above(0))}
             self._sessions = Sessions()
@@ -669,7 +683,7 @@ class _Restoration:
         revisions: list[list[KeyValue]] = []
         stamp = None
         for revision, puts in enumerate(frame, self._keyspace.revision + 1):
-            if puts[0].stamp != stamp:  # Those of one entry share it.
+            if puts[0].stamp != stamp:  # The revisions of one log entry share one stamp object.
                 stamp = puts[0].stamp
             kvs = []
             for put in puts:

@@ -1,6 +1,10 @@
-"""The time with which the state stamps changes: that of the newest entry, unless it is only a little earlier.
+"""The time with which the state stamps changes.
 
-Before SET_BACK_VERSION it never goes back, so a single entry from a clock that is ahead holds it there.
+The state takes the time of the newest entry, unless that time is only slightly earlier than the state's time. If the
+entry's time is much earlier, the time of the state is *set back* to it.
+
+Before SET_BACK_VERSION the time never goes back. A single entry from a clock that is ahead then freezes the time until
+the other clocks have caught up.
 """
 
 from __future__ import annotations
@@ -8,7 +12,10 @@ from __future__ import annotations
 from coordinator.state.model import SET_BACK_VERSION, SetBack
 
 SET_BACK_MS_MIN = 5_000
-"""Leaders whose times differ by less keep the order of stamps."""
+"""The time is set back only by at least this much.
+
+So stamps stay in order if the clocks of successive leaders differ by less.
+"""
 
 
 class StampTime:
@@ -21,11 +28,14 @@ class StampTime:
         self.set_back = set_back
 
     def is_ahead_of(self, time_ms: int) -> bool:
-        """Returns whether it is so much later than a time that it should be set back."""
+        """Returns whether the state's time is so far ahead of `time_ms` that it should be set back."""
         return 0 < time_ms <= self.time_ms - SET_BACK_MS_MIN
 
     def take(self, time_ms: int, version: int, revision: int) -> None:
-        """Takes the time of an entry; 0: it has none. `version`, `revision`: those of the state before it."""
+        """Updates the time from the time of an entry, which is 0 if the entry has none.
+
+        `version` and `revision` are the version and revision of the state before the entry.
+        """
         if time_ms > self.time_ms:
             self.time_ms = time_ms
         elif version >= SET_BACK_VERSION and self.is_ahead_of(time_ms):
@@ -34,9 +44,10 @@ class StampTime:
     def counts_from_ms(self, stamped_ms: int, revision: int = 0) -> int:
         """Returns the time from which the age of a change counts.
 
-        One that is stamped with a future time happened before the time was set back, and that is all that is known. Its
-        own stamp counts again once the time has passed it, so a clock that was behind for a while makes nothing older.
-        `revision`: that of the change, if a client may have chosen its time.
+        A change whose stamp lies in the future was made before the time was set back. Nothing more is known about it,
+        so its age counts from the set-back. Once the state's time passes the stamp, the stamp counts again, so a clock
+        that was behind for a while does not make changes look older. Pass the change's `revision` if a client may have
+        chosen the stamp's time: changes made after the set-back then keep their stamp.
         """
         back = self.set_back
         if back is not None and stamped_ms > self.time_ms and revision <= back.revision:

@@ -34,11 +34,14 @@ from coordinator.state.results import (
 from coordinator.state.view import Meter, Metered, View, bounds, holds, read_range, size_of
 
 RANGES_SIZE_BYTES_MAX = 3 * 1024 * 1024
-"""Of all range results of one transaction together, plus one item each. Further items are left out, with `more`."""
+"""The limit for the total size of all range results of one transaction.
+
+Each range still returns at least one item. Further items are left out, and `more` is set.
+"""
 SEQUENCE_MAX = 9_999_999_999
 
 UNDECODABLE = Failure(Code.UNDECODABLE, "the command can't be decoded, or nests too deep")
-"""Names no details: the text must be the same on every node, whatever made its decoder give up."""
+"""The message gives no details, because it must be the same on every node, whatever made the node's decoder give up."""
 TOO_MUCH_WORK = Failure(
     Code.TOO_MUCH_WORK,
     "the command looks at or changes too many keys at once; do it in parts",
@@ -58,10 +61,13 @@ def nests_too_deep(txn: Txn, levels: int = DEPTH_MAX) -> bool:
 
 
 class Transaction:
-    """Runs operations in order; each sees the effects of those before. Used as a `View`, it shows the keys so far.
+    """Runs operations in order; each operation sees the effects of the earlier ones.
 
-    Every key that a scan meets is counted, even one that the transaction deleted. When there are too many, scans end
-    early and the operation fails. The count depends on the state alone, not on the memory that a node has freed.
+    As a `View`, the transaction shows the keys with its changes so far.
+
+    Every key that a scan visits is counted, even a key that the transaction deleted. When the count exceeds
+    VISITED_KEYS_MAX, scans end early and the operation fails. The count depends on the state alone, not on the memory
+    that a node has freed.
 
     After a Failure the key space is unchanged, and the transaction must not be used any more, not for `commit` either.
     """
@@ -77,7 +83,7 @@ class Transaction:
         self._revision = keyspace.revision + 1
         self._changes: dict[bytes, Event] = {}  # in the order of the operations
         self._created: list[bytes] = []  # keys that this transaction creates, ascending
-        self._deleted: list[bytes] = []  # keys that it deletes, ascending
+        self._deleted: list[bytes] = []  # keys that this transaction deletes, ascending
         self._counters: dict[bytes, int] = {}
         self._size_left = RANGES_SIZE_BYTES_MAX
 
@@ -256,7 +262,7 @@ class Transaction:
         return DecidedTxn(succeeded, tuple(ops))
 
     def _check_first(self, decided: DecidedTxn) -> Failure | None:
-        """Returns the first failure of a put, else of a range, that is certain before any operation runs."""
+        """Returns a failure that is certain before any operation runs, if any. Puts are checked before ranges."""
         ops = list(_flat(decided))
         for op in ops:
             if isinstance(op, Put):
@@ -300,7 +306,7 @@ class Transaction:
 def run_single_put(
     keyspace: Keyspace, sessions: Container[int], op: Put, stamp: Stamp | None = None
 ) -> tuple[PutResult | Failure, Batch | None]:
-    """Runs a command that is one put without a sequence number: a quicker way to the result of a `Transaction`."""
+    """Runs a single put without a sequence number. The result is the same as with `Transaction`, but quicker."""
     key, session = op.key, op.session
     if session and session not in sessions:
         return _no_session(op), None
@@ -313,8 +319,9 @@ def run_single_put(
 
 
 def put_with_compare(op: Txn) -> Put | None:
-    """Returns the only put of a transaction that just compares a single key before it, which `run_put_with_compare`
-    runs; None for any other transaction.
+    """Returns the put of a transaction that only compares one key and then makes that put; otherwise None.
+
+    `run_put_with_compare` is the fast path for such a transaction.
     """
     if len(op.compares) != 1 or len(op.success) != 1 or op.failure or op.decided_first:
         return None
@@ -329,7 +336,7 @@ def run_put_with_compare(
     put: Put,
     stamp: Stamp | None = None,
 ) -> tuple[TxnResult | Failure, Batch | None]:
-    """Like `run_single_put`, for a transaction that `put_with_compare` accepts."""
+    """Runs a transaction that `put_with_compare` accepts. The result is the same as with `Transaction`, but quicker."""
     succeeds = holds(keyspace, compare)
     if isinstance(succeeds, Failure):
         return succeeds, None
@@ -345,7 +352,7 @@ NOT_SUCCEEDED = TxnResult(False, ())
 def _written(
     op: Put, key: bytes, prev: KeyValue | None, revision: int, stamp: Stamp | None
 ) -> KeyValue | None:
-    """Returns the version that a put writes; None if it keeps the value or session of a key that does not exist."""
+    """Returns the version that a put writes; None if the put keeps a value or session, but the key does not exist."""
     if prev is None:
         if op.keep_value or op.keep_session:
             return None
@@ -370,7 +377,7 @@ def _written(
 
 
 class DecidedTxn(NamedTuple):
-    """A transaction whose branch was selected; so were those of its inner transactions."""
+    """A transaction in which the branch to run has been selected, also in all inner transactions."""
 
     succeeded: bool
     ops: tuple[Op | DecidedTxn, ...]

@@ -1,8 +1,8 @@
 """Deletes a user with many sessions in several commands, so that applying none of them takes long.
 
-Each command takes some sessions from the user, and its proposer follows it with the next. The last one takes the rest,
-and deletes the user. So no session ever belongs to a name that somebody else could get, and if the proposer fails, the
-user is still there to be deleted again.
+Each command detaches some sessions from the user, and the proposing member then proposes the next command. The last
+command detaches the remaining sessions and deletes the user. So no session ever belongs to a name that a new user could
+get. If the proposing member fails midway, the user still exists and can be deleted again.
 """
 
 from __future__ import annotations
@@ -15,11 +15,17 @@ from coordinator.state.results import Code, Failure, Result
 from coordinator.state.sessions import Sessions
 
 STEP_SESSIONS = 1_000
-"""Each takes about 8 µs. A constant and no setting: every member must take the same steps."""
+"""The number of sessions that one command detaches, at about 8 µs each.
+
+This is a constant rather than a setting, because every member must take the same steps.
+"""
 
 
 def take_step(accounts: Accounts, sessions: Sessions, change: DeleteUser) -> Failure | None:
-    """Takes a step and returns UNFINISHED; None: the command is to be applied as a whole."""
+    """Detaches the next STEP_SESSIONS sessions from the user, and returns the Failure UNFINISHED.
+
+    Returns None and changes nothing if the caller is to apply the whole deletion now.
+    """
     count = sessions.holdings.of(change.name).count
     # A user must not be able to outrun its deletion by opening sessions.
     outruns = change.sessions_left and count > change.sessions_left + STEP_SESSIONS // 2
@@ -30,7 +36,7 @@ def take_step(accounts: Accounts, sessions: Sessions, change: DeleteUser) -> Fai
 
 
 def next_step(command: Command, result: Result) -> Command | None:
-    """Returns the command that continues one with this result; None if it is finished."""
+    """Returns the next command of a deletion, given the last command and its result; None if no step is left."""
     if type(result) is not Failure or result.code is not Code.UNFINISHED:
         return None
     assert isinstance(command, ChangeAccounts) and isinstance(command.change, DeleteUser)

@@ -18,23 +18,25 @@ from coordinator.state.results import Code, Failure, RangeResult
 
 KV_OVERHEAD_BYTES = 48
 CHILD_OVERHEAD_BYTES = 8
-"""The bytes that a key, or a child, takes in a message beyond its own: three revision numbers and a session of up to
-ten bytes each, field tags and lengths. Without them, a message with many short keys would have several times the
-requested size."""
+"""The bytes that a key, or a child prefix, takes in a message in addition to its content.
+
+For a key, these are three revision numbers and a session id of up to ten bytes each, plus field tags and lengths. If
+this overhead were not counted, a message with many short keys would be several times the requested size.
+"""
 MEASURED_KEYS = 256
-"""Keys whose size is added up at once when a range must fit into a size."""
+"""The number of keys whose sizes are added up in one step when a range must fit into a size limit."""
 
 _key = operator.attrgetter("key")
 _value = operator.attrgetter("value")
 
 
 class View(Protocol):
-    """An ordered set of keys, each in one version. Bounds are [low, high); `high` None: no upper bound."""
+    """An ordered set of keys, each in one version. Bounds are [low, high); a `high` of None means no upper bound."""
 
     def get(self, key: bytes) -> KeyValue | None: ...
 
     def scan(self, low: bytes, high: bytes | None) -> Iterator[KeyValue]:
-        """Yields the keys within the bounds in ascending order. They must not change meanwhile."""
+        """Yields the keys within the bounds in ascending order. The keys must not change during the iteration."""
         ...
 
     def count(self, low: bytes, high: bytes | None) -> int:
@@ -61,7 +63,10 @@ class Meter:
 
 
 class Metered:
-    """A view that counts the keys of its scans. When the meter is exceeded, scans end early and must be discarded."""
+    """A view that counts the keys of its scans.
+
+    When the meter is exceeded, scans end early, and their results must be discarded.
+    """
 
     def __init__(self, view: View, meter: Meter) -> None:
         self._view = view
@@ -108,7 +113,7 @@ def child_of(key: bytes, prefix: bytes, delimiter: bytes) -> bytes | None:
 
 
 def size_of(item: KeyValue | bytes) -> int:
-    """Returns the bytes that a key, or a child, takes in a message."""
+    """Returns the bytes that a key, or a child prefix, takes in a message."""
     if isinstance(item, bytes):
         return len(item) + CHILD_OVERHEAD_BYTES
     return len(item.key) + len(item.value) + KV_OVERHEAD_BYTES
@@ -117,19 +122,19 @@ def size_of(item: KeyValue | bytes) -> int:
 def read_range(
     view: View, query: Range, size_bytes_max: int | None = None, *, counted: bool = True
 ) -> RangeResult:
-    """Runs a range on a view, which the caller has chosen by the revision of the range.
+    """Runs a range on a view, which the caller has chosen to match the range's revision.
 
     The items of the result take at most `size_bytes_max` bytes (see `size_of`), but at least one is returned; `more` is
     set if items were left out. Without a delimiter, the cost is proportional to the items returned, plus that of
-    `View.count`. With a delimiter, it is proportional to all items that match, but not to the keys below each child.
-    Unless `counted`, it is proportional to the items returned, and `count` is only their number.
+    `View.count`. With a delimiter, it is proportional to all items that match, but not to the keys below each child. If
+    `counted` is False, the cost is proportional to the items returned, and `count` is only the number of those items.
     """
     if query.selector.end is None and not (query.delimiter or query.start_after):
         return _read_one(view, query)
     low, high = bounds(query.selector)
     if query.delimiter:
         return _read_items(view, query, low, high, size_bytes_max, counted=counted)
-    # An empty `start_after` means none: the empty key itself must not be skipped.
+    # An empty `start_after` means that it is not set, so the empty key itself must not be skipped.
     if query.start_after and query.start_after >= low:
         low = query.start_after + b"\0"
     if high is not None and low >= high:
@@ -167,7 +172,7 @@ def _take(page: Iterator[KeyValue], size_bytes_max: int) -> list[KeyValue]:
 def _read_uncounted(
     view: View, query: Range, low: bytes, high: bytes | None, size_bytes_max: int | None
 ) -> RangeResult:
-    """Reads a page without `count`. Searches go through all keys like this, so it must be quick."""
+    """Reads a page without counting all matches. Searches read all keys this way, so it must be quick."""
     kvs: list[KeyValue] = []
     append = kvs.append
     limit = query.limit if query.limit > 0 else sys.maxsize
@@ -224,14 +229,14 @@ def passes(kv: KeyValue, query: Range) -> bool:
 
 
 def sorts(query: Range) -> bool:
-    """Returns whether a range wants another order than ascending keys."""
+    """Returns whether a range asks for an order other than ascending by key."""
     return query.order is not Order.KEY or query.descending
 
 
 def arrange(kvs: list[KeyValue], query: Range) -> None:
-    """Sorts keys, which are in ascending order, as a range wants them."""
+    """Sorts keys in place, in the order that a range asks for. They must be in ascending order of the key before."""
     if sorts(query):
-        # A stable sort, even with `reverse`: equal keys stay in ascending order.
+        # A stable sort, even with `reverse`: ties stay in ascending order of the key.
         kvs.sort(key=PROPERTIES[query.order], reverse=query.descending)
 
 
@@ -271,7 +276,9 @@ def _read_items(
     *,
     counted: bool,
 ) -> RangeResult:
-    """Runs a range with a delimiter. Its items are keys and children, in one ascending order.
+    """Runs a range with a delimiter.
+
+    Its items are keys and children (prefixes that end with the delimiter), merged in ascending order.
 
     A child sorts directly before the keys below it. So going through the keys in order finds the items in order.
     """
@@ -294,7 +301,8 @@ def _items(
     prefix, delimiter = query.selector.key, query.delimiter
     low: bytes | None = first
     if query.start_after and query.start_after >= first:
-        # A start below a child skips the whole child: it is one item, which sorts before the start.
+        # If `start_after` is below a child, the whole child is skipped: the child is one item, which sorts before
+        # `start_after`.
         child = child_of(query.start_after, prefix, delimiter)
         low = query.start_after + b"\0" if child is None else prefix_end(child)
     while low is not None and (high is None or low < high):

@@ -1,7 +1,7 @@
-"""Runs the operations of Consul's key-value store, whose keys it calls entries.
+"""Runs the operations of Consul's key-value store. Consul calls its keys *entries*.
 
-Unlike in other transactions, a key may change several times, a write of what is there already changes nothing, and
-every step runs even after one has failed, so that the client learns of all failures.
+These transactions differ from the others in three ways. A key may change several times. A write that leaves a key as it
+is creates no new version. And every step runs even after a step has failed, so that the client learns of all failures.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class EntryTransaction(Transaction):
     def _put_entry(self, step: EntryPut) -> Problem | None:
         key, verb, now = step.key, step.verb, self.get(step.key)
         session = 0 if now is None else now.session
-        # As in Consul, a write that is no lock or unlock resets the lock index.
+        # As in Consul, a write that neither locks nor unlocks resets the lock index.
         lock_index = 0
         if verb is Verb.CAS and step.index != (0 if now is None else now.mod_revision):
             return Problem.STALE

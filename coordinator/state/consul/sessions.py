@@ -1,9 +1,11 @@
-"""Consul's sessions: sessions of the cluster with a record, which says what becomes of their keys when they end.
+"""Consul's sessions. Each is an ordinary session plus a *record*, which says what happens to its keys when it ends.
 
-The record is a key, so that it can be watched. The session does not own it, as its user would then need the right to
-write it; it is written when the session opens, and deleted when it ends.
+The record is stored as a key, so that it can be watched. The session does not own that key, because the session's user
+would then need the right to write it. Instead, the state machine writes the record when the session opens, and deletes
+it when the session ends.
 
-A lock delay is a key, too, with the time at which it is over. A session of the cluster that lasts as long owns it.
+A lock delay is stored as a key too, and its value is the time at which the delay ends. That key is owned by a system
+session whose TTL equals the delay.
 """
 
 from __future__ import annotations
@@ -36,10 +38,10 @@ ROOT = b"/system/consul/"
 RECORDS = CONSUL_SESSIONS
 DELAYS = ROOT + b"lock-delays/"
 TOKEN_USERS = "consul-token:"
-"""What the names of the users begin with that each stand for one of Consul's tokens."""
+"""Each Consul token is represented by a user whose name begins with this prefix."""
 LOCK_DELAY_MS_MAX = 60_000
 WITHOUT_TTL_MS = 100 * 365 * 86_400_000
-"""The TTL of the cluster's session, if Consul's has none."""
+"""The TTL of the underlying session if the Consul session has no TTL."""
 _RECORD_KEY = re.compile(RECORDS + b"([0-9a-f]{16})")
 _SUCCESSOR_BIT = 1 << 63
 _SUCCESSOR_METADATA = (("coordinator.lock-delay", ""),)
@@ -50,7 +52,7 @@ def record_key(session: int) -> bytes:
 
 
 def session_of(key: bytes) -> int:
-    """Returns the session of a record; 0 for another key below RECORDS."""
+    """Returns the session id in the key of a record; 0 for any other key below RECORDS."""
     found = _RECORD_KEY.fullmatch(key)
     return int(found[1], 16) if found else 0
 
@@ -62,10 +64,14 @@ def acting_in(
     get: Callable[[bytes], KeyValue | None],
     version: int,
 ) -> str:
-    """Returns as whom a user uses a session: as its author, if the user's token may have replaced that one's.
+    """Returns the name under which a user acts on a session.
 
-    That is one with the same policies; or any, once the author is deleted. It must have some right to write, and
-    those to the session's keys are needed anyway.
+    The name is that of the session's author if the user's Consul token may be a replacement for the author's token.
+    Otherwise it is the user's own name.
+
+    A token counts as a replacement if it has the same policies as the author's token. Once the author is deleted, any
+    token counts. In both cases the token must have write access to some key. The rights to the session's keys are
+    checked separately.
     """
     author = session.author
     if version < FORMER_RIGHTS_VERSION or user == author or not user.startswith(TOKEN_USERS):
@@ -85,7 +91,8 @@ def is_delayed(view: View, key: bytes, time_ms: int, version: int) -> bool:
     if delay is None or not delay.value.isdigit() or len(delay.value) > 20:
         return False
     late_ms = time_ms - int(delay.value)
-    # If the key is still there so long after its time, the clock may have jumped. Its session does not depend on that.
+    # If the delay's key still exists this long after its end time, the clock may have jumped forward. The delay then
+    # lasts until the session that owns the key expires, which does not depend on the wall clock.
     jumped = version >= SET_BACK_VERSION and late_ms > LOCK_DELAY_MS_MAX and delay.session != 0
     return late_ms < 0 or jumped
 

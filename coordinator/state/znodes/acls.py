@@ -27,12 +27,12 @@ OPEN = (Acl(31, "world", "anyone"),)
 READ_ONLY = (Acl(1, "world", "anyone"),)
 
 SUPER = "super"
-"""The scheme of an identity that every ACL allows everything."""
+"""The scheme of the super user, to whom every ACL allows everything."""
 _AUTHENTICATED = ("digest", "sasl", "x509")
-"""The schemes of the identities for which `auth` stands."""
+"""The schemes of the client's identities to which an ACL entry with the scheme `auth` expands."""
 
 ACL_SIZE_MAX = 32 * 1024
-"""Of one ACL; see `size_of`."""
+"""The largest allowed size of one ACL, as `size_of` measures it."""
 ENTRY_OVERHEAD = 32
 
 _DIGEST = re.compile(r"[^:]*:[^:]+:*")
@@ -40,7 +40,7 @@ _NETWORK = re.compile(r"[0-9A-Fa-f.:]{2,45}(/[0-9]{1,3})?")
 
 
 def size_of(acl: Sequence[Acl]) -> int:
-    """Returns the characters of the ids of an ACL, and ENTRY_OVERHEAD for each."""
+    """Returns the size of an ACL: the length of each entry's id, plus ENTRY_OVERHEAD for each entry."""
     return sum(len(entry.id) + ENTRY_OVERHEAD for entry in acl)
 
 
@@ -62,7 +62,7 @@ def allows(acl: Sequence[Acl], permit: int, identities: Sequence[Identity]) -> b
 
 
 def is_within(acl: Sequence[Acl], other: Sequence[Acl]) -> bool:
-    """Returns whether a stored ACL certainly allows nobody more than another one does."""
+    """Returns whether it is certain that the stored ACL `acl` grants nobody more than `other` does."""
     granted: Counter[tuple[str, str]] = Counter()
     for entry in other or OPEN:
         granted[entry.scheme, entry.id] |= entry.perms
@@ -73,7 +73,7 @@ def is_within(acl: Sequence[Acl], other: Sequence[Acl]) -> bool:
 
 
 def to_store(acl: tuple[Acl, ...], identities: Sequence[Identity]) -> tuple[Acl, ...] | None:
-    """Returns the ACL that is stored for the one that a client sent; None if that is not valid."""
+    """Converts an ACL that a client sent to its stored form; returns None if the ACL is not valid."""
     if acl == OPEN:
         return ()
     if not acl or size_of(acl) > ACL_SIZE_MAX:
@@ -95,7 +95,7 @@ def to_store(acl: tuple[Acl, ...], identities: Sequence[Identity]) -> tuple[Acl,
 
 
 def to_show(acl: tuple[Acl, ...], identities: Sequence[Identity]) -> tuple[Acl, ...]:
-    """Returns a stored ACL as a client sees it. Only those who may change it see the hashes of passwords."""
+    """Returns a stored ACL as a client sees it. Only clients that may change the ACL see the password hashes."""
     if allows(acl, Permit.ADMIN, identities):
         return acl or OPEN
     return tuple(

@@ -1,7 +1,7 @@
-"""Collects what one revision does to the tree, without touching it.
+"""Collects the changes that one revision makes to the tree of znodes, without modifying the tree until the end.
 
-Writes of ZooKeeper's clients begin with znodes, and the changes of keys follow (`operations.py`). All other writes
-begin with keys, and the changes of znodes follow (`adopt`).
+A write from a ZooKeeper client changes znodes, and the changes of keys are derived from that (`operations.py`). Every
+other write changes keys, and the changes of znodes are derived from that (`adopt`).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Steps = tuple[ZnodeStep, ...] | None
 
 
 class TreeChange:
-    """The tree with the changes so far."""
+    """A view of the tree that includes the changes collected so far."""
 
     def __init__(self, tree: Tree, keys: View, revision: int, stamp: Stamp | None) -> None:
         self.tree = tree
@@ -28,7 +28,7 @@ class TreeChange:
         self.revision = revision
         self.time_ms = 0 if stamp is None else stamp.time_ms
         self.entries: dict[bytes, ZnodeWithData | None] = {}
-        """The znodes that were changed; None: deleted."""
+        """The changed znodes, by key. None means that the znode was deleted."""
         self._folders: dict[bytes, Folder | None] = {}
         self.steps: list[ZnodeStep] = []
 
@@ -51,7 +51,7 @@ class TreeChange:
     def create(
         self, key: bytes, entry: ZnodeWithData, parent: ZnodeWithData, *, counted: bool = True
     ) -> None:
-        """Adds a znode below an existing one. `counted`: it takes a sequence number."""
+        """Adds a znode below an existing parent. If `counted` is true, the parent's sequence counter advances."""
         self.entries[key] = entry
         if entry.implied:
             self.set_folder(Folder(key, 0, 0, self.revision, entry.znode))
@@ -82,7 +82,7 @@ class TreeChange:
         return entry
 
     def delete(self, key: bytes, entry: ZnodeWithData) -> None:
-        """Removes a znode without children, and the parents that only it implied."""
+        """Removes a znode that has no children, and any implied ancestors that existed only because of it."""
         while True:
             self.entries[key] = self._folders[key] = None
             parent = self.entry(parent_key := self.tree.parent_of(key))
@@ -100,13 +100,19 @@ class TreeChange:
         return folder
 
     def finish(self, events: list[Event]) -> Steps:
-        """Changes the tree. The caller must commit these changes of the keys of znodes, with the returned steps."""
+        """Applies the collected changes to the tree.
+
+        `events` are the matching changes of keys, which the caller must then commit together with the returned steps.
+        """
         self.tree.update(self._folders, events)
         return None if self.steps == usual_steps(events) else tuple(self.steps)
 
 
 def adopt(change: TreeChange, events: tuple[Event, ...]) -> tuple[tuple[Event, ...], Steps]:
-    """Changes the tree as another interface changes keys; returns the events and the steps to commit."""
+    """Updates the tree for changes of keys that did not come from ZooKeeper's protocol.
+
+    Returns the events and the steps to commit.
+    """
     own = sorted((event for event in events if change.tree.holds(event.key)), key=attrgetter("key"))
     adopted = {event.key: event for event in own}
     for event in own:

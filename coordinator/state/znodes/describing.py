@@ -1,4 +1,4 @@
-"""Describes ZooKeeper's writes as the operations on keys that they amount to. ACLs are checked besides."""
+"""Describes ZooKeeper's writes as the operations on keys that they amount to. ACLs are checked separately."""
 
 from __future__ import annotations
 

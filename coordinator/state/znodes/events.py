@@ -1,7 +1,8 @@
 """The events that ZooKeeper's watches get for a revision.
 
-Usually they follow from the changes of keys, one step for each, below a parent with the open ACL. Otherwise the batch
-names its steps (`ZnodeBatch`).
+A *step* (`ZnodeStep`) is one creation, deletion or data change of a znode. Usually the steps can be derived from the
+changes of keys: there is one step for each changed key, and the parent has the open ACL. In all other cases the batch
+lists its steps explicitly (`ZnodeBatch`).
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from coordinator.state.model import Acl, Event, ZnodeStep
 
 
 class EventType(enum.IntEnum):
-    """The numbers are those of ZooKeeper's protocol."""
+    """The type of a watch event. The numbers match ZooKeeper's protocol."""
 
     CREATED = 1
     DELETED = 2
@@ -23,7 +24,7 @@ class EventType(enum.IntEnum):
 
 
 class ZnodeEvent(NamedTuple):
-    """An event, for watchers whom the ACL allows to read the znode."""
+    """A watch event. Only watchers that `acl` allows to read the znode receive it."""
 
     type: EventType
     path: bytes
@@ -31,7 +32,7 @@ class ZnodeEvent(NamedTuple):
 
 
 class Changes(Protocol):
-    """A revision, or at least its changes of znodes."""
+    """The changes of one revision. Changes of keys that are not znodes may be left out."""
 
     @property
     def events(self) -> tuple[Event, ...]: ...

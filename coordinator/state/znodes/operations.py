@@ -1,4 +1,8 @@
-"""Runs ZooKeeper's writes, with its checks in its order, so that a write with several faults gets the same error."""
+"""Runs ZooKeeper's writes.
+
+The checks come in the same order as in ZooKeeper, so that a write with several faults gets the same error as it would
+there.
+"""
 
 from __future__ import annotations
 
@@ -46,13 +50,16 @@ TTL_MS_MAX = (1 << 40) - 1
 ANY_VERSION = -1
 
 WORK_MAX = 16 * 1024 * 1024
-"""The bytes of ACLs that one command may check or store, and of data that it may write again."""
+"""The limit on the work of one command, in bytes.
+
+It counts the ACLs that the command checks or stores, and the data that it rewrites when it changes an ACL.
+"""
 
 
 def remove_due(
     keyspace: Keyspace, paths: Sequence[bytes], stamp: Stamp | None, age_ms: Age
 ) -> Batch | None:
-    """Deletes those of some znodes that are containers or TTL nodes whose time has come."""
+    """Deletes each listed znode if it is a container or TTL node that is due for removal."""
     change = TreeChange(keyspace.tree, keyspace, keyspace.revision + 1, stamp)
     for path in paths:
         key = keyspace.tree.prefix + path
@@ -63,7 +70,10 @@ def remove_due(
 
 
 class Multi:
-    """The operations of one command. Each sees the effects of those before; all of them take effect, or none."""
+    """Runs the operations of one command: all of them take effect, or none.
+
+    Each operation sees the effects of the earlier ones.
+    """
 
     def __init__(
         self,
@@ -94,7 +104,8 @@ class Multi:
         change = self._change
         events = _events(self._keyspace, change, self._stamp)
         if change.steps and not events:
-            # All that was created was deleted again, but the revision needs a key that changes.
+            # Every znode that the multi created was deleted again. A revision needs at least one changed key, so the
+            # parent's key is rewritten.
             if not self._write_again(self._tree.parent_of(change.steps[0].key)):
                 return ZnodeResult(ZnodeError.NO_AUTH, tuple(done[:-1])), None
             events = _events(self._keyspace, change, self._stamp)
@@ -154,7 +165,8 @@ class Multi:
             return ZnodeError.NO_CHILDREN_FOR_EPHEMERALS
         if acl:
             self._work += acls.size_of(acl)
-            acl = parent.znode.acl if acl == parent.znode.acl else acl  # once in memory
+            # Share the parent's ACL object, to save memory.
+            acl = parent.znode.acl if acl == parent.znode.acl else acl
         ttl_ms = CONTAINER if mode == CONTAINER_MODE else max(op.ttl_ms, 0)
         zxid, time_ms = change.revision, change.time_ms
         znode = Znode(zxid, time_ms, zxid, time_ms, 0, 0, acl, op.data is None, ttl_ms)
@@ -244,7 +256,10 @@ class Multi:
         return acls.allows(acl, permit, self._command.identities)
 
     def _write_again(self, key: bytes) -> bool:
-        """Writes the key of a znode, which ZooKeeper's clients don't notice; returns False if the author may not."""
+        """Rewrites a znode's key unchanged, which ZooKeeper's clients don't notice.
+
+        Returns False if the znode does not exist, or if the author may not write the key.
+        """
         entry = self._change.entry(key)
         if entry is None or not self._rights.allow(Need(Access.WRITE, key, key + b"\0")):
             return False
@@ -263,7 +278,7 @@ def _has_parent(path: bytes) -> bool:
 
 
 def _events(keyspace: Keyspace, change: TreeChange, stamp: Stamp | None) -> list[Event]:
-    """Returns the changes of keys: one for each znode, however often that was changed."""
+    """Returns the changes of keys: one for each znode, however often the znode was changed."""
     events = []
     revision = change.revision
     for key, entry in change.entries.items():

@@ -1,7 +1,8 @@
-"""Keeps the writes of a ZooKeeper session in order, although the log may get them in another one.
+"""Keeps the writes of a ZooKeeper session in order, although they may reach the log in a different order.
 
-A session counts its writes, and only the next one is applied. The counter is the floor of its numbered writes
-(`sessions.py`); no results are stored, as ZooKeeper's clients never send a write again.
+A session numbers its writes, and only the write with the next number is applied. That number is stored as the session's
+floor (`sessions.py`), which for other clients tracks acknowledged results. No results are stored, because ZooKeeper's
+clients never send a write again.
 """
 
 from __future__ import annotations
@@ -10,9 +11,9 @@ from coordinator.state.results import Code, Failure, Resumed, ZnodeError, ZnodeR
 from coordinator.state.sessions import Sessions
 
 OPEN_MAX = 1024
-"""The most writes that a connection has proposed at a time."""
+"""The most writes that one connection may have proposed and still be waiting for."""
 GAP = 64 * OPEN_MAX
-"""A new connection skips so many numbers, so that none of the previous connection is applied any more."""
+"""A new connection skips this many numbers, so that no pending write of the previous one can still be applied."""
 SEQUENCE_MAX = 1 << 62
 
 OUT_OF_ORDER = Failure(Code.OUT_OF_ORDER, "an earlier write of the session was not applied")
@@ -21,7 +22,7 @@ _MOVED = ZnodeResult(ZnodeError.SESSION_MOVED)
 
 
 def take_turn(sessions: Sessions, session: int, sequence: int) -> ZnodeResult | Failure | None:
-    """Counts a write if it is the next one of its session; otherwise returns what refuses it."""
+    """Advances the session's counter if this is its next write; otherwise returns the result that refuses the write."""
     expected = _expected(sessions, session)
     if expected is None:
         return _ENDED
@@ -32,7 +33,7 @@ def take_turn(sessions: Sessions, session: int, sequence: int) -> ZnodeResult | 
 
 
 def resume(sessions: Sessions, session: int) -> Resumed | Failure:
-    """Begins the writes of a new connection."""
+    """Moves a session to a new connection, and returns the number that the connection's first write must have."""
     expected = _expected(sessions, session)
     if expected is None:
         return Failure(Code.SESSION_NOT_FOUND, "the session does not exist", value=session)

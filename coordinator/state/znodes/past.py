@@ -1,4 +1,7 @@
-"""What is known of the parents of znodes at a revision. Folders have no history, so some of it is inferred."""
+"""Reconstructs the ACL and the sequence counter that a parent znode had at an earlier revision.
+
+The folders that describe parents (`tree.py`) have no history, so some of this is inferred.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +15,14 @@ from coordinator.state.znodes.tree import INT_MAX, ZnodeWithData
 NAMES_MAX = 1000
 """How many of the last keys below a deleted znode are searched for sequence numbers."""
 _NUMBERED = re.compile(rb"[^/]*(0[0-9]{9})")
-"""Higher numbers are more likely times than sequence numbers."""
+"""Matches a name that ends with ten digits, the first of which is 0.
+
+Higher numbers are more likely to be timestamps than sequence numbers.
+"""
 
 
 class PastZnodes:
-    """Answers one read, at a revision that history has. Must not be kept across an await."""
+    """Answers one read, at a revision that history has. The object must not be kept across an await."""
 
     def __init__(self, keyspace: Keyspace, revision: int) -> None:
         self._keyspace = keyspace
@@ -29,7 +35,10 @@ class PastZnodes:
         return entry if entry is not None and entry.znode.czxid <= self._revision else None
 
     def sequence(self, key: bytes) -> int:
-        """Returns the next sequence number of a znode; of a deleted one, by the children that history still has."""
+        """Returns the next sequence number of a znode.
+
+        For a deleted znode, the number is inferred from the names of the children that history still has.
+        """
         if self._survivor(key) is not None:
             folder = self._tree.folders.get(key)
             return 0 if folder is None else min(folder.created, INT_MAX)
@@ -39,14 +48,15 @@ class PastZnodes:
         return max((int(each[1]) + 1 for each in found if each), default=0)
 
     def acl(self, key: bytes, descendant: bytes) -> tuple[Acl, ...]:
-        """Returns the ACL of a parent. `descendant`: a key that was below it."""
+        """Returns the ACL that a parent znode had. `descendant` is a key that was below the parent at that revision."""
         view = self._keyspace.at(self._revision)
         assert not isinstance(view, Failure)
         if (kv := view.get(key)) is not None:
             return () if kv.znode is None else kv.znode.acl
         if (entry := self._survivor(key)) is not None:
             return entry.znode.acl
-        # It was implied, and has vanished with its last child. The steps of deletes name the ACLs of parents.
+        # The parent had no key of its own, and vanished with its last child. The step that records a delete includes
+        # the ACL of the deleted znode's parent.
         for version in self._keyspace.old_versions(descendant):
             if not version.version and version.mod_revision > self._revision:
                 return self._parents_in(version.mod_revision).get(key, ())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 DEPTH_MAX = 128
-"""The most levels of a path. It limits the parents that one key implies."""
+"""The most levels of a path. It limits the number of ancestor znodes that writing one key can create."""
 
 ROOT = b"/"
 CONFIG = b"/zookeeper/config"
@@ -13,7 +13,7 @@ BUILT_IN = (ROOT, b"/zookeeper", CONFIG, b"/zookeeper/quota")
 """The znodes that always exist, each after its parent."""
 
 RESERVED = (b"/config/", b"/flags/", b"/services/", b"/system/")
-"""Keys with rules of their own, which writes of znodes would bypass."""
+"""Prefixes that can't hold znodes, because their keys have special rules that writes of znodes would bypass."""
 
 _NAME = r"(?!\.\.?(?:/|\Z))[^/\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff]+"
 _PATH = re.compile(rf"/|(?:/{_NAME}){{1,{DEPTH_MAX}}}")

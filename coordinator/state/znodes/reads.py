@@ -21,21 +21,21 @@ Identities = Sequence[Identity]
 
 
 class Znodes:
-    """The znodes as they are now. Must not be kept across an await."""
+    """The znodes as they are now. The object must not be kept across an await."""
 
     def __init__(self, keyspace: Keyspace, require: Callable[[Range], None] | None = None) -> None:
-        """`require` raises if the caller may not read these keys."""
+        """`require` is called with each range of keys before it is read, and raises if the caller may not read it."""
         self._keyspace = keyspace
         self._tree = keyspace.tree
         self._require = require
 
     def limited_by(self, require: Callable[[Range], None]) -> Znodes:
-        """Returns the znodes for a caller who may not read all keys."""
+        """Returns a view of the znodes that checks each read with `require`, for a caller with limited rights."""
         return Znodes(self._keyspace, require)
 
     @property
     def prefix(self) -> bytes:
-        """The key of a znode is this, followed by its path. Empty until the tree is mounted."""
+        """The key of a znode is this prefix, followed by the znode's path. It is empty until the tree is mounted."""
         return self._tree.prefix
 
     @property
@@ -45,7 +45,7 @@ class Znodes:
 
     @property
     def ephemeral_count(self) -> int:
-        """The number of those that belong to a session."""
+        """The number of ephemeral znodes, which belong to a session."""
         return self._tree.ephemeral_count
 
     def entry(self, path: bytes) -> ZnodeWithData | None:
@@ -58,7 +58,10 @@ class Znodes:
         return 0 if folder is None else folder.created
 
     def at(self, revision: int) -> PastZnodes:
-        """Returns the parents of znodes at a revision, to a caller who may read all znodes."""
+        """Returns a reader for the ACLs and counters that parent znodes had at a revision.
+
+        The caller must have the right to read all znodes.
+        """
         self._below(b"/")
         return PastZnodes(self._keyspace, revision)
 
@@ -88,8 +91,9 @@ class Znodes:
     ) -> tuple[list[bytes] | Iterator[bytes], Stat] | ZnodeError:
         """Returns the names of the children, in time proportional to their number.
 
-        For more than `at_once`, it returns an iterator over the present names, which may be read while the state
-        changes. That yields an empty name for each key that it passes over.
+        If there are more than `at_once` children, it returns an iterator instead of a list. The iterator gives the
+        names as they are now, even if the state changes while it is read. It yields an empty name for each key that it
+        skips.
         """
         below = self._below(path)
         entry = self._permitted(path, Permit.READ, identities)
@@ -104,7 +108,10 @@ class Znodes:
         return list(names), stat
 
     def count(self, path: bytes, identities: Identities) -> int | ZnodeError:
-        """Returns the number of all znodes below one, in time proportional to those that have had children."""
+        """Returns the number of all descendants of a znode.
+
+        The time taken is proportional to the number of descendants that have ever had children.
+        """
         below = self._below(path)
         entry = self._permitted(path, Permit.READ, identities)
         if not isinstance(entry, ZnodeWithData):
@@ -136,7 +143,7 @@ class Znodes:
             else steps
         ):
             if not step.key.startswith(tree.root):
-                continue  # It is from the time of another prefix.
+                continue  # The step dates from when another prefix was mounted.
             found.append(ZnodeEvent(EventType(step.type), step.key[start:], step.acl))
             if step.type != EventType.DATA_CHANGED:
                 parent = tree.parent_of(step.key)[start:]
@@ -144,7 +151,7 @@ class Znodes:
         return found
 
     def expiring(self, after: bytes, limit: int, age_ms: Age) -> list[tuple[bytes, bool]]:
-        """Returns the next paths of containers and TTL nodes, and for each whether it is to be removed."""
+        """Returns the next `limit` paths of containers and TTL nodes, each with whether it is due for removal."""
         tree, found = self._tree, []
         for key in islice(tree.expiring.irange(tree.prefix + after, None, (False, False)), limit):
             path = key[len(tree.prefix) :]
@@ -176,7 +183,7 @@ class Znodes:
         return below
 
     def _names(self, start: bytes) -> Iterator[bytes]:
-        """Yields the names of the children, whose keys begin with `start`; some of them twice."""
+        """Yields the names of the children, whose keys begin with `start`; some names are yielded twice."""
         tree, size = self._tree, len(start)
         for key in tree.built_in[1:]:
             if key.startswith(start) and b"/" not in key[size:]:
@@ -188,7 +195,7 @@ class Znodes:
                 if slash:
                     if name and start + name in tree.folders:
                         yield name
-                    low = start + name + b"0"  # after all that is below this name
+                    low = start + name + b"0"  # skips all keys below this name
                     break
                 if kv.znode is not None or tree.holds(kv.key):
                     yield name
@@ -197,7 +204,10 @@ class Znodes:
 
 
 def _names_among(keys: Iterable[bytes], path_at: int, name_at: int) -> Iterator[bytes]:
-    """Yields for each key below a znode the child that it shows to exist; empty: none, or no new one."""
+    """Yields, for each key below a znode, the name of the child that the key belongs to.
+
+    The name is empty if the key is not a valid znode, or if the child was already yielded.
+    """
     seen: set[bytes] = set()
     for key in keys:
         name = key[name_at:].partition(b"/")[0]

@@ -1,4 +1,4 @@
-"""Gives the keys of a `RestoringTxn` what they had as znodes, in the revision that writes them."""
+"""Gives the keys of a `RestoringTxn` their saved znode metadata, in the same revision that writes them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from coordinator.state.znodes.tree import INT_MAX, Folder, Tree, ZnodeWithData
 
 
 class RestoringChange(TreeChange):
-    """For `adopt`. Versions and sequence numbers never go back, as clients compare them."""
+    """A `TreeChange` for `adopt` that applies the saved metadata.
+
+    Versions and sequence numbers never decrease, because clients compare them.
+    """
 
     def __init__(
         self, tree: Tree, keys: View, revision: int, stamp: Stamp | None, op: RestoringTxn

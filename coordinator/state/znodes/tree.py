@@ -1,7 +1,10 @@
-"""What makes a tree of the keys below a prefix: a record for each znode that has had children, its folder.
+"""Turns the keys below a prefix into a tree of znodes.
 
-A folder is no key, so a new child changes no key but its own. A znode without a key is *implied*: it exists because
-it has children, or is built in.
+Each znode that has ever had children has a *folder*: a record with the number of its children and their sequence
+counter.
+
+A folder is not a key, so creating a child changes only the child's own key. A znode without a key is *implied*: it
+exists because it has children, or is built in.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ INT_MAX = (1 << 31) - 1
 """Versions wrap around to 0 after this."""
 
 Age = Callable[[int, int], int]
-"""Returns how many milliseconds ago a change happened, by its time and its revision."""
+"""Returns how many milliseconds ago a change happened, given its time and its revision."""
 
 
 class ZnodeWithData(msgspec.Struct, frozen=True, gc=False):
@@ -40,7 +43,7 @@ class ZnodeWithData(msgspec.Struct, frozen=True, gc=False):
         znode = self.znode
         cversion, count, pzxid = 0, 0, znode.czxid
         if folder is not None:
-            # Each creation and each deletion counts.
+            # `cversion` counts each creation and each deletion of a child.
             cversion, count, pzxid = 2 * folder.created - folder.count, folder.count, folder.pzxid
         return Stat(
             znode.czxid,
@@ -48,7 +51,8 @@ class ZnodeWithData(msgspec.Struct, frozen=True, gc=False):
             znode.ctime,
             znode.mtime,
             znode.version,
-            # As in ZooKeeper, it wraps to negative numbers, so the count of creations can be told from it.
+            # As in ZooKeeper, `cversion` wraps around to negative numbers, so the number of creations can still be
+            # computed from it.
             ((cversion + INT_MAX + 1) & (2 * INT_MAX + 1)) - INT_MAX - 1,
             znode.aversion,
             signed_id(self.session),
@@ -68,7 +72,10 @@ class ZnodeWithData(msgspec.Struct, frozen=True, gc=False):
 
 
 def znode_of(kv: KeyValue) -> Znode:
-    """Returns what ZooKeeper knows of a key, which may be from before its prefix held znodes."""
+    """Returns the znode metadata of a key.
+
+    If the key was written before its prefix was mounted, the metadata is derived from the key's revisions and stamp.
+    """
     if kv.znode is not None:
         return kv.znode
     time_ms = 0 if kv.stamp is None else kv.stamp.time_ms
@@ -82,7 +89,7 @@ def contribution_of_folder(folder: Folder) -> tuple[int, int]:
 
 
 class Tree:
-    """The folders, and the prefix of the keys. Empty until it is mounted."""
+    """The folders of all znodes, and the prefix of their keys. The tree is empty until a prefix is mounted."""
 
     def __init__(self) -> None:
         self.prefix = b""
@@ -98,11 +105,11 @@ class Tree:
         """The keys of containers and TTL nodes."""
 
     def holds(self, key: bytes) -> bool:
-        """Returns whether a key would be a znode."""
+        """Returns whether a key is below the mounted prefix and has a valid znode path, whether or not it exists."""
         return key.startswith(self.root) and is_path(key[len(self.prefix) :])
 
     def parent_of(self, key: bytes) -> bytes:
-        """Returns the key of the parent; that of the root is the root."""
+        """Returns the key of a znode's parent. The root is its own parent."""
         return key[: max(key.rfind(b"/"), len(self.root))]
 
     def znode_of_folder(self, folder: bytes) -> bytes:
@@ -122,7 +129,10 @@ class Tree:
         return ZnodeWithData(kv.value, kv.session, znode_of(kv))
 
     def update(self, folders: Mapping[bytes, Folder | None], events: Iterable[Event] = ()) -> None:
-        """Sets or removes folders, and takes note of the changes of keys that go with that."""
+        """Sets folders, or removes the folders that map to None.
+
+        `events` are the accompanying changes of keys, which update the count of ephemeral znodes and `expiring`.
+        """
         for key, folder in folders.items():
             if (old := self.folders.get(key)) is not None:
                 self._count(old, -1)
@@ -145,7 +155,7 @@ class Tree:
         self.child_count += sign * folder.count
 
     def mount(self, keys: View, prefix: bytes) -> None:
-        """Makes znodes of the keys below a prefix, in time proportional to their number.
+        """Builds the tree from the keys below a prefix, in time proportional to their number.
 
         No key may be below the previous prefix.
         """
@@ -169,7 +179,7 @@ class Tree:
         self.update(folders)
 
     def _link(self, keys: View, folders: dict[bytes, Folder], key: bytes, child: Znode) -> None:
-        """Counts a child in the folder of its parent, and so on for each parent that it implies."""
+        """Counts a child in its parent's folder, and creates an implied znode for each ancestor that is missing."""
         key = self.parent_of(key)
         while key not in folders and keys.get(key) is None:
             implied = Znode(child.czxid, child.ctime, child.czxid, child.ctime, null=True)
@@ -180,7 +190,10 @@ class Tree:
         folders[key] = Folder(key, old.created + 1, old.count + 1, pzxid, old.implied)
 
     def load(self, keys: View, folders: Mapping[bytes, Folder]) -> bool:
-        """Takes the folders of a snapshot, the root first; returns False if they don't fit its keys."""
+        """Loads the folders of a snapshot, of which the root must be first.
+
+        Returns False if they don't match the keys.
+        """
         self.mount(keys, next(iter(folders))[:-1])
         for key in {*folders, *self.folders.keys_after(None, len(self.folders))}:
             found, wanted = folders.get(key), self.folders.get(key)
