@@ -46,7 +46,7 @@ class _Sending:
     """Whether the next chunk is being read from the file."""
     complete: bool = False
     """Whether the last chunk was sent since the file was last checked."""
-    maybe_lost: bool = False
+    needs_check: bool = False
     """Whether the file must be checked before the next chunk."""
     refused_s: float = 0.0
     """The pause after the next check."""
@@ -122,7 +122,7 @@ class SnapshotSender:
         snapshot, size = sending.snapshot, self._settings.snapshot_chunk_size_bytes
         try:
             while self._sending.get(member) is sending and self._window_open(sending):
-                if sending.maybe_lost:
+                if sending.needs_check:
                     await self._check(member, sending)
                     continue
                 pause_s = sending.paced_until - self._core.now()
@@ -135,7 +135,7 @@ class SnapshotSender:
                 except OSError:
                     content = b""
                 if len(content) != min(size, snapshot.size - offset):
-                    sending.maybe_lost = True
+                    sending.needs_check = True
                     continue
                 if self._sending.get(member) is not sending or offset != sending.sent:
                     continue
@@ -156,7 +156,7 @@ class SnapshotSender:
             sending.reading = False
 
     async def _check(self, member: int, sending: _Sending) -> None:
-        sending.maybe_lost = sending.complete = False
+        sending.needs_check = sending.complete = False
         if await self._verify(sending.snapshot):
             sending.paced_until = self._core.now() + sending.refused_s
             sending.refused_s = min(max(1.0, 2 * sending.refused_s), REFUSED_S_MAX)
@@ -188,7 +188,7 @@ class SnapshotSender:
         sending.heard_at = self._core.now()
         sending.acked = min(ack.offset, sending.snapshot.size)
         if ack.resend and not ack.offset and sending.complete:
-            sending.maybe_lost = True
+            sending.needs_check = True
         if ack.resend or sending.sent < sending.acked:
             sending.sent = sending.acked
         self.feed(member)
