@@ -1,7 +1,8 @@
 """The messages between members, and their encoding.
 
-On the wire a message is `u32 length | u32 crc32 | payload`, numbers little-endian, the payload MessagePack of a tagged
-array. Decoding is typed and strict: unknown tags, missing or extra fields and numbers out of range are errors.
+On the wire a message is `u32 length | u32 crc32 | payload`. The numbers are little-endian, and the payload is a tagged
+array in MessagePack. Decoding is typed and strict: unknown tags, missing or extra fields and numbers out of range are
+errors.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ class CodecError(ValueError):
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=1):
-    """First message of each side of a connection. The side that accepted the connection sends it second."""
+    """The first message that each side of a connection sends. The dialing side sends its `Hello` first."""
 
     protocol: Count
     cluster_key: int
@@ -38,13 +39,14 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
 
 
 class Ping(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=2):
-    """Sign of life, sent over a connection without other messages."""
+    """A sign of life, which is sent when a connection has been idle for a while."""
 
 
 class RequestVote(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=3):
     """A candidate asks for a vote (Ongaro 2014, figure 3.1).
 
-    `transfer`: the leader asked for this election, so that members vote although they hear from it (section 4.2.3).
+    `transfer` is true if the leader asked for this election. Members then vote even though they still hear from the
+    leader (section 4.2.3).
     """
 
     term: Count
@@ -60,23 +62,26 @@ class Vote(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
 
 
 class Append(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5):
-    """AppendEntries: the leader's entries from `prev_index + 1` on. Without entries, a heartbeat or a commit notice."""
+    """Raft's AppendEntries, with the leader's entries from `prev_index + 1` on.
+
+    A message without entries is a heartbeat or a commit notice.
+    """
 
     term: Count
     prev_index: Count
     prev_term: Count
     commit_index: Count
     entries: tuple[tuple[Count, bytes], ...]
-    """(term, content) of each."""
+    """The term and the content of each entry."""
     notice: bool = False
-    """A commit notice: only the commit index is new, and only a rejection is answered."""
+    """Whether the message only announces a new commit index. The follower then replies only if it rejects it."""
 
 
 class AppendAck(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=6):
     """The reply to an Append.
 
-    Not rejected: the follower's log matches the leader's up to `index`, and is on disk up to there.
-    Rejected: the logs differ at `prev_index`, and the leader should try `index` as the next entry.
+    If `rejected` is false, the follower's log matches the leader's up to `index`, and is on disk up to there. If
+    `rejected` is true, the logs differ at `prev_index`, and the leader should try `index` as the next entry.
     """
 
     term: Count
@@ -99,7 +104,7 @@ class Probe(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
 
 
 class ProbeAck(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=9):
-    """Confirms that the sender knows no newer term than that of the probe."""
+    """Confirms that the sender knows no term that is newer than the probe's term."""
 
     term: Count
     round: Count
@@ -121,9 +126,10 @@ class ReadReply(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fie
 class SnapshotChunk(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=12
 ):
-    """InstallSnapshot: part of the leader's snapshot file, whose last entry is `index` of `snapshot_term`.
+    """Raft's InstallSnapshot, with one part of the leader's snapshot file.
 
-    `size` is the size of the whole file.
+    `index` and `snapshot_term` are the index and the term of the snapshot's last entry. `size` is the size of the whole
+    file.
     """
 
     term: Count
@@ -135,7 +141,7 @@ class SnapshotChunk(
 
 
 class SnapshotAck(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=13):
-    """The follower has the first `offset` bytes of the snapshot. `resend`: the leader must continue from there."""
+    """The follower has the first `offset` bytes of the snapshot. If `resend` is true, the leader must go back there."""
 
     term: Count
     index: Count
@@ -150,7 +156,7 @@ class Payload(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
 
 
 class PreVote(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=15):
-    """Asks for a vote in `term` without starting that term (Ongaro 2014, section 9.6)."""
+    """Asks whether the receiver would vote for the sender in `term`, without starting that term (Ongaro 2014, 9.6)."""
 
     term: Count
     last_index: Count
@@ -180,11 +186,14 @@ class RemovalNotice(
 class FolderRefusal(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=19
 ):
-    """The receiver runs with another data folder than before. Only sent in reply to a folder notice."""
+    """Tells the receiver that its data folder is not the one that it had before. Only sent after a `folder_notice`."""
 
 
 class ConfirmingReadRequest(ReadRequest, frozen=True, tag=20):
-    """Also confirms, like a ProbeAck, that the sender knows no newer term. See `Consensus.confirming_term`."""
+    """A read request that also confirms, like a ProbeAck, that the sender knows no term newer than `term`.
+
+    See `Consensus.confirming_term`.
+    """
 
     term: Count
 
@@ -213,16 +222,16 @@ Message = (
 )
 
 Send = Callable[[int, Message], bool]
-"""Sends a message to a member; False: certainly not sent. See `transport.Transport.send`."""
+"""Sends a message to a member, and returns False if it was certainly not sent. See `transport.Transport.send`."""
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 _FOLDER_NOTICE: Final = b"\x93\xa1l\x90"
-"""Begins a `Payload` with the id of the sender's data folder.
+"""The prefix of a folder notice, which is a `Payload` that carries the id of the sender's data folder.
 
-Earlier releases refuse unknown messages, and fields that they don't know in a `Hello`. They read this payload as a
-`node.messages.ConnectionLost` without sessions, which has no effect.
+The id needs this disguise because earlier releases refuse unknown messages, and unknown fields in a `Hello`. They read
+this payload as a `node.messages.ConnectionLost` without sessions, which has no effect.
 """
 
 
@@ -241,7 +250,7 @@ def decode_payload(payload: bytes | memoryview, checksum: int) -> Message:
     except (
         ValueError,
         RecursionError,
-    ) as error:  # what msgspec raises for bytes that it can't read
+    ) as error:  # msgspec raises these for bytes that it can't read
         raise CodecError(f"a frame holds no message: {error}") from None
 
 
@@ -251,7 +260,7 @@ def folder_notice(folder: int) -> Payload:
 
 
 def read_folder_notice(message: Payload) -> int | None:
-    """Returns the id in a folder notice; None: the message is not one."""
+    """Returns the folder id in a folder notice, or None if the message is not a folder notice."""
     if not message.content.startswith(_FOLDER_NOTICE):
         return None
     try:

@@ -57,21 +57,21 @@ class Connection(asyncio.Protocol):
     def __init__(
         self, owner: ConnectionOwner, dialed: int | None, tls: TlsStream | None = None
     ) -> None:
-        """`tls`: the encryption of an outgoing connection. For an incoming one it follows from the first bytes."""
+        """`tls` encrypts an outgoing connection. Whether an incoming connection uses TLS shows in its first bytes."""
         self.dialed = dialed
-        """Id of the member that this one connected to; None: an incoming connection."""
+        """The id of the member that this member dialed; None for an incoming connection."""
         self.member = 0
-        """Id of the member at the other end; 0: not known yet, or refused."""
+        """The id of the member at the other end; 0 until its `Hello` has been accepted."""
         self.certified: tuple[str, ...] | None = None
-        """The members that the peer's certificate names; None: not encrypted, or not yet."""
+        """The member names in the peer's certificate; None without TLS, or before the handshake is complete."""
         self.declined = False
-        """Whether the peer closed the connection instead of answering to TLS."""
+        """Whether the peer closed the connection instead of answering the TLS handshake."""
         self.host = "?"
         self.address = "?"
         self.last_received = 0.0
         self.last_sent = 0.0
         self.rival_dials = 0
-        """How often another connection of the same member was refused because of this one."""
+        """How often another connection of the same member was refused because this connection was still in use."""
         self.rivalled_at = float("-inf")
         self.closed = asyncio.Event()
         self._owner = owner
@@ -83,7 +83,7 @@ class Connection(asyncio.Protocol):
         self._refused = False
         self._tls = tls
         self.answered = False
-        """Whether anything has arrived."""
+        """Whether the peer has sent any data."""
         self._may_use_tls = dialed is None and owner.settings.tls is not None
         """Whether it is still unknown if the peer uses TLS."""
 
@@ -128,7 +128,7 @@ class Connection(asyncio.Protocol):
             self.close()
 
     def _detect_tls(self, data: bytes) -> None:
-        """Detects whether the peer uses TLS; refuses it if it does not but must."""
+        """Detects whether the peer uses TLS. Refuses a peer without TLS if TLS is required."""
         self._may_use_tls = False
         tls = self._owner.settings.tls
         assert tls is not None
@@ -146,7 +146,7 @@ class Connection(asyncio.Protocol):
             self._tls.receive(data, self._buffer)
         except ssl.SSLError as error:
             self._owner.note_refusal(self, explain(error))
-            # An alert, so that the peer learns the reason.
+            # Send the TLS alert, so that the peer learns the reason.
             self._transport.write(self._tls.take())
             self.close()
             return
@@ -156,7 +156,10 @@ class Connection(asyncio.Protocol):
             self._check_certificate(self._tls.members())
 
     def _check_certificate(self, certified: tuple[str, ...]) -> None:
-        """Checks which member the certificate names. An outgoing connection sends nothing to any other member."""
+        """Checks which members the peer's certificate names.
+
+        An outgoing connection only sends its `Hello` if the certificate names the member that was dialed.
+        """
         self.certified = certified
         if self.refuse_revoked():
             return

@@ -1,9 +1,10 @@
 """Keeps a member connected to another one.
 
-Of two members, the one with the higher id dials. The other one only dials if there is no connection for a while. After
-a break, the dialing member reconnects at once. Most connections break because a process has ended; then its operating
-system refuses the new connection, which is the quickest way to detect this. The other member checks shortly after a
-break whether its peer still listens, because the process that ended may be the one that dials.
+Of two members, the one with the higher id dials. The member with the lower id only dials if there has been no
+connection for a while. When the connection breaks, the dialing member reconnects at once. Most connections break
+because a process has ended. The peer's operating system then refuses the new connection, which is the quickest way to
+detect that the process has ended. The process that ended may be the one that dials. So the member with the lower id
+also checks, shortly after a break, whether its peer still listens.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ FIRST_CHECK_MS = 20
 TAKE_OVER_MS = 2_000
 """The member with the lower id dials when there was no connection for this long."""
 CHECK_PAUSES_MS = (20, 50, 100)
-"""Pauses between the attempts after a break, while their outcome is unclear."""
+"""The pauses between the attempts to connect after a break, until an attempt succeeds or is refused."""
 
 
 class Dialed(enum.Enum):
@@ -57,7 +58,7 @@ class Dialer:
         self._owner = owner
         self._peer = peer
         self._dials = peer.id < owner.settings.this.id
-        """Whether this member dials, and not the peer."""
+        """True if this member is the one that normally dials; False if the peer is."""
         self._loop = asyncio.get_running_loop()
         self._broke = asyncio.Event()
         self._checked_at = float("-inf")
@@ -68,7 +69,7 @@ class Dialer:
         self._broke.set()
 
     def cancel(self) -> asyncio.Task[None]:
-        """Stops dialing; returns the task, which ends then."""
+        """Stops dialing. Returns the cancelled task, so that the caller can await its end."""
         self._task.cancel()
         return self._task
 
@@ -88,14 +89,14 @@ class Dialer:
                 pause_ms = REDIAL_MS_MAX
 
     async def _wait_for_break(self, pause_ms: int) -> bool:
-        """Waits until the connection breaks, at most this long; returns whether it broke."""
+        """Waits for at most `pause_ms` until the connection breaks. Returns whether it broke."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(pause_ms / 1_000):
                 await self._broke.wait()
         return self._broke.is_set()
 
     async def _wait_for_turn(self) -> bool:
-        """Returns True when the connection breaks, False when it was missing so long that this member must dial."""
+        """Returns True when the connection breaks, or False once there has been no connection for `TAKE_OVER_MS`."""
         absent_since = self._loop.time()
         while self._loop.time() - absent_since < TAKE_OVER_MS / 1_000:
             if await self._wait_for_break(REDIAL_MS_MAX):

@@ -13,20 +13,21 @@ from pathlib import Path
 from typing import Protocol
 
 RESERVE_BYTES = 256 * 1024
-"""How far ahead of its content a file with reserved space grows."""
+"""The number of zeros that are written after the content of a file to reserve space for later appends."""
 _RESERVING_APPEND_BYTES_MAX = 65_536
-"""A larger append reserves no space: the file would have to grow again soon."""
+"""An append that is larger than this reserves no space, because the file would have to grow again soon."""
 
 if sys.platform == "darwin":
     import errno
     import fcntl
 
     def _sync_all(descriptor: int) -> None:
-        # Here fsync leaves the data in the cache of the drive, which a power loss empties.
+        # On macOS, fsync leaves the data in the drive's cache, which is lost when the power fails.
         try:
             fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
         except OSError as error:
-            # Only if the file system lacks it: after a failed write, another sync could report success wrongly.
+            # Fall back to fsync only if the file system does not support F_FULLFSYNC. After a failed write, a second
+            # sync could wrongly report success.
             if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):
                 raise
             os.fsync(descriptor)
@@ -81,7 +82,10 @@ class Disk(Protocol):
         ...
 
     def boot_id(self) -> bytes:
-        """Returns what changes when the machine restarts, which may undo writes without a sync; empty: unknown."""
+        """Returns an id that changes when the machine restarts, or empty bytes if the id is unknown.
+
+        The id matters because a restart may undo writes that were not synced.
+        """
         ...
 
 
@@ -109,10 +113,10 @@ class LocalDisk:
     """A folder of the file system."""
 
     def __init__(self, folder: Path, *, reserving: str | None = None) -> None:
-        """`reserving`: files whose names begin with this grow in large steps, and end with zeros until they are closed.
+        """Files whose names begin with `reserving` grow in large steps, and end with zeros until they are closed.
 
-        Most syncs then write only the new content. If the file grows, its new size must be written, too, which takes
-        the file system another write or two.
+        Most syncs of such a file then write only the new content. Whenever a file grows, its new size must be written
+        too, which costs the file system another write or two.
         """
         self.folder = folder
         self._reserving = reserving
@@ -157,7 +161,7 @@ class LocalDisk:
 
     def _reserve(self, file: _OpenFile, appended: int) -> None:
         if appended <= _RESERVING_APPEND_BYTES_MAX:
-            # Without enough space, the file grows with its content.
+            # If the disk has no room for the reserve, the file simply grows with each append.
             with contextlib.suppress(OSError):
                 file.size += os.pwrite(file.descriptor, bytes(RESERVE_BYTES), file.end)
 
@@ -168,7 +172,7 @@ class LocalDisk:
         file = self._open.pop(name, None)
         if file is not None:
             if file.size > file.end:
-                # Zeros that stay do no harm.
+                # If the truncation fails, the trailing zeros do no harm.
                 with contextlib.suppress(OSError):
                     os.ftruncate(file.descriptor, file.end)
             os.close(file.descriptor)

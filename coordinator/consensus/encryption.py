@@ -1,7 +1,7 @@
 """TLS between members: each proves by its certificate which member it is.
 
-Encryption is a filter between a connection and its socket, so that limits, order and timeouts are the same with and
-without it, and count from the first byte of the handshake.
+Encryption is a filter between a connection and its socket, so that limits, message order and timeouts are the same with
+and without TLS. Limits and timeouts apply from the first byte of the handshake.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class _Contexts:
 
 
 class PeerTls:
-    """The certificate of this member, and the authorities that sign those of the others."""
+    """The certificate of this member, and the CAs that sign the certificates of the other members."""
 
     def __init__(
         self,
@@ -45,11 +45,12 @@ class PeerTls:
     ) -> None:
         """Raises ConfigError if a file can't be used, or if the other members would refuse the certificate.
 
-        `name`: of this member. Unless `required`, connections with members that don't use TLS are not encrypted.
+        `name` is the name of this member. If `required` is false, members that don't use TLS are accepted too, over
+        unencrypted connections.
         """
         self.required = required
         self.revoked = revoked or RevokedByCluster()
-        """These are refused besides those in the file of authorities."""
+        """The certificates that the cluster has revoked. Certificates that the CA file revokes are refused, too."""
         self._name = name
         self._certificate = certificate
         self._key = key
@@ -58,15 +59,15 @@ class PeerTls:
 
     @property
     def validities(self) -> Sequence[Validity]:
-        """Of the certificate in use, and of the authorities."""
+        """The validity periods of the certificate in use and of the CAs' certificates."""
         return self._contexts.validities
 
     def renew(self) -> bool:
-        """Takes changed files into use for new connections; returns whether it did."""
+        """Reloads the certificate files if they have changed, for new connections. Returns whether it reloaded them."""
         return self._contexts.renew()
 
     def open(self, *, dialed: bool) -> TlsStream:
-        """Returns the encryption of a new connection; `dialed`: by this member."""
+        """Returns the TLS stream for a new connection. `dialed` is true if this member made the connection."""
         contexts = self._contexts.current
         return TlsStream(contexts.client if dialed else contexts.server, server=not dialed)
 
@@ -81,14 +82,14 @@ class PeerTls:
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),
             read_revocations(self._authorities),
         )
-        # A certificate names the member; its address may change.
+        # The host name is not checked: a certificate identifies a member by its name, as its address may change.
         made.client.check_hostname = False
         made.server.num_tickets = 0
         for context in (made.server, made.client):
             context.minimum_version = ssl.TLSVersion.TLSv1_2
             context.set_ciphers("ECDHE+AESGCM:ECDHE+CHACHA20")
             context.options |= ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION
-            # The file may hold only the intermediate authority that signs for this cluster.
+            # The file may hold only the intermediate CA that signs for this cluster.
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
             load_authorities(context, self._authorities)
             load_certificate(context, self._certificate, self._key)
@@ -121,7 +122,7 @@ class PeerTls:
 
 
 class TlsStream:
-    """One side of an encrypted connection, without input or output. Raises ssl.SSLError."""
+    """One side of a TLS connection. It only transforms bytes, and does no I/O. The methods raise ssl.SSLError."""
 
     def __init__(self, context: ssl.SSLContext, *, server: bool) -> None:
         self.established = False
@@ -145,7 +146,7 @@ class TlsStream:
             pass
 
     def send(self, data: bytes) -> None:
-        """Encrypts data, for `take`."""
+        """Encrypts data. The next call of `take` returns the result."""
         # OpenSSL encrypts one record at a time.
         rest = memoryview(data)
         while rest:
@@ -167,14 +168,14 @@ class TlsStream:
 def begins_tls(data: bytes | bytearray | memoryview) -> bool:
     """Returns whether a connection that begins with this data, at least three bytes, uses TLS.
 
-    A TLS handshake begins with its type, 22, and a version from 3.1 on (RFC 8446, section 5.1). As the size of a frame,
-    this would be beyond the limit of a first frame.
+    A TLS handshake begins with its type, 22, and a version from 3.1 on (RFC 8446, section 5.1). An unencrypted
+    connection can't begin that way: read as the length of a frame, these bytes exceed the size limit of a `Hello`.
     """
     return data[0] == 22 and data[1] == 3 and data[2] != 0
 
 
 def explain(error: ssl.SSLError) -> str:
-    """Returns the reason of a failed handshake, for people."""
+    """Returns a readable explanation of why a handshake failed."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is not accepted: {error.verify_message}"
     reason = error.reason or "unknown error"

@@ -1,4 +1,4 @@
-"""The data folder of one member: its owner, its lock, and all that it holds, opened and checked together."""
+"""Opens the data folder of one member: locks it, checks who owns it, and recovers the journal and the snapshots."""
 
 from __future__ import annotations
 
@@ -28,12 +28,13 @@ from coordinator.settings.core import MIB
 
 LOCK = "lock"
 FOUNDED = "journal.founded"
-"""An empty file in the folders of a cluster's first members. Earlier releases don't write it, and ignore it.
+"""An empty file that marks the data folders of a cluster's initial members.
 
-Because of its prefix, a restore removes it; see `staging`.
+Earlier releases neither write nor read it. A restore removes it, because its name begins with `journal.`; see
+`staging`.
 """
 _PASSING = (errno.EIO, errno.ENOSPC, errno.EDQUOT)
-"""Errors of the disk that may not occur at the next start."""
+"""Disk errors that may be temporary, so that the next start may succeed."""
 FORMAT_VERSION = 2
 
 _log = logging.getLogger(__name__)
@@ -49,7 +50,10 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     member_set: MemberSet = msgspec.field(name="configuration")
     """The members when the folder was created; the log contains the changes since."""
     reborn: Literal["", "restored", "forced"] = ""
-    """How the cluster was created from an earlier one: from a snapshot, or by its last survivor. Empty: it was not."""
+    """How the cluster was created from an earlier cluster; empty if it was not.
+
+    "restored" means from a snapshot, and "forced" means from the last surviving member.
+    """
 
 
 class MemberFolder:
@@ -58,8 +62,8 @@ class MemberFolder:
     def __init__(self, path: Path, disk: Disk | None = None) -> None:
         """Creates the folder if necessary, locks it, and completes an interrupted replacement of its content.
 
-        A `disk` replaces the files of the folder; then nothing is created or locked. Raises ConfigError, FatalError if
-        the disk fails, or DamageError.
+        If `disk` is given, it is used instead of the folder's real files, and nothing is created or locked. Raises
+        ConfigError, FatalError if the disk fails, or DamageError.
         """
         self.path = path
         self.disk: Disk = disk or LocalDisk(path, reserving=JOURNAL_PREFIX)
@@ -98,7 +102,7 @@ class MemberFolder:
             self._lock = -1
 
     def check(self, identity: Identity) -> Identity | None:
-        """Returns the identity that is stored in the folder; None if it is new.
+        """Returns the identity that is stored in the folder, or None if the folder is new.
 
         Raises ConfigError if another member owns the folder, or DamageError.
         """
@@ -119,7 +123,7 @@ class MemberFolder:
         return found
 
     def claim(self, identity: Identity) -> None:
-        """Stores the owner of a new folder, and whether it is one of the first members. Raises OSError."""
+        """Stores the owner of a new folder, and marks the folder if the owner is an initial member. Raises OSError."""
         if identity.member_id in identity.member_set.voters:
             replace_file(self.disk, FOUNDED, b"")
         write_identity(self.disk, identity)
@@ -138,13 +142,13 @@ def _make_folder(path: Path) -> None:
         try:
             LocalDisk(folder.parent).sync_folder()
         except OSError:
-            # The next start would assume that an existing folder is on disk.
+            # Remove the unsynced folder, because the next start would assume that an existing folder is on disk.
             folder.rmdir()
             raise
 
 
 def read_identity(path: Path, disk: Disk | None = None) -> Identity | None:
-    """Returns the owner of a data folder, which may be in use; None: it has none, or there is no folder.
+    """Returns the owner of a data folder, even if the folder is in use; None if it has no owner or does not exist.
 
     Raises ConfigError if the file can't be read, DamageError if it is damaged or in a newer format.
     """
@@ -177,10 +181,10 @@ class Storage:
     """The data folder, the journal and the snapshots of one member."""
 
     def __init__(self, settings: EngineSettings, disk: Disk | None = None) -> None:
-        """Locks and reads the folder, or reads `disk`, which replaces its files.
+        """Locks and reads the data folder. If `disk` is given, it is read instead of the folder's real files.
 
         Raises ConfigError if the folder is in use, unusable or owned by another member, FatalError if the disk fails,
-        DamageError if the data is damaged, HistoryForked if the member has stopped with that before.
+        and DamageError if the data is damaged. Raises HistoryForked if the member has stopped with that error before.
         """
         self._folder = MemberFolder(settings.data_dir, disk)
         self._identity = Identity(
@@ -216,7 +220,10 @@ class Storage:
             raise
 
     def _accept_damage(self) -> None:
-        """Logs the damage with which this member can start. Raises DamageError if no other one can make up for it."""
+        """Logs damage that does not prevent this member from starting.
+
+        Raises DamageError if entries are lost and there is no other voter from which to get them again.
+        """
         recovery = self.recovery
         if recovery.lost is not None:
             if not is_alone(self._identity.member_id, self.history.newest, self.folder_ids.members):
@@ -227,7 +234,7 @@ class Storage:
             elif recovery.lacks_entries:
                 raise recovery.loss()
             else:
-                recovery.lost = None  # The only voter needs no earlier votes.
+                recovery.lost = None  # Only a vote was lost, which does not matter to a sole voter.
         if recovery.snapshot_damage is not None:
             _log.error(
                 "%s. This member starts without that snapshot, as its journal has all entries: check its disk",
@@ -235,11 +242,14 @@ class Storage:
             )
 
     def note_fork(self, reason: str) -> None:
-        """Keeps this member from starting again: a later leader may no longer notice the fork. Raises OSError."""
+        """Records a forked history, so that this member refuses to start again. Raises OSError.
+
+        The record is needed because a later leader may no longer be able to detect the fork.
+        """
         replace_file(self._folder.disk, FORKED, reason.encode() + b"\n")
 
     def finish_recovery(self) -> None:
-        """Syncs what recovery changed, then stores the folder's ids, and the owner of a new folder. Raises OSError."""
+        """Syncs the recovered journal, then stores the folder ids and, in a new folder, the owner. Raises OSError."""
         self.journal.sync()
         self.folder_ids.store()
         if not self._used_before:
@@ -252,18 +262,20 @@ class Storage:
 
 
 def is_alone(member: int, member_set: MemberSet, met: Iterable[int]) -> bool:
-    """Returns whether a member is the only voter. `met`: those that it was ever connected to.
+    """Returns whether a member is certainly the only voter.
 
-    If its log doesn't name one of these, the entries that added further members are lost.
+    `met` has the ids of all members that this member was ever connected to. If `member_set` lists one of them neither
+    as a member nor as removed, then the entries that added that member are lost, and the result is False.
     """
     known = {each.id for each in member_set.members} | set(member_set.removed)
     return set(member_set.voters) == {member} and known.issuperset(met)
 
 
 def partner_of(member: int, member_sets: Sequence[MemberSet], met: Iterable[int]) -> int | None:
-    """Returns the other voter of a cluster of two without learners; None: it may have another size.
+    """Returns the other voter if the cluster certainly consists of two voters and no learner; otherwise None.
 
-    `member_sets`: the newest committed one, and the newest one. `met`: as for `is_alone`.
+    `member_sets` has the newest committed member set and then the newest member set. `met` has the ids of all members
+    that this member was ever connected to.
     """
     known = {member, *met} - set(member_sets[0].removed)
     known.update(each.id for member_set in member_sets for each in member_set.members)
@@ -283,10 +295,10 @@ def replace_content(
 ) -> None:
     """Replaces the whole content of the folder by a snapshot, a log that begins right after it, and an owner.
 
-    `slices` are the parts of the state. `term` is the member's current term, at least that of the description.
-    `opening` is the content of the log's first entry, which represents the last entry of the snapshot. If the program
-    ends before this returns, the folder has either the old content, or the new one after `staging.finish`. Raises
-    OSError, or DamageError if an earlier replacement can't be completed.
+    `slices` are the parts of the state. `term` is the member's current term, which is at least the term in
+    `description`. `opening` is the content of the log's first entry, which represents the last entry of the snapshot.
+    If the program ends before this returns, the folder either keeps its old content, or gets the new content at the
+    next `staging.finish`. Raises OSError, or DamageError if an earlier replacement can't be completed.
     """
     staging.finish(disk)
     waiting = staging.StagedDisk(disk)

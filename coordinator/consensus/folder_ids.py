@@ -1,9 +1,10 @@
 """Data folders have ids, so that a member that lost its data can't take part as if it still had it.
 
-The first members compute their ids from the member set. So a first member that is started with an empty data folder
-looks like the same member to the others, but has forgotten its votes and the entries that it acknowledged. Therefore
-each data folder gets a random id, and each member stores which folder it has seen for each of the others. They are in a
-file of their own, because earlier releases refuse an `identity.json` with other fields.
+The initial members of a cluster compute their member ids from the cluster token and their names. So if an initial
+member is started with an empty data folder, the other members take it for the same member, although it has forgotten
+its votes and the entries that it acknowledged. Therefore each data folder gets a random id, and each member stores the
+folder id that it has seen for each other member. The folder ids are in a file of their own, because earlier releases
+refuse an `identity.json` with unknown fields.
 """
 
 from __future__ import annotations
@@ -26,19 +27,19 @@ class _Content(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     cluster_key: int
     own: Id
     members: dict[int, Id]
-    """The folders of other members, by member id."""
+    """The folder ids of the other members, by member id."""
 
 
 class FolderIds:
-    """The id of this member's data folder, and those of the other members."""
+    """The ids of this member's data folder and of the other members' data folders."""
 
     def __init__(self, disk: Disk, cluster_key: int, *, new: bool) -> None:
-        """`new`: whether the folder has no owner yet. Raises DamageError or OSError."""
+        """`new` is true if the folder has no owner yet. Raises DamageError or OSError."""
         self._disk = disk
         self._cluster_key = cluster_key
         found = None if new else read_folder_ids(disk)
         if found is not None and found.cluster_key != cluster_key:
-            # The folder was made a new cluster.
+            # The folder has since been turned into a new cluster, so the stored ids no longer apply.
             found = None
         self.own = secrets.randbits(63) or 1 if found is None else found.own
         self.members = {} if found is None else dict(found.members)
@@ -46,8 +47,8 @@ class FolderIds:
     def store(self) -> None:
         """Stores the ids. Must be called at each start, before other members connect. Raises OSError.
 
-        After a crash or a failed sync, the file may have been read from the cache of the operating system, and not be
-        on disk.
+        The file is written even if nothing has changed. After a crash or a failed sync, it may have been read from the
+        operating system's cache without being on disk.
         """
         self.write(self.encode())
 

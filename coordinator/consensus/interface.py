@@ -1,7 +1,7 @@
 """The interface between consensus and the rest of the server: `Consensus` and the `Application` that it drives.
 
-Consensus brings opaque entries into one order, the same on all members, and stores them durably. It knows nothing of
-keys or sessions. Everything here is called on the event loop of the node, and is not thread-safe unless stated.
+Consensus puts opaque entries into the same order on all members, and stores them durably. It knows nothing of keys or
+sessions. Everything here is called on the event loop of the node, and is not thread-safe unless stated.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class Role(enum.Enum):
     CANDIDATE = "candidate"
     LEADER = "leader"
     LEARNER = "learner"
-    """Receives the log and does not vote."""
+    """A learner receives the log and does not vote."""
 
 
 @dataclass(frozen=True)
@@ -33,9 +33,9 @@ class Peer:
     id: int
     name: str
     address: str
-    """host:port on which it listens for other members."""
+    """The host:port on which the member listens for other members."""
     voter: bool = True
-    """False: a learner, which receives the log and does not vote."""
+    """False if the member is a learner, which receives the log and does not vote."""
 
 
 @dataclass(frozen=True)
@@ -49,7 +49,7 @@ class AddLearner:
 
 @dataclass(frozen=True)
 class Promote:
-    """Makes a learner that has caught up a voter."""
+    """Promotes a learner that has caught up to a voter."""
 
     id: int
 
@@ -78,12 +78,12 @@ class ConsensusStatus(msgspec.Struct, frozen=True, gc=False):
     role: Role
     term: int
     leader: int | None
-    """Id of the leader; None: not known."""
+    """The id of the leader; None if unknown."""
     commit_index: int
     applied_index: int
     last_index: int
     snapshot_index: int
-    """Index of the newest snapshot on disk; 0: none."""
+    """The index of the newest snapshot on disk; 0 if there is no snapshot."""
     journal_size_bytes: int
     snapshot_size_bytes: int
 
@@ -93,7 +93,7 @@ IncidentKind = Literal["forked-history", "shrunk-log", "clone"]
 
 @dataclass(frozen=True)
 class Incident:
-    """Something about another member that Raft does not tolerate, and that an operator must know."""
+    """A fault of another member that breaks Raft's assumptions, and that an operator must be told about."""
 
     kind: IncidentKind
     member: int
@@ -104,30 +104,30 @@ class Condition(msgspec.Struct, frozen=True, gc=False):
     """How well a member keeps up with the cluster."""
 
     staleness_s: float | None = None
-    """How long ago it last had applied everything that the cluster had committed; None: not since it started."""
+    """The seconds since this member last had every committed entry applied; None if it never had since its start."""
     behind: bool = False
-    """Whether it has known for an election timeout of committed entries that it has not applied."""
+    """Whether this member has known for a whole election timeout that it has not applied all committed entries."""
     sync_running_s: float = 0.0
-    """For how long the running sync of its journal has lasted; 0: there is none."""
+    """The seconds since the running sync of the journal began; 0 if no sync is running."""
     overtaken: bool = False
-    """Whether the others have committed entries that are not on its disk."""
+    """Whether the other members have committed entries that are not on this member's disk yet."""
     dropped_out: bool = False
-    """See `Consensus.drop_out`."""
+    """Whether this member has stopped storing the leader's entries; see `Consensus.drop_out`."""
     catching_up: bool = False
-    """Whether it has lost the end of its journal, and does not lead until it has those entries again."""
+    """Whether this member has lost the end of its journal. It does not lead until it has the lost entries again."""
     incidents: tuple[Incident, ...] = ()
     snapshot_damaged: bool = False
-    """Whether it has found its newest snapshot damaged, and has not replaced it yet."""
+    """Whether this member has found its newest snapshot damaged, and has not replaced that snapshot yet."""
 
 
 class Capture(Protocol):
-    """The application's state at one index, which does not change while the application applies new entries."""
+    """A view of the application's state at one index. The view does not change when later entries are applied."""
 
     def read(self) -> Callable[[], bytes] | None:
         """Reads the next part of the state, on the event loop and within a few milliseconds.
 
-        Returns a function that encodes this part; it is called once, on any thread, in the order of the reads. None:
-        there are no more parts.
+        Returns a function that encodes this part, or None if there are no more parts. Each such function is called
+        once, on any thread, in the order in which the parts were read.
         """
         ...
 
@@ -141,11 +141,11 @@ class Application(Protocol):
 
     @property
     def requests_may_confirm(self) -> bool:
-        """Whether the programs of all members know the requests that contain `Consensus.confirming_term`."""
+        """Whether all members run a release that understands requests with a `Consensus.confirming_term`."""
         ...
 
     def apply(self, index: int, term: int, entry: bytes) -> None:
-        """Applies the next committed entry. Called in order of `index`, once per index and process."""
+        """Applies the next committed entry. A process applies each index once, in ascending order."""
         ...
 
     def capture(self) -> Capture:
@@ -164,15 +164,15 @@ class Application(Protocol):
         ...
 
     def leadership_changed(self, status: ConsensusStatus) -> None:
-        """The role, the term or the known leader has changed."""
+        """Called when this member's role, its term or the leader that it knows has changed."""
         ...
 
     def members_changed(self, members: tuple[Peer, ...]) -> None:
-        """`Consensus.members` has changed; the change may not be committed yet."""
+        """Called when `Consensus.members` has changed. The change may not be committed yet."""
         ...
 
     def ready_to_propose(self) -> None:
-        """`Consensus.busy` may have become false."""
+        """Called when `Consensus.busy` may have become false."""
         ...
 
     def message_received(self, member: int, payload: bytes) -> None:
@@ -180,12 +180,15 @@ class Application(Protocol):
         ...
 
     def peer_changed(self, member: int, connected: bool) -> None:
-        """A connection to another member was made or lost. No message of an earlier connection arrives after this."""
+        """Called when a connection to another member was made or lost.
+
+        No message from an earlier connection to that member arrives after this call.
+        """
         ...
 
 
 Rewrite = Callable[[Iterator[bytes]], Iterator[bytes]]
-"""Takes the slices of a snapshot, and yields those of another one."""
+"""A function that takes the slices (encoded parts) of a snapshot, and yields the slices of a changed snapshot."""
 
 
 class OpenSnapshot(Protocol):
@@ -198,12 +201,12 @@ class OpenSnapshot(Protocol):
 
     @property
     def term(self) -> int:
-        """Term of that entry."""
+        """The term of the last log entry that the snapshot contains."""
         ...
 
     @property
     def size(self) -> int:
-        """In bytes."""
+        """The size of the file in bytes."""
         ...
 
     async def read(self, offset: int, size: int) -> bytes:
@@ -211,7 +214,10 @@ class OpenSnapshot(Protocol):
         ...
 
     def rewritten(self, change: Rewrite) -> Iterator[bytes]:
-        """Yields the content of a file with changed slices; each step blocks. Raises DamageError or OSError."""
+        """Yields the bytes of a copy of the file whose slices have been passed through `change`.
+
+        Each step of the iterator blocks. Raises DamageError or OSError.
+        """
         ...
 
     def close(self) -> None:
@@ -232,7 +238,10 @@ class Consensus(Protocol):
 
     @property
     def confirming_term(self) -> int:
-        """The term with which a request of this member confirms the leader; 0: it must not. See `confirm`."""
+        """The term that this member puts into its requests to the leader, to confirm that it knows no newer term.
+
+        The value is 0 while this member must not give such a confirmation. See `confirm`.
+        """
         ...
 
     @property
@@ -242,8 +251,10 @@ class Consensus(Protocol):
 
     @property
     def busy(self) -> bool:
-        """True while this member syncs entries that are not committed yet, or transfers its leadership: collect
-        proposals until `Application.ready_to_propose` or a change of the leader.
+        """True while this member syncs entries that are not committed yet, or transfers its leadership.
+
+        Meanwhile the caller should collect its proposals, until `Application.ready_to_propose` is called or the leader
+        changes.
         """
         ...
 
@@ -252,32 +263,33 @@ class Consensus(Protocol):
 
     @property
     def stopped(self) -> bool:
-        """True once it was stopped or has failed."""
+        """True once the engine has been stopped or has failed."""
         ...
 
     async def start(self) -> None:
         """Recovers from disk (calls `restore` and `apply`), listens for other members and starts to take part.
 
-        Raises ConfigError (address in use, folder in use or of another cluster) or DamageError.
+        Raises ConfigError if the address or the data folder is in use, or if the folder belongs to another cluster.
+        Raises DamageError if the data is damaged.
         """
         ...
 
     async def stop(self) -> None:
-        """Stops taking part, after a last sync of the journal. Idempotent."""
+        """Stops taking part in the cluster, after a last sync of the journal. Idempotent."""
         ...
 
     def fail(self, error: FatalError) -> None:
-        """Stops taking part at once, because of an error that the application found. Can't be restarted."""
+        """Stops the engine at once, because of an error that the application found. It can't be restarted."""
         ...
 
     def propose(self, entry: bytes, version: int = 1) -> int | None:
-        """Appends an entry to the log if this member leads, and returns its index. None: certainly not appended.
+        """Appends an entry to the log and returns its index; None if nothing was appended, as on a follower.
 
         The entry is replicated and synced in parallel. It is committed once `Application.apply` receives it. If an
-        entry of a later term is applied first, the entry is lost.
+        entry of a later term is applied first, the proposed entry is lost.
 
-        `version`: that of the application which members must know to apply the entry (`state.model.VERSION`). A member
-        whose program is older stops when it receives the entry.
+        `version` is the version of the application that a member must support to apply the entry
+        (`state.model.VERSION`). A member whose program is older stops when it receives the entry.
         """
         ...
 
@@ -285,50 +297,54 @@ class Consensus(Protocol):
         """On the leader: confirms with a quorum, after this call, that this member still leads.
 
         Returns the confirmed term, or None if leadership was lost or no quorum answered in time. All waiting calls
-        share one probe. Always yields to the event loop at least once.
+        share one probe, which is a round of messages to the voters. Always yields to the event loop at least once.
 
-        `member` and `term`: the member whose request this call serves, and its `confirming_term`. If the two members
-        are a quorum, there is no probe. So that member must discard a reply that arrives when it has another term.
+        If the call serves a request of another member, `member` is that member and `term` is the `confirming_term` in
+        its request. If that member and the leader form a quorum, the request counts as the confirmation, and no probe
+        is sent. The requesting member must therefore discard the reply if its own term has changed by the time the
+        reply arrives.
         """
         ...
 
     async def read_barrier(self, timeout_s: float) -> bool:
         """Returns True once everything committed before the call is applied here (ReadIndex, Ongaro 2014, 6.4).
 
-        Works on any member; False if no leader could be confirmed in time. All waiting calls share one probe. Always
-        yields to the event loop at least once.
+        Works on any member. Returns False if no leader could be confirmed in time. All waiting calls share one probe.
+        Always yields to the event loop at least once.
         """
         ...
 
     async def transfer_leadership(self, target: int | None, timeout_s: float) -> bool:
-        """On the leader: transfers leadership to a voter; None: to the most up-to-date one. Proposals wait meanwhile.
+        """On the leader: transfers leadership to the voter `target`, or to the most up-to-date voter if it is None.
 
-        Returns True once another term has begun, or if the target is this leader. Returns False if this member does not
-        lead, or still leads after the timeout. Raises RequestError if the target can't lead.
+        Proposals wait during the transfer. Returns True once another term has begun, or if the target is this leader.
+        Returns False if this member does not lead, or still leads after the timeout. Raises RequestError if the target
+        can't lead.
         """
         ...
 
     def resign(self, cause: str, fitter: Collection[int]) -> None:
-        """On the leader: begins a transfer to one of these members, unless they all resigned recently themselves.
+        """On the leader: begins to transfer leadership to one of the members in `fitter`.
 
-        This member then leaves elections to the others for a while. A leader whose disk hangs or is slow does this by
-        itself. `cause`: for the log.
+        Nothing happens if all of those members have recently resigned themselves. After the transfer, this member
+        leaves elections to the other members for a while. A leader whose disk hangs or is slow resigns without this
+        call. `cause` is the reason, for the log message.
         """
         ...
 
     def drop_out(self, wanted: bool) -> None:
-        """While wanted, this member stores no entries, does not answer the leader and does not campaign.
+        """While `wanted` is true, this member stores no entries, does not answer the leader and does not campaign.
 
-        It still votes. A leader resigns first. Only call it while the other voters are a quorum.
+        The member still votes. If it leads, it resigns first. Only drop out while the other voters form a quorum.
         """
         ...
 
     async def change_members(self, change: MemberChange, *, force: bool, timeout_s: float) -> None:
         """On the leader: makes one change and returns once it is committed.
 
-        An unsafe change is refused: while another one is under way, for a learner that has not caught up, or if too few
-        of the remaining voters are reachable for a quorum. `force` only skips the last check. Raises RequestError
-        (nothing was changed) or OutcomeUnknown.
+        A change is refused as unsafe if another change is under way, if it promotes a learner that has not caught up,
+        or if too few of the resulting voters are reachable for a quorum. `force` only skips the last check. Raises
+        RequestError (nothing was changed) or OutcomeUnknown.
         """
         ...
 
@@ -337,9 +353,10 @@ class Consensus(Protocol):
         ...
 
     def send(self, member: int, payload: bytes) -> bool:
-        """Sends bytes to another member's application. False: certainly not sent. True: delivered at most once.
+        """Sends bytes to another member's application. Returns False if they were certainly not sent.
 
-        Messages of one connection arrive in order; those in flight when it breaks may be lost.
+        True means that the bytes are delivered at most once. The messages of one connection arrive in order. Messages
+        that are in flight when the connection breaks may be lost.
         """
         ...
 
@@ -348,5 +365,5 @@ class Consensus(Protocol):
         ...
 
     def client_address(self, member: int) -> str:
-        """Returns the host:port for clients that another member sent when it connected; empty: not known."""
+        """Returns the host:port at which another member serves clients, as sent in its `Hello`; empty if unknown."""
         ...

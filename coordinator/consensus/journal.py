@@ -7,15 +7,16 @@ records:
     CUT index                drops an entry and all later     STATE         sets the term and the vote
     CLEAR                    drops all entries                COMMIT index  the commit index, a hint
 
-The next frame is written after the fsync of the one before has returned, so a crash can only damage the last frame:
-recovery cuts it off. Damage before an intact frame, or a gap in the frame numbers, means that acknowledged data is
-lost; then the member must not start. That the newest frames are gone can't be seen here (`journal_end.py`).
+The next frame is written only after the fsync of the previous frame has returned. So a crash can only damage the last
+frame, and recovery cuts that frame off. Damage before an intact frame, or a gap in the frame numbers, means that
+acknowledged data is lost, and then the member must not start. This module can't detect that the newest frames are
+missing; `journal_end.py` does that.
 
-A last frame that can be read may still not be on disk. After a failed fsync Linux keeps returning the data that was not
-written, and the next fsync succeeds without writing it. Therefore recovery treats the last frame as not synced: the
-first sync writes it again, followed by new records, at the beginning of another file.
+A last frame that can be read may still not be on disk. After a failed fsync, Linux keeps returning the unwritten data
+from its cache, and the next fsync succeeds without writing that data. Therefore recovery treats the last frame as not
+synced: the first sync writes it again, followed by new records, at the beginning of a new file.
 
-Entries that no follower needs any more can be dropped from memory alone (`forget_before`): they stay on disk until a
+Entries that no follower needs any more can be dropped from memory only (`forget_before`). They stay on disk until a
 snapshot replaces them.
 
 The journal itself never blocks, except for `sync` and recovery. `start_sync` returns a `JournalSync`, whose `run` may
@@ -59,16 +60,17 @@ REGULAR_2: Final = b"\x03"
 REGULAR_3: Final = b"\x04"
 REGULAR_4: Final = b"\x05"
 REGULAR_5: Final = b"\x06"
-"""First byte of an entry's content: an entry of the application, a leader's no-op, or a member set.
+"""The kinds of entries. The first byte of an entry's content is its kind.
 
-REGULAR_2 to REGULAR_5 are entries of the application, too. A member stops when it receives an entry of a kind that its
-program does not know, so programs that don't know that version of the application can't ignore the entry and diverge.
+REGULAR is an entry of the application, NO_OP is a leader's no-op, and MEMBERS is a member set. REGULAR_2 to REGULAR_5
+are entries that need versions 2 to 5 of the application. A member stops when it receives an entry of a kind that it
+does not know. So an older release can't skip an entry of a newer version and diverge.
 """
 KINDS: Final = (REGULAR, NO_OP, MEMBERS, REGULAR_2, REGULAR_3, REGULAR_4, REGULAR_5)
 APPLICATION_KINDS: Final = (REGULAR, REGULAR_2, REGULAR_3, REGULAR_4, REGULAR_5)
-"""By the version of the application, from 1 on."""
+"""The kind of entry for each version of the application, beginning with version 1."""
 _FORMATS: Final = dict(zip(APPLICATION_KINDS, FORMAT_VERSIONS, strict=True))
-"""The format of the files that may contain an entry of each kind."""
+"""For each kind of entry, the lowest format version of a journal file that may contain such an entry."""
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):
@@ -92,15 +94,16 @@ class JournalSync:
         replaced: tuple[str, int] | None = None,
         record_end: Callable[[], None] | None = None,
     ) -> None:
-        """`replaced`: (file, offset) of the frame that the new file `name` replaces.
+        """`replaced` is the file and offset of a recovered frame that is written again in the new file `name`.
 
-        `record_end` is called once the frame is on disk.
+        The old file is truncated at that offset once the new file is on disk. `record_end` is called once the frame is
+        on disk.
         """
         self._record_end = record_end
         self.name = name
         self.content = content
         self.creates = creates
-        """Whether the frame begins another file."""
+        """Whether the frame is the first one of a new file."""
         self._replaced = replaced
         self._disk = disk
 
@@ -131,14 +134,15 @@ class JournalSync:
 class _Segment(NamedTuple):
     name: str
     last_index: int
-    """Highest index of an entry in the file, except for those that a later file drops."""
+    """The highest index of an entry in the file, not counting entries that a record in a later file drops."""
     size: int
 
 
 class Journal:
     """The log in memory, and how much of it is on disk.
 
-    Changes are numbered: `mark` is the number of the newest change, `synced_mark` that of the newest one on disk.
+    Each change of the journal gets a sequence number, called its mark. `mark` is the number of the newest change, and
+    `synced_mark` is the number of the newest change that is on disk.
     """
 
     def __init__(
@@ -151,21 +155,22 @@ class Journal:
     ) -> None:
         """Recovers the log from disk. Raises DamageError or OSError.
 
-        Without `repair`, no file is changed, and the method of that name must be called before the first sync.
-        `with_dropped`: also recovers the entries that were dropped for a snapshot, and are still in the files.
+        If `repair` is false, no file is changed, and the caller must call the method `repair` before the first sync. If
+        `with_dropped` is true, entries that were dropped after a snapshot are recovered too, if they are still in the
+        files.
         """
         self.end_file: EndFile | None = None
-        """Records where the journal ends."""
+        """The file that records where the journal ends; None if the end is not recorded."""
         self.recovered_frame = 0
-        """The number of the last frame that recovery has found; 0: none."""
+        """The number of the last frame that recovery has found; 0 if it found no frame."""
         self.log_checksums = LogChecksums()
         self.entries: list[Entry] = []
-        """The log in memory. The files may begin earlier."""
+        """The entries in memory. The files may contain earlier entries too."""
         self.memory_size_bytes = 0
-        """The size of these entries."""
+        """The total size of the contents of the entries in memory."""
         self.term = 0
         self.vote = 0
-        """Id of the member that this one voted for in `term`; 0: none."""
+        """The id of the member that this member voted for in `term`; 0 if it has not voted."""
         self.commit_index = 0
         self.mark = 0
         self.synced_mark = 0
@@ -195,12 +200,15 @@ class Journal:
         self._last_frame = ("", 0, b"")
         """(file, offset, payload) of the newest frame read by recovery."""
         self._replaced: tuple[str, int] | None = None
-        """(file, offset) of the last frame, which will be written again, if its file has other frames before it."""
+        """The file and offset of the recovered last frame, which the next sync writes again.
+
+        The value is None if that frame is the only one in its file, because then the whole file is replaced.
+        """
         self._with_dropped = with_dropped
         self._leftovers: list[tuple[str, int]] = []
-        """(file, size) of the files that end with a torn or replaced frame; 0: they have nothing else."""
+        """The files that end with a torn or replaced frame, each with the size to cut it to; 0 means to remove it."""
         self._end: JournalEnd | None = None
-        """What `end_file` was given last."""
+        """The newest record of the journal's end that was prepared for `end_file`."""
         self._recover()
         if repair:
             self.repair()
@@ -275,14 +283,14 @@ class Journal:
         self._record(CLEAR)
 
     def drop_before(self, index: int) -> None:
-        """Drops the entries before `index`, which must be in the log. Their files are removed once that is on disk."""
+        """Drops the entries before `index`, which must be in the log. Their files are removed after the next sync."""
         if self.entries and self._base < index <= self.last_index:
             self.forget_before(index)
             self._base = index
             self._record(BASE, index)
 
     def forget_before(self, index: int) -> None:
-        """Drops the entries before `index` from memory, but never the last one; they stay on disk."""
+        """Drops the entries before `index` from memory, but keeps them on disk. The last entry is never dropped."""
         if self.entries and self.first_index < index <= self.last_index:
             self._forget(0, index - self.first_index)
 
@@ -297,9 +305,9 @@ class Journal:
             self._record(STATE, vote, term)
 
     def start_sync(self) -> JournalSync | None:
-        """Returns all changes as one frame; None if there are none. Only one sync may run at a time.
+        """Returns a sync that writes all unsynced changes as one frame, or None if there are no changes.
 
-        A new commit index alone needs no sync, as it is only a hint.
+        Only one sync may run at a time. A new commit index alone needs no sync, as it is only a hint.
         """
         if self._running is not None:
             raise FatalError("a sync of the journal is already under way")
@@ -327,7 +335,8 @@ class Journal:
             content,
             creates=creates,
             replaced=self._replaced,
-            # The loss of a whole file is noticed even right after a power failure.
+            # When a new file begins, the record of the end is synced too. So the loss of a whole file is noticed even
+            # right after a power failure.
             record_end=self._recording(end, sync=creates),
         )
         self._replaced = None
@@ -340,9 +349,10 @@ class Journal:
         return None if self.end_file is None else partial(self.end_file.write, end, sync=sync)
 
     def record_commit(self) -> Callable[[], None] | None:
-        """Returns a call for the thread of the syncs that records a new commit index, without a sync; None: no need.
+        """Returns a function that writes a new commit index to `end_file`, or None if there is nothing to record now.
 
-        Otherwise a restarted member would not know that its last entries were committed, and let a leader replace them.
+        The function must run on the thread that syncs the journal, and does not sync. Without this record, a restarted
+        member would not know that its last entries were committed, and would let a leader replace them.
         """
         commit_index, end = min(self.commit_index, self.synced_index), self._end
         if end is None or commit_index <= end.commit_index or self._running is not None:
@@ -362,7 +372,8 @@ class Journal:
         obsolete: list[str] = []
         whole = self._closed and self._closed[0].name == _FIRST_SEGMENT
         if whole and self.size_bytes < self._segment_size_bytes:
-            return obsolete  # A journal with all entries can make up for a damaged snapshot.
+            # Keep a small journal that still has all entries, because it can replace a damaged snapshot.
+            return obsolete
         while self._closed and self._closed[0].last_index < self._synced_first:
             segment = self._closed.pop(0)
             self._closed_size -= segment.size
@@ -392,7 +403,7 @@ class Journal:
             self.end_file.close()
 
     def repair(self) -> None:
-        """Cuts off what recovery has found after the last frame of each file. Raises OSError."""
+        """Cuts off the torn or replaced frames that recovery has found at the ends of files. Raises OSError."""
         for name, size in self._leftovers:
             if size:
                 self._disk.truncate(name, size)
@@ -411,7 +422,7 @@ class Journal:
         return seal_frame(self._salt, self._sequence, payload)
 
     def _begin_segment(self) -> bytes:
-        """Starts another file. Its first frame begins with the term, the vote and the commit index."""
+        """Starts a new file. Its first frame begins with the term, the vote and the commit index."""
         if self._active is not None:
             self._close_segment(self._active, self._active_last, self._active_size)
             self._disk.close(self._active)
@@ -445,7 +456,7 @@ class Journal:
             self._take_back_last_frame()
 
     def _take_back_last_frame(self) -> None:
-        """Makes the next sync write the last frame again, at the beginning of another file."""
+        """Makes the next sync write the last frame again, at the beginning of a new file."""
         name, offset, payload = self._last_frame
         self._last_frame = ("", 0, b"")
         self._closed_size -= self._closed.pop().size
@@ -455,7 +466,7 @@ class Journal:
         self._sequence -= 1
         self._record(STATE, self.vote, self.term)
         for kind, index, term, content in read_records(name, offset, payload):
-            # The new file begins with the newest records of these two kinds anyway.
+            # The new file begins with the newest STATE and COMMIT records anyway.
             if kind not in (STATE, COMMIT):
                 self._record(kind, index, term, content)
 

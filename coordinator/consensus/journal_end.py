@@ -1,13 +1,18 @@
 """A record of where the journal ends, by which a member notices that its newest frames are gone.
 
-The journal alone can't tell: without its newest file, or cut short, it looks like one that ended earlier. So after each
-sync of the journal has returned, a small file is overwritten with the number of that frame. That write is not synced.
-The record is therefore never ahead of what is on disk, and a crash can't cause a false alarm. After a power failure it
-may be older, by as long as the operating system delays writes, or unreadable; then it says less, or nothing. A second
-checksum covers the id of the machine's boot, too. While that one matches, no power failure has come between.
+The journal alone can't show such a loss: if its newest file is missing or cut short, it looks like a journal that ended
+earlier. So after each sync of the journal has returned, a small file is overwritten with the number of the synced
+frame. That write is usually not synced. The record is therefore never ahead of the journal on disk, and a crash can't
+cause a false alarm.
 
-Earlier releases ignore these files. The frames that they add have higher numbers, and they remove all files with the
-prefix `journal.` when they replace the content of a folder.
+After a power failure, the record may be outdated by as long as the operating system delays writes, and then reveals
+only losses of older frames. It may also be unreadable, and then reveals nothing. To tell whether the record may be
+outdated, it has a second checksum that includes the machine's boot id. If that checksum matches, the machine has not
+restarted since the record was written.
+
+Earlier releases ignore the files of this module, which does no harm. Frames that an earlier release appends have higher
+numbers than the record. And when an earlier release replaces the content of a data folder, it removes all files with
+the prefix `journal.`, including the record.
 """
 
 from __future__ import annotations
@@ -20,14 +25,14 @@ from coordinator.consensus.disk import Disk
 
 END = "journal.end"
 LOST = "journal.lost"
-"""A copy of the record that showed a loss. It stays until the member has caught up, so also if that takes restarts."""
+"""The file with a copy of the record that revealed a loss. It survives restarts until the member has caught up."""
 _MAGIC = b"CRDEND1\n"
 _RECORD = struct.Struct("<8s7Q")
 _CHECKSUM = struct.Struct("<I")
 
 
 class JournalEnd(NamedTuple):
-    """The journal as of one frame."""
+    """The state of the journal right after one frame was written."""
 
     frame: int
     term: int
@@ -36,15 +41,18 @@ class JournalEnd(NamedTuple):
     last_index: int
     commit_index: int
     exact: bool = True
-    """Whether the member has acknowledged nothing that came after this frame. False: the record may be outdated."""
+    """True if the member certainly acknowledged nothing after this frame; False if the record may be outdated."""
 
     @property
     def position(self) -> tuple[int, int]:
-        """Of two logs, the one with the higher position is more up to date (Ongaro 2014, section 3.6.1)."""
+        """The term and index of the last entry.
+
+        Of two logs, the log with the higher position is more up to date (Ongaro 2014, section 3.6.1).
+        """
         return self.last_term, self.last_index
 
     def merged(self, earlier: JournalEnd) -> JournalEnd:
-        """Returns the record of two losses: it reaches as far as either."""
+        """Returns one record for this loss and an earlier one, with the higher vote, position and commit index."""
         return JournalEnd(
             self.frame,
             *max((self.term, self.vote), (earlier.term, earlier.vote)),
@@ -55,14 +63,14 @@ class JournalEnd(NamedTuple):
 
 
 class EndFile:
-    """A file with one such record. The methods raise OSError."""
+    """A file that holds one `JournalEnd`. The methods raise OSError."""
 
     def __init__(self, disk: Disk, name: str, folder_id: int) -> None:
-        """A record with another `folder_id` was left behind by an earlier member, and does not count."""
+        """A record with a different `folder_id` was left in the folder by an earlier member, and is ignored."""
         self._disk = disk
         self._name = name
         self._folder_id = folder_id
-        # The copy is synced, so it stays exact in later boots.
+        # The file LOST is synced, so an exact record in it stays exact after the machine restarts.
         self._boot_id = b"any" if name == LOST else disk.boot_id()
 
     def read(self) -> JournalEnd | None:

@@ -1,4 +1,4 @@
-"""Tells a JSON file of a later release from a damaged one."""
+"""Distinguishes a JSON file that a later release has written from a damaged file."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ class _Version(msgspec.Struct, frozen=True):
 
 
 def check_format(name: str, content: bytes, known: int) -> int:
-    """Returns the format of a file, whatever its other fields are. Raises NewerFormat, ValueError or RecursionError."""
+    """Returns the `format` field of a JSON file, and ignores its other fields.
+
+    Raises NewerFormat if the format is above `known`, and ValueError or RecursionError if the file is damaged.
+    """
     found = msgspec.json.decode(content, type=_Version).format
     if found > known:
         raise NewerFormat(name, found, known)

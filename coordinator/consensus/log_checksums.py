@@ -1,4 +1,4 @@
-"""What a member remembers of entries that it has dropped, so that it can still compare its log with another one.
+"""Log checksums: fingerprints of entries that a member keeps after compaction, to compare its log with other logs.
 
 In Raft, two entries with the same index and term are equal. That no longer holds once a member has returned with an old
 copy of its folder, because then a term can be used twice. So entries are also compared by a checksum.
@@ -22,19 +22,19 @@ from coordinator.consensus.disk import Disk, replace_file
 FILE = "journal.landmarks"
 LOG_CHECKSUMS_MAX = 2_048
 _SEAL = struct.Struct("<QI")
-"""Begins the file: the id of the folder, and a checksum of the rest."""
+"""The header of the file: the id of the data folder, and a checksum of the rest of the file."""
 
 
 class Fingerprint(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """Stands for one entry."""
+    """Identifies one log entry by its index, its term and a checksum of its content."""
 
     index: Count
     term: Count
     checksum: Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)] | None
-    """None: not known."""
+    """The CRC-32 of the entry's content; None if unknown."""
 
     def contradicts(self, other: Fingerprint) -> bool:
-        """Whether no log can have both entries. Terms never go down in a log."""
+        """Whether the two entries can't be in the same log. This relies on terms never decreasing along a log."""
         if self.index != other.index:
             return (self.index - other.index) * (self.term - other.term) < 0
         known = self.checksum is not None and other.checksum is not None
@@ -42,17 +42,23 @@ class Fingerprint(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 def fingerprint(index: int, term: int, content: bytes) -> Fingerprint:
-    """A no-op has no checksum, because it may stand for the last entry of a snapshot."""
+    """Returns the fingerprint of an entry.
+
+    A no-op gets no checksum, because a no-op may be a placeholder for the last entry of a snapshot.
+    """
     return Fingerprint(index, term, zlib.crc32(content) if len(content) > 1 else None)
 
 
 class LogChecksums:
-    """The first two entries of each term that a member has had: usually a no-op, and one with a unique content."""
+    """The fingerprints of the first two entries of each term in a member's log, including compacted terms.
+
+    The first entry of a term is usually a no-op, and the second usually has a unique content.
+    """
 
     def __init__(self) -> None:
         self._marks: deque[Fingerprint] = deque(maxlen=LOG_CHECKSUMS_MAX)
         self._stored: list[Fingerprint] = []
-        """Those in the file, which are all committed."""
+        """The fingerprints in the file. All of their entries are committed."""
         self._place: tuple[Disk, int] | None = None
 
     def __iter__(self) -> Iterator[Fingerprint]:
@@ -69,14 +75,15 @@ class LogChecksums:
             self._marks.pop()
 
     def up_to(self, index: int, further: Iterable[Fingerprint] = ()) -> list[Fingerprint]:
-        """Returns those up to an index, in ascending order, together with `further` ones of the same log."""
+        """Returns the fingerprints up to `index` in ascending order, merged with `further` ones of the same log."""
         found = {mark.index: mark for mark in chain(self, further) if mark.index <= index}
-        # After a start, the first entries in the journal are usually not the first of their term.
+        # Keep only two fingerprints of each term. After a restart there can be more, because the first entries in the
+        # journal are noted too, although they are usually not the first entries of their term.
         terms = groupby(map(found.__getitem__, sorted(found)), key=lambda mark: mark.term)
         return [mark for _, marks in terms for mark in islice(marks, 2)][-LOG_CHECKSUMS_MAX:]
 
     def load(self, disk: Disk, folder_id: int) -> None:
-        """Reads the file, unless it is damaged or of an earlier member. Raises OSError."""
+        """Loads the file, unless it is damaged or was left in the folder by an earlier member. Raises OSError."""
         self._place = disk, folder_id
         if FILE in disk.names():
             content = disk.read(FILE)
@@ -85,7 +92,10 @@ class LogChecksums:
                 self._stored = marks
 
     def storing(self, commit_index: int) -> Callable[[], None] | None:
-        """Returns a call, for any thread, that stores the committed ones and may raise OSError; None: none is new."""
+        """Returns a function that stores the fingerprints up to `commit_index`, or None if none of them is new.
+
+        The function may run on any thread, and may raise OSError.
+        """
         marks = self.up_to(commit_index)
         if self._place is None or marks == self._stored:
             return None
@@ -94,7 +104,7 @@ class LogChecksums:
 
 
 def decode_log_checksums(content: bytes) -> list[Fingerprint]:
-    """Returns the landmarks in a MessagePack array; none if it can't be read."""
+    """Returns the fingerprints in a MessagePack array, or an empty list if the array can't be read."""
     try:
         return msgspec.msgpack.decode(content, type=list[Fingerprint])
     except (ValueError, RecursionError):

@@ -1,8 +1,9 @@
 """The member set, which Raft calls configuration, as stored in the log, in snapshots and in `identity.json`.
 
-Each change concerns one member, so that any majority of one member set overlaps with any majority of the next
-(Ongaro 2014, section 4.1). The newest member set in the log is in effect, committed or not. It follows from the
-snapshot and the log alone: truncating the log restores the one before, and a snapshot contains that of its own index.
+Each change concerns one member, so that any majority of one member set overlaps with any majority of the next (Ongaro
+2014, section 4.1). The newest member set in the log is in effect, committed or not. The member set in effect is derived
+from the snapshot and the log alone. Truncating a change from the log restores the previous member set, and a snapshot
+contains the member set as of its own index.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from coordinator.consensus.journal import MEMBERS, Journal
 from coordinator.errors import FatalError, RequestError, Status
 
 REMOVED_MAX = 64
-"""Number of removed members that are remembered, so that they can be informed when they connect."""
+"""Number of removed members that are remembered, so that they can be told of their removal when they connect."""
 MEMBERS_MAX = 64
 
 
@@ -35,7 +36,7 @@ class MemberSet(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fie
     removed: tuple[int, ...] = ()
 
     def __post_init__(self) -> None:
-        # Checked here, so that it is checked wherever a member set is read: log, snapshot, `identity.json`.
+        # The check is here so that it runs wherever a member set is decoded: log, snapshot and `identity.json`.
         if not self.voters:
             raise ValueError("a member set has no voter")
 
@@ -70,7 +71,7 @@ def decode_member_set(content: bytes) -> MemberSet:
     return _decoder.decode(content)
 
 
-# Changes. Each returns the next member set or raises RequestError.
+# Membership changes. Each function returns the next member set, or raises RequestError.
 
 
 def with_learner(member_set: MemberSet, peer: Peer) -> MemberSet:
@@ -155,7 +156,7 @@ class ConfigurationHistory:
     """The member sets in a log, by index."""
 
     def __init__(self, base: MemberSet, journal: Journal, base_index: int) -> None:
-        """`base` is the member set at `base_index`: from the newest snapshot, or the initial one."""
+        """`base` is the member set at `base_index`. It comes from the newest snapshot, or is the initial set."""
         self._journal = journal
         self._rebase(base, base_index)
         self.log_changed(base_index + 1)
@@ -179,7 +180,7 @@ class ConfigurationHistory:
         return next((c for i, c in reversed(self._changes) if i <= index), self._base)
 
     def log_changed(self, first_index: int) -> bool:
-        """Reads the entries from an index on again. Returns whether the newest member set may have changed."""
+        """Rescans the log from `first_index` on. Returns whether the newest member set may have changed."""
         first = max(first_index, self._base_index + 1)
         cut = bool(self._changes) and self._changes[-1][0] >= first
         while self._changes and self._changes[-1][0] >= first:
@@ -194,7 +195,7 @@ class ConfigurationHistory:
         return cut or found
 
     def snapshot_taken(self, index: int) -> None:
-        """Forgets the member sets before the one at an index that a snapshot on disk covers."""
+        """Forgets the member sets that were superseded by `index`, the index of a snapshot that is now on disk."""
         if index > self._base_index:
             base = self.at(index)
             self._changes = [change for change in self._changes if change[0] > index]

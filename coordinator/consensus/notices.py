@@ -1,7 +1,7 @@
 """The messages of `engine.history_check`, which members of earlier releases must be able to ignore.
 
-Those close the connection when they receive an unknown message. So a notice travels in a `Payload`, as a further field
-of a `node.messages.KeepAliveReply` that answers no request.
+Earlier releases close the connection when they receive an unknown message. So a notice travels in a `Payload`,
+disguised as an extra field of a `node.messages.KeepAliveReply` that answers no request.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from coordinator.consensus.log_checksums import Fingerprint
 
 
 class Greeting(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """Sent on each new connection. `process` is drawn at random when the sender starts."""
+    """Sent on each new connection. `process` is a random number that the sender's process picks when it starts."""
 
     process: Count
 
@@ -26,19 +26,19 @@ class LogCheck(msgspec.Struct, frozen=True, array_like=True, tag=2):
     term: Count
     last_index: Count
     committed: Annotated[tuple[Fingerprint, ...], msgspec.Meta(max_length=16)]
-    """Some of its committed entries, the last one first."""
+    """The fingerprints of some of the follower's committed entries, beginning with its last committed entry."""
     catching_up: bool
-    """Whether it knows that its journal was shortened."""
+    """Whether the follower knows that it has lost the end of its journal."""
 
 
 class LogDiffers(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """The reply to a `LogCheck` if the leader lacks the entry at `index`. Otherwise there is none."""
+    """The reply to a `LogCheck` if the leader lacks the follower's entry at `index`. Matching logs get no reply."""
 
     index: Count
 
 
 class Forked(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """The sender stops, because its leader lacks entries that it has committed."""
+    """The sender stops, because its leader lacks entries that the sender has committed."""
 
     commit_index: Count
 
@@ -55,7 +55,7 @@ def encode_notice(notice: Notice) -> Payload:
 
 
 def read_notice(message: Payload) -> Notice | None:
-    """Returns the notice in a message; None: it has none that this release knows."""
+    """Returns the notice in a message, or None if the message contains no notice that this release knows."""
     if not message.content.startswith(_PREFIX):
         return None
     try:

@@ -1,8 +1,9 @@
 """Finds out whether the address that the cluster has stored for this member leads to its listener.
 
-A member that listens elsewhere still takes part, because it connects to the others. So the mistake shows only when a
-second member has moved, and the two can't reach each other. The settings don't tell it from a forwarded port, as behind
-NAT. Therefore the member connects to the stored address, sends nothing, and looks whether that connection arrives.
+A member that listens at a different address still takes part, because it connects to the other members. So the mistake
+would show only when a second member has moved too, and the two can't reach each other. The settings alone don't show
+whether a different address is a mistake or a forwarded port, as behind NAT. Therefore the member probes the stored
+address: it connects to the address, sends nothing, and checks whether that connection arrives at its own listener.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ _log = logging.getLogger(__name__)
 
 
 class OwnAddress:
-    """Checks this member's stored address, until it has led here once."""
+    """Probes this member's stored address repeatedly, until a probe has reached this member."""
 
     def __init__(self, settings: EngineSettings) -> None:
         self.astray = False
@@ -35,9 +36,10 @@ class OwnAddress:
         self._settings = settings
 
     async def check(self, address: str, bound: Sequence[Any], *, alone: bool) -> None:
-        """Returns once the address leads here. `bound`: the addresses of the listening sockets.
+        """Returns once `address` is known to lead to this member. `bound` has the addresses of the listening sockets.
 
-        `alone`: the cluster has no other member, so nobody is expected to forward the address yet.
+        `alone` is true if the cluster has no other member. Nobody is expected to forward the address yet in that case,
+        so the address is only compared with `bound`, and the call returns whatever the result is.
         """
         self.astray = False
         listening = self._settings.bind_address or self._settings.this.address
@@ -57,7 +59,8 @@ class OwnAddress:
     async def _leads_here(self, address: str, bound: Sequence[Any], alone: bool) -> bool:
         loop = asyncio.get_running_loop()
         host, port = split_address(address)
-        # Some networks don't let a machine reach its own outer address. Then the operator's word counts.
+        # Some networks don't let a machine reach its own external address. So a probe that gets no answer counts as a
+        # success if the operator has configured this address as the advertised one.
         unanswered = address == self._settings.advertised_address
         try:
             async with asyncio.timeout(PROBE_S):
@@ -82,7 +85,7 @@ def _is_bound(family: int, address: Any, bound: Sequence[Any]) -> bool:
     host, port = address[:2]
     listening = {each[0] for each in bound if each[1] == port}
     if ("::" if family == socket.AF_INET6 else "0.0.0.0") in listening:
-        # Only the addresses of this machine can be bound.
+        # A wildcard listener accepts connections to every local address. A trial bind shows whether `host` is local.
         with contextlib.suppress(OSError), socket.socket(family) as trial:
             trial.bind((host, 0, *address[2:]))
             return True

@@ -1,4 +1,4 @@
-"""Reads the journal and the snapshots of a data folder, and finds out whether they still hold all that they did."""
+"""Reads the journal and the snapshots of a data folder, and finds out whether any of their data has been lost."""
 
 from __future__ import annotations
 
@@ -13,22 +13,22 @@ from coordinator.errors import DamageError, HistoryForked, NewerFormat
 
 IDENTITY = "identity.json"
 FORKED = "journal.forked"
-"""Says why the member has stopped with `HistoryForked`. It does not start while this file exists."""
+"""The file that says why the member stopped with `HistoryForked`. The member does not start while this file exists."""
 DAMAGED_PREFIX = "damaged-"
-"""Of a snapshot that was moved aside."""
+"""The prefix that is added to the name of a damaged snapshot, so that the file is kept but no longer used."""
 
 
 def check_not_forked(disk: Disk) -> None:
-    """Raises HistoryForked if the member of a folder has stopped with that error, or OSError."""
+    """Raises HistoryForked if the folder's member has stopped with that error before. May also raise OSError."""
     if FORKED in disk.names():
         raise HistoryForked(disk.read(FORKED, 0, 1_000).decode(errors="replace").strip())
 
 
 class Recovery:
-    """The log of a member, as found on disk. What is damaged or torn stays as it is until `repair`."""
+    """The log of a member, as found on disk. Damaged or torn data is left unchanged until `repair` is called."""
 
     def __init__(self, disk: Disk, segment_size_bytes: int, folder_id: int, *, owned: bool) -> None:
-        """`owned`: whether the folder has an identity. Raises DamageError or OSError."""
+        """`owned` is true if the folder has an `identity.json`. Raises DamageError or OSError."""
         self._disk = disk
         self.snapshots = SnapshotStore(disk)
         self._end_file = EndFile(disk, END, folder_id)
@@ -38,9 +38,9 @@ class Recovery:
         if owned and self.journal.empty and end is None:
             raise DamageError("the journal is lost: its files are missing", "the journal")
         self.newest: Snapshot | None = None
-        """The snapshot that the journal continues."""
+        """The snapshot from which the state is restored before the journal is replayed; None if there is none."""
         self.snapshot_damage: DamageError | None = None
-        """What is wrong with the newest snapshot, if the journal makes up for it."""
+        """The damage of the newest snapshot, if the journal has the entries to start without it; otherwise None."""
         try:
             self.newest = self.snapshots.newest()
             self._check_start()
@@ -55,7 +55,7 @@ class Recovery:
         self.journal.end_file = self._end_file
         self.journal.log_checksums.load(disk, folder_id)
         self.lost = self._lost_file.read()
-        """Where the journal ended before it was shortened; None: it was not, or the member has caught up since."""
+        """Where the journal ended before it lost its end; None if nothing was lost, or if the member has caught up."""
         if end is not None:
             self._compare(end)
         if self.lost is not None:
@@ -70,11 +70,11 @@ class Recovery:
 
     @property
     def lacks_entries(self) -> bool:
-        """Whether entries are gone, and not just a vote."""
+        """Whether the loss includes entries, rather than only a term or a vote."""
         return self.lost is not None and self.position < self.lost.position
 
     def member_sets(self, first: MemberSet) -> ConfigurationHistory:
-        """Returns those in the log. `first`: the one in the folder's identity. Raises FatalError."""
+        """Returns the member sets in the log. `first` is the member set in `identity.json`. Raises FatalError."""
         if self.newest is None:
             return ConfigurationHistory(first, self.journal, 1)
         member_set = self.newest.description.member_set
@@ -107,7 +107,10 @@ class Recovery:
             )
 
     def _earlier_start(self, error: DamageError) -> Snapshot | None:
-        """Returns an older snapshot that the journal continues; None: it has all entries. Else raises the error."""
+        """Returns an older snapshot from which the journal can be replayed, or None if the journal begins at entry 1.
+
+        Raises `error` if the journal can't make up for the damaged or missing snapshot in either way.
+        """
         journal, names = self.journal, self.snapshots.names()
         if journal.entries and journal.last_index >= max(map(index_in_name, names), default=0):
             for name in reversed(names):
@@ -121,7 +124,7 @@ class Recovery:
         raise error
 
     def repair(self) -> None:
-        """Stores a loss, cuts off what is torn, and moves damaged snapshots aside. Raises OSError."""
+        """Stores the record of a loss, cuts off torn frames, and renames damaged snapshots. Raises OSError."""
         if self.lost is not None:
             replace_file(self._disk, LOST, self._lost_file.encode(self.lost))
         self.journal.repair()

@@ -1,14 +1,14 @@
 """The format of the journal's files, and how they are read at recovery.
 
 A segment file is a header (magic, format version, salt, number of its first frame, crc32) followed by frames (magic,
-number, length, crc32 of the payload, crc32 of this header, payload). Each checksum depends on the salt, a random number
-that is never published. So no client can write content that looks like a frame or its header, and a search for frames
-after a torn one takes time in proportion to the size of the file.
+number, length, crc32 of the payload, crc32 of this header, payload). The checksums of a frame depend on the salt, a
+random number that is never published. So no client can write content that looks like a frame or its header. For the
+same reason, searching for intact frames after a torn frame only takes time in proportion to the size of the file.
 
-Zeros may follow the last frame: space that was reserved for more of them (`disk.py`).
+Zeros may follow the last frame. They are space that was reserved for more frames (`disk.py`).
 
-Formats 3 to 6 are the same, and may also contain entries of the kinds REGULAR_2 to REGULAR_5 (`journal.py`). Programs
-that don't know such entries don't know their format either, and refuse the file.
+Formats 3 to 6 have the same layout as format 2, but may also contain entries of the kinds REGULAR_2 to REGULAR_5
+(`journal.py`). A release that doesn't know such a kind doesn't know the file's format either, and refuses the file.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class SegmentReader:
     """Reads one file during recovery, and changes nothing."""
 
     def __init__(self, disk: Disk, name: str, successor: str | None) -> None:
-        """`successor`: the name of the next file; None: this is the last one."""
+        """`successor` is the name of the next file, or None if this is the last file."""
         self._name = name
         self._last = successor is None
         self._successor = successor
@@ -72,9 +72,10 @@ class SegmentReader:
         self.size = len(self._content)
 
     def replay(self, journal: Replay) -> int:
-        """Passes on all frames before those of the next file, and returns where they end; 0: there are none.
+        """Passes the file's frames to `journal`, and returns the offset at which they end; 0 if there are none.
 
-        What follows them is a torn frame, or one that was written again at the beginning of the next file.
+        The replay stops before the frame with which the next file begins. Any bytes after the returned offset are
+        reserved space, a torn frame, or a frame that was written again at the beginning of the next file.
         """
         if not self._read_header():
             return 0
@@ -88,17 +89,17 @@ class SegmentReader:
             sequence, payload = frame
             journal.replay_frame(self._name, position, sequence, payload)
             position += _FRAME_HEADER_SIZE + len(payload)
-        # Without a frame, the crash came before the first one was on disk.
+        # If the file has no frame, the member crashed before the first frame was on disk.
         return position if sequence else 0
 
     def intact_frames(self) -> Iterator[tuple[int, bytes]]:
-        """Yields number and payload of each frame that can be read, whatever is damaged. Raises NewerFormat."""
+        """Yields the number and payload of each intact frame, and skips all damage. Raises NewerFormat."""
         try:
             self._read_header()
         except NewerFormat:
             raise
         except DamageError:
-            pass  # The salt may be intact all the same.
+            pass  # The salt may be intact even though the header is damaged.
         position = 0
         while (position := self._content.find(_FRAME_MAGIC, position)) >= 0:
             frame = self._frame(position)

@@ -19,20 +19,20 @@ class EngineSettings:
     """Settings of one engine. The names contain the units of times and sizes."""
 
     name: str
-    """Name of this member; one of `peers`."""
+    """The name of this member, which must be the name of one of `peers`."""
     peers: tuple[Peer, ...]
     """All members, this one included."""
     cluster_key: int
-    """Unsigned 64-bit number; members with another one are refused."""
+    """An unsigned 64-bit number that identifies the cluster. Members with a different key are refused."""
     data_dir: Path
     client_address: str
-    """Address of this member for clients; sent to the other members."""
+    """The address at which this member serves clients. It is sent to the other members."""
     bind_address: str | None = None
-    """host:port to listen on; None: this member's own address in `peers`."""
+    """The host:port on which to listen for other members; None means this member's own address in `peers`."""
     advertised_address: str = ""
-    """The address that is forwarded to `bind_address`, if the operator has named one."""
+    """The address from which connections are forwarded to `bind_address`; empty if the operator has named none."""
     tls: PeerTls | None = None
-    """Encryption of connections between members; None: they are not encrypted."""
+    """The TLS configuration for connections between members; None means that they are not encrypted."""
 
     heartbeat_ms: int = _TIMING.heartbeat_ms
     election_timeout_ms_min: int = _TIMING.election_timeout_ms_min
@@ -48,18 +48,18 @@ class EngineSettings:
     """Approximate size of messages with entries. A larger entry is sent alone."""
     append_entries_max: int = 1_024
     appends_in_flight_max: int = 64
-    """Number of unacknowledged messages with entries to one follower."""
+    """The largest number of unacknowledged messages with entries that may be in flight to one follower."""
     appends_in_flight_size_bytes_max: int = 4 * MIB
     retained_entries: int = 1_000
     """Number of applied entries that stay in the journal after a snapshot, for followers that are slightly behind."""
     snapshot_size_bytes_max: int = 4 * KIB * MIB
     """Largest snapshot that is accepted from another member."""
     snapshot_bytes_per_s_max: int = _LIMITS.snapshot_bytes_per_s_max
-    """Rate limit for each follower."""
+    """The highest rate at which a snapshot is sent to each follower."""
     snapshot_chunk_size_bytes: int = 256 * KIB
     snapshot_chunks_in_flight_max: int = 4
     apply_slice_ms: int = 5
-    """Time slice for applying entries, between which other callbacks of the event loop run."""
+    """How long entries are applied in one go, before the engine yields to the event loop."""
 
     this: Peer = field(init=False)
 

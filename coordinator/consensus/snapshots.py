@@ -1,12 +1,13 @@
 """Snapshot files: the application's state at one index, which replaces the log up to there.
 
 A file is a header (magic, format version, size of the description, the description: index, term, member set), a
-Zstandard stream of slices, each `u32 length | bytes`, and a trailer (magic, BLAKE2b-128 of everything before it). It is
-written under a temporary name, synced and renamed, and used only after the whole file was checked. Only the newest file
-is used.
+Zstandard stream of slices, and a trailer (magic, BLAKE2b-128 of everything before it). A slice is one encoded part of
+the state, stored as `u32 length | bytes`. The file is written under a temporary name, synced and renamed, and used only
+after the whole file was checked. Only the newest file is used.
 
-The stream may begin with a skippable frame (RFC 8878, section 3.1.2) that has the landmarks of the log. They show the
-recovery tools which history a backup belongs to. Zstandard's decoders skip that frame, so every release reads the file.
+The stream may begin with a skippable frame (RFC 8878, section 3.1.2) that contains the log checksums
+(`log_checksums.py`). The checksums show the recovery tools which history a backup belongs to. Zstandard's decoders skip
+that frame, so every release reads the file.
 """
 
 from __future__ import annotations
@@ -40,9 +41,12 @@ _SLICE_SIZE_BYTES_MAX = 64 * MIB
 _DESCRIPTION_SIZE_BYTES_MAX = 1 * MIB
 _BLOCK = 256 * KIB
 _SYNC_SIZE = 4 * MIB
-"""Bytes written between two syncs, so that a sync of the journal does not wait for a whole snapshot."""
+"""A snapshot file is synced after this many bytes, so that a sync of the journal never waits for a whole snapshot."""
 _REMOVAL_STEP = 16 * MIB
-"""Old files are shortened by this until they are gone: syncs of the journal would wait 0.2 s for a removal of 2 GiB."""
+"""An old snapshot is truncated in steps of this size before it is removed.
+
+Removing 2 GiB at once would delay the syncs of the journal by 0.2 s.
+"""
 _SKIPPABLE = struct.Struct("<II")
 _SKIPPABLE_MAGIC = 0x184D2A50
 _PREFIX = "snapshot-"
@@ -60,14 +64,14 @@ class Description(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 
 
 class Snapshot(msgspec.Struct, frozen=True):
-    """A snapshot file that was written by this process or checked."""
+    """A snapshot file that this process has written or checked."""
 
     name: str
     description: Description
     size: int
-    """In bytes."""
+    """The size of the file in bytes."""
     log_checksums: tuple[Fingerprint, ...]
-    """Those of the log up to the snapshot. Files of earlier releases have none."""
+    """The checksums of the log up to the snapshot's index; empty in files that earlier releases have written."""
 
     @property
     def index(self) -> int:
@@ -107,7 +111,7 @@ class SnapshotStore:
     def begin(
         self, description: Description, log_checksums: Sequence[Fingerprint] = ()
     ) -> SnapshotWriter:
-        """Starts to write a snapshot, which exists once `finish` of the result has returned. Raises OSError."""
+        """Returns a writer for a new snapshot, which exists once the writer's `finish` has returned. Raises OSError."""
         return SnapshotWriter(self._disk, description, log_checksums)
 
     def write(
@@ -127,7 +131,7 @@ class SnapshotStore:
         return self._slices(snapshot.name, snapshot.size)
 
     def unchecked_slices(self, name: str) -> Iterator[bytes]:
-        """Like `slices`, for a file that has failed the `check`. Their content may be wrong."""
+        """Like `slices`, but for a file that has failed `check`. The content of the slices may be wrong."""
         if (size := self._disk.size(name)) < HEADER.size + TRAILER.size:
             raise _damage(name, "it ends early")
         return self._slices(name, size)
@@ -143,8 +147,11 @@ class SnapshotStore:
             yield _read_exactly(source, size, name)
 
     def rewritten(self, snapshot: Snapshot, change: Rewrite) -> Iterator[bytes]:
-        """Yields the content of a file like this one, with changed slices. Raises DamageError or OSError."""
-        # The new checksum would hide damage.
+        """Yields the bytes of a copy of the snapshot whose slices have been passed through `change`.
+
+        Raises DamageError or OSError.
+        """
+        # Check the original first, because the copy's new checksum would hide any damage.
         self.check(snapshot.name)
         encoder = _Encoder(snapshot.description, snapshot.log_checksums)
         yield encoder.header
@@ -160,7 +167,7 @@ class SnapshotStore:
         self._remove_all([snapshot.name])
 
     def remove_older(self, newest: Snapshot, keep: Container[str] = ()) -> None:
-        """Removes the snapshots before this one, except for those with a name in `keep`."""
+        """Removes the snapshots that are older than `newest`, unless their names are in `keep`."""
         older = [name for name in self.names() if name < newest.name and name not in keep]
         for name in older:
             for size in range(self._disk.size(name) - _REMOVAL_STEP, 0, -_REMOVAL_STEP):
@@ -230,7 +237,7 @@ class SnapshotStore:
 
 
 class _Encoder:
-    """Returns the parts of a file: the header, the slices, and the end."""
+    """Encodes the parts of a snapshot file: the header, the slices, and the end with the trailer."""
 
     def __init__(self, description: Description, log_checksums: Sequence[Fingerprint] = ()) -> None:
         self._digest = new_digest()
@@ -349,7 +356,7 @@ def _name(index: int) -> str:
 
 
 def index_in_name(name: str) -> int:
-    """Returns the index that the name of a snapshot contains; 0: none."""
+    """Returns the index that the name of a snapshot contains, or 0 if it contains no index."""
     try:
         return int(name.removeprefix(_PREFIX), 16)
     except ValueError:

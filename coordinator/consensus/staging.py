@@ -1,8 +1,9 @@
 """Replaces the files of a data folder atomically.
 
-New files are staged: written next to the old ones, with the prefix `next.`. Then one rename activates a plan that lists
-them. Without an active plan, staged files are leftovers and are removed. With one, each opening of the folder completes
-the replacement, however often it is interrupted. So the folder's content is either the old one or the new one.
+New files are first staged, which means that they are written next to the old files with the prefix `next.`. Then one
+rename activates a plan, which is a file that lists the staged files. If there is no active plan, staged files are
+leftovers and are removed. If there is an active plan, the replacement is continued whenever the folder is opened,
+however often it is interrupted. So the folder has either all of its old content or all of its new content.
 """
 
 from __future__ import annotations

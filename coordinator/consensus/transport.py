@@ -2,10 +2,11 @@
 
 There is one connection between two members; `dialing` determines which of them makes it. Both sides first send a
 `Hello`. A peer from another cluster or with another protocol version is refused. A member that was removed from this
-cluster is informed. An unknown member is accepted, because the entry that adds it may not have arrived here yet.
+cluster is told of its removal. An unknown member is accepted, because the entry that adds it may not have arrived here
+yet.
 
-A new connection replaces an old one. Unread data of the old one is dropped, so that messages of two connections are
-never mixed. Each side sends at least a `Ping` regularly; a connection over which nothing arrives for too long is
+A new connection replaces an old one. Unread data of the old connection is dropped, so that messages of two connections
+are never mixed. Each side sends at least a `Ping` regularly; a connection over which nothing arrives for too long is
 closed.
 """
 
@@ -36,16 +37,20 @@ from coordinator.errors import NotYet, listen_error
 _log = logging.getLogger(__name__)
 
 UNIDENTIFIED_MAX = 64
-"""Number of connections without a `Hello` yet; more are closed at once."""
+"""The largest number of connections that have not sent a `Hello` yet. Further connections are closed at once."""
 
 CHECKS_PER_SILENCE = 5
-"""How often connections are checked, and idle ones get a `Ping`, in the time after which a silent one is closed."""
+"""The number of times that connections are checked within `silence_ms_max`. Each check pings the idle connections."""
 RENEW_S = 1.0
 """How often the certificate files are checked for changes."""
 
 RIVAL_DIALS = 3
 RIVAL_PAUSE_S = 1.0
-"""A member runs twice if it dials so often, at least so far apart, while it also uses its connection."""
+"""Two processes are assumed to run as one member if it dials `RIVAL_DIALS` times while its connection is in use.
+
+An attempt only counts if data has arrived on the existing connection more than `RIVAL_PAUSE_S` after the last attempt
+that counted.
+"""
 
 _REMOVED = "it was removed from this cluster"
 
@@ -58,21 +63,21 @@ class PeerListener(Protocol):
     def peer_lost(self, member: int) -> None: ...
 
     def peer_refused(self, member: int) -> None:
-        """A connection broke, and the member refuses a new one: its process has ended."""
+        """Called when a member whose connection broke refuses a new one, which means that its process has ended."""
         ...
 
     def peer_cloned(self, member: int) -> None:
-        """Another process than the connected one keeps dialing as this member, and is refused."""
+        """Called when a second process keeps dialing as a member that is already connected, and is refused."""
         ...
 
     def peer_writable(self, member: int) -> None:
-        """Sending is possible again after it was refused because of back-pressure."""
+        """Called when messages can be sent to a member again, after back-pressure prevented that."""
         ...
 
     def message_received(self, member: int, message: Message) -> None: ...
 
     def removed(self) -> None:
-        """Another member reported that this one was removed from the cluster."""
+        """Called when another member reports that this member was removed from the cluster."""
         ...
 
 
@@ -92,7 +97,7 @@ class Transport(Protocol):
     def connected(self, member: int) -> bool: ...
 
     def set_peers(self, peers: Iterable[Peer], removed: Collection[int]) -> None:
-        """Sets the members to stay connected to, and the removed ones, which are informed when they connect."""
+        """Sets the members to stay connected to. Members in `removed` are told of their removal when they connect."""
         ...
 
 
@@ -242,7 +247,7 @@ class TcpTransport:
         self.listener.peer_connected(hello.member, hello.client_address)
 
     def note_refusal(self, connection: Connection, reason: str) -> None:
-        """Logs why a connection is closed, once for each reason in a series of attempts."""
+        """Logs why a connection is closed. Repetitions with the same host and reason are logged at debug level."""
         line = f"closed the connection with {connection.address}: {reason}"
         known = f"{connection.host}: {reason}"
         if known in self._refusals:
@@ -301,7 +306,11 @@ class TcpTransport:
         return None
 
     def _note_rival(self, used: Connection) -> None:
-        """One process only dials when it has given up its connection, and then sends nothing more over that."""
+        """Counts an attempt to dial by a member whose connection `used` is still active, and reports a clone.
+
+        A process only dials after it has given up its connection, and then sends nothing more over that connection. So
+        if data keeps arriving between the attempts, a second process is running as the same member.
+        """
         if used.last_received > used.rivalled_at + RIVAL_PAUSE_S:
             used.rivalled_at = asyncio.get_running_loop().time()
             used.rival_dials += 1
@@ -333,11 +342,11 @@ class TcpTransport:
                 pause = min(pause, max(left, period / 4))
 
     async def _renew(self, tls: PeerTls) -> None:
-        """Takes changed certificates into use, and closes the connections of revoked ones, until it is cancelled."""
+        """Reloads changed certificates, and closes connections whose certificates are revoked. Runs until cancelled."""
         revoked: frozenset[str] = frozenset()
         while True:
             await asyncio.sleep(RENEW_S)
-            # The files may be on a slow disk, and the new certificate is tried.
+            # Use a thread, because the files may be on a slow disk, and a new certificate is tested in a handshake.
             if await asyncio.to_thread(tls.renew) or revoked != tls.revoked.ids:
                 revoked = tls.revoked.ids
                 for connection in list(self._open.values()):

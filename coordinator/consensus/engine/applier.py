@@ -16,7 +16,7 @@ class Applier:
     def __init__(
         self, core: Core, application: Application, *, slice_s: float, more: Callable[[], None]
     ) -> None:
-        """After `slice_s` seconds it pauses and calls `more`, so that the event loop can run other callbacks."""
+        """The applier yields to the event loop after `slice_s` seconds, and calls `more` to be run again later."""
         self._core = core
         self._application = application
         self._slice_s = slice_s
@@ -35,7 +35,7 @@ class Applier:
                     return
 
     def apply_all(self) -> None:
-        """Applies all committed entries without a pause; for the start."""
+        """Applies all committed entries without yielding to the event loop. It is used while the member starts."""
         while self._core.applied_index < self._core.commit_index:
             self._apply_next()
 

@@ -1,11 +1,12 @@
-"""Restricts a member whose journal was shortened until it has again all that it may have acknowledged.
+"""Restricts a member that has lost the end of its journal, until it again has every entry it may have acknowledged.
 
-It does not campaign, and votes only for a candidate that is sure to have every committed entry that it has lost.
-DESIGN.md has the proof, under "Votes after a loss".
+Such a member does not campaign. It votes only for a candidate that certainly has all of the lost entries that were
+committed. DESIGN.md has the proof, under "Votes after a loss".
 
-It follows a leader as usual, and what it acknowledges counts, because that is on its disk. It has caught up when its
-log on disk is as up to date as the record of the lost one. If that record may be outdated, the log must also contain
-everything that the cluster had committed after the start.
+The member follows a leader as usual. Its acknowledgements count, because the acknowledged entries are on its disk. It
+has caught up when its log on disk is as up to date as the recorded end of the lost log (`journal_end.py`). If that
+record may be outdated, the member must also complete a linearizable read, which proves that it has all entries that
+were committed before it started.
 """
 
 from __future__ import annotations
@@ -38,7 +39,11 @@ def admitted_position(
     candidate: int,
     theirs: tuple[int, int],
 ) -> tuple[int, int] | None:
-    """Returns the position by which a member judges a candidate whose log ends at `theirs`; None: it gives no vote."""
+    """Returns the log position with which a candidate enters the usual up-to-date check, or None to refuse the vote.
+
+    A position is the term and the index of a log's last entry. `theirs` is the candidate's real position. `met` has the
+    ids of all members that this member was ever connected to.
+    """
     journal, lost = recovery.journal, recovery.lost
     if lost is None:
         return theirs
@@ -48,7 +53,8 @@ def admitted_position(
     member_sets = (history.at(journal.commit_index), history.newest)
     if candidate != partner_of(this, member_sets, met) or theirs[1] < committed:
         return None
-    # What the partner lacks was never committed. Such entries must not count against the only possible leader.
+    # The candidate is the other one of two members, so entries that it lacks were never committed. Such entries must
+    # not count against the only member that can lead.
     return max(theirs, journal.position)
 
 
@@ -63,7 +69,7 @@ class CatchingUp:
         reads: Reads,
         ended: Callable[[], None],
     ) -> None:
-        """`ended` is called when it has caught up."""
+        """`ended` is called when this member has caught up."""
         self._this = this
         self._storage = storage
         self._recovery = recovery = storage.recovery
@@ -72,16 +78,16 @@ class CatchingUp:
         self._ended = ended
         self.active = recovery.lost is not None
         self.done = asyncio.Event()
-        """Set while it is not `active`."""
+        """This event is set when the member has caught up, or from the start if it has lost nothing."""
         self._read: Waiter | None = None
         self._mark: int | None = None
-        """The change of the journal that must be on disk."""
+        """The `Journal.mark` at which the log had caught up in memory, and which must be synced; None until then."""
         self._ending = False
         if not self.active:
             self.done.set()
 
     def admit(self, candidate: int, request: Request) -> Request | None:
-        """Returns the request to which the usual rules of an election apply; None: the candidate gets no vote."""
+        """Returns the request to judge by the usual election rules, or None if the candidate must get no vote."""
         if not self.active:
             return request
         history, met = self._storage.history, self._storage.folder_ids.members
@@ -94,7 +100,7 @@ class CatchingUp:
         return replace(request, last_term=position[0], last_index=position[1])
 
     def tick(self) -> None:
-        """Must be called in each pass while `active`."""
+        """Checks whether this member has caught up. Must be called in each pass of the engine while `active`."""
         journal, lost = self._recovery.journal, self._recovery.lost
         assert lost is not None
         if self._read is None and not lost.exact:

@@ -1,8 +1,9 @@
 """The one place that touches the inside of `SyncObj`, PySyncObj's implementation of Raft.
 
-`Core` is `SyncObj` with our journal and transport under it. It gives the state of Raft typed names, offers as methods
-what the rest of this package calls, and reports what it overrides to `CoreCallbacks`. DESIGN.md lists every private
-name used here, with the reason; a test compares that list and this file with the release that `check_release` requires.
+`Core` is a subclass of `SyncObj` that uses our journal and transport. It exposes Raft's state under typed names, and
+has methods for the operations that the rest of this package needs. Where it overrides a method of `SyncObj`, it calls
+`CoreCallbacks` instead. DESIGN.md lists every private name of `SyncObj` that is used here, with the reason. A test
+compares that list and this file with the release that `check_release` requires.
 """
 
 from __future__ import annotations
@@ -27,15 +28,18 @@ from coordinator.errors import FatalError
 VERSION = "0.3.17"
 """The only release of PySyncObj that the overrides below are written for and tested with."""
 SOURCE_SHA256 = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"
-"""Of the file pysyncobj/syncobj.py."""
+"""The SHA-256 of the file pysyncobj/syncobj.py in that release."""
 
 EXTENSIONS_MAX = 2
-"""Stalls of a leader in a row that extend the timeout of a follower. With more, a leader that is cut off and keeps
-stalling would never step down, and would go on telling the followers on its side that they are current."""
+"""How often in a row a leader that was paused may restart the check-quorum timeout of a follower that has not answered.
+
+Without this limit, a leader that is partitioned and keeps pausing would never step down. It would go on telling the
+followers on its side of the partition that they are up to date.
+"""
 
 
 def check_release() -> None:
-    """Raises FatalError if the installed release is another one.
+    """Raises FatalError unless the installed PySyncObj is exactly the release `VERSION`.
 
     The overrides depend on the code of the methods around them: a release with the same names and signatures could
     still break their guarantees.
@@ -55,7 +59,7 @@ def check_release() -> None:
 
 
 class CoreCallbacks(Protocol):
-    """What a `Core` calls where `SyncObj` is overridden."""
+    """The callbacks that a `Core` uses in place of the parts of `SyncObj` that it overrides."""
 
     def send_when_durable(self, member: int, message: Message) -> None:
         """Sends a message that depends on the journal once the journal is synced."""
@@ -70,21 +74,21 @@ class CoreCallbacks(Protocol):
         ...
 
     def log_changed(self, first_index: int) -> None:
-        """The entries from an index on have changed."""
+        """Called when the entries from `first_index` on have changed."""
         ...
 
     def acknowledge(self, member: int, match: int) -> None:
-        """Acknowledges to the leader that this log matches its own up to `match`."""
+        """Acknowledges to the leader that this member's log matches the leader's log up to `match`."""
         ...
 
     def send_heartbeats(self) -> None:
-        """A heartbeat is due."""
+        """Called when heartbeats are due."""
         ...
 
     def apply_committed(self) -> None: ...
 
     def term_begins(self) -> None:
-        """This member was elected; its no-op is not in the log yet."""
+        """Called when this member has been elected, before its no-op is appended to the log."""
         ...
 
     def leadership_ends(self) -> None: ...
@@ -123,14 +127,14 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self._quorum_index = 0
         self._nodes: dict[int, Any] = {}
         self._extensions: dict[int, int] = {}
-        """How often the timeout of a follower was extended since its last answer."""
+        """For each follower, how often `reset_answer_times` has restarted its timeout since its last answer."""
         self.leading = False
-        """Whether this member leads. Follows each change of the role."""
+        """Whether this member leads. It is updated at each change of the role."""
         self.this = settings.this.id
         self.voting = self.this in voters
         """Whether this member votes."""
         self.may_lead = self.voting
-        """Whether it may become leader: it is a voter, or was one until a removal that may not be committed yet."""
+        """Whether this member may become leader: it is a voter, or its removal is not known to be committed yet."""
         others = [self._node(member) for member in sorted(voters) if member != self.this]
         self._adapter = JournalAdapter(journal)
         make_journal = syncobj.createJournal
@@ -249,7 +253,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     # What a leader knows about its followers.
 
     def match_index(self, member: int) -> int:
-        """Returns up to which index a follower's log is known to match this leader's, on the follower's disk."""
+        """Returns the highest index up to which a follower's log is known to match this leader's and be on disk."""
         return self._SyncObj__raftMatchIndex.get(member, 0)
 
     def match_indexes(self) -> list[int]:
@@ -270,12 +274,12 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self._SyncObj__lastResponseTime[self._node(member)] = self.now()
 
     def answered_within(self, member: int, seconds: float) -> bool:
-        """Whether a follower answered this leader within this time."""
+        """Whether a follower has answered this leader within the last `seconds`."""
         answered_at = self._SyncObj__lastResponseTime.get(self._node(member), 0.0)
         return bool(answered_at > self.now() - seconds)
 
     def quorum_answered_within(self, seconds: float) -> bool:
-        """Whether a quorum answered within this time; this leader counts if it votes."""
+        """Whether a quorum has answered within the last `seconds`. The leader counts itself if it is a voter."""
         return self.is_quorum(sum(self.answered_within(m, seconds) for m in self.others))
 
     def reset_answer_times(self) -> None:
@@ -294,7 +298,8 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def tick(self) -> None:
         """Runs elections, the commit rule, check-quorum and heartbeats."""
         if not self.leading and self.now() < self._SyncObj__raftElectionDeadline:
-            self._callbacks.apply_committed()  # Until its election timeout, `doTick` does nothing else.
+            # Before a follower's or candidate's election timeout, `doTick` would do nothing but apply entries.
+            self._callbacks.apply_committed()
             return
         self._quorum_index = self._callbacks.quorum_index() if self.leading else 0
         self.doTick(0)
@@ -321,18 +326,18 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     @property
     def due_at(self) -> float:
-        """When the next heartbeat is due, or when the election timeout ends."""
+        """On a leader, the time of the next heartbeat; on other members, the end of the election timeout."""
         if self.leading:
             return self._SyncObj__newAppendEntriesTime
         return self._SyncObj__raftElectionDeadline
 
     def shorten_election_timeout(self, seconds: float) -> None:
-        """Ends the election timeout after this time at the latest."""
+        """Makes the election timeout end no later than `seconds` from now."""
         deadline = min(self._SyncObj__raftElectionDeadline, self.now() + seconds)
         self._SyncObj__raftElectionDeadline = deadline if seconds > 0 else 0
 
     def extend_election_timeout(self, seconds: float) -> None:
-        """Ends the election timeout after this time at the earliest."""
+        """Makes the election timeout end no earlier than `seconds` from now."""
         deadline = max(self._SyncObj__raftElectionDeadline, self.now() + seconds)
         self._SyncObj__raftElectionDeadline = deadline
 
@@ -379,7 +384,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         )
 
     def handle_entries(self, member: int, append: Append, skip: int) -> None:
-        """Makes the log match the leader's up to the end of the message; its first `skip` entries match already."""
+        """Makes the log match the leader's up to the end of `append`, whose first `skip` entries already match."""
         previous = append.prev_index + skip
         entries = [
             (content, previous + 1 + position, term)
@@ -401,7 +406,8 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def adopt_snapshot(self, index: int, term: int) -> None:
         """Continues from a snapshot that the application has restored.
 
-        The log stays if it contains the last entry of the snapshot; else a no-op in place of that entry replaces it.
+        The log is kept if it contains the snapshot's last entry. Otherwise the whole log is replaced by one no-op with
+        the index and the term of that entry.
         """
         entry = self._journal.entry(index)
         if entry is None or entry.term != term:
@@ -416,7 +422,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def _deliver(self, member: int, message: dict[str, Any]) -> None:
         SyncObj._SyncObj__onMessageReceived(self, self._node(member), message)
 
-    # Overrides of `SyncObj`. Private names carry its name as a prefix, as Python mangles them.
+    # Overrides of `SyncObj`. Python mangles private names, so these begin with `_SyncObj`.
 
     def _applyCommand(self, *_: Any) -> None:
         raise FatalError("entries are appended to the log, not queued")
@@ -457,7 +463,8 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return self._callbacks.may_campaign()
 
     def _SyncObj__onBecomeLeader(self) -> None:
-        # A learner's match index from an earlier term of this leader is no longer valid.
+        # `SyncObj` only resets the match indexes of voters. A learner's match index from an earlier term of this leader
+        # is no longer valid either.
         self._SyncObj__raftMatchIndex.clear()
         self._extensions.clear()
         self._callbacks.term_begins()
@@ -467,7 +474,8 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         led, self.leading = self.leading, newState == _LEADER
         SyncObj._SyncObj__setState(self, newState)
         if led and not self.leading:
-            # The election deadline dates from before the leadership: without a new one, the next tick would campaign.
+            # The election deadline was set before this member led. Without a new deadline, the member would campaign at
+            # the next tick.
             self.reset_election_timeout()
             self._callbacks.leadership_ends()
 
@@ -497,7 +505,7 @@ class JournalAdapter(SyncObjJournal):  # type: ignore[misc]  # pysyncobj has no 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
         self.vote_mark = 0
-        """The mark of the journal after the last change of the term or the vote."""
+        """The value of `Journal.mark` after the last change of the term or the vote."""
 
     def __len__(self) -> int:
         return len(self._journal.entries)
@@ -575,7 +583,7 @@ class TransportAdapter(SyncObjTransport):  # type: ignore[misc]  # pysyncobj has
 
 
 class SyncObjMember(int, Node):  # type: ignore[misc]  # pysyncobj has no types
-    """Represents a member inside `SyncObj`. An integer, because it is hashed and compared many times in each pass."""
+    """Represents a member inside `SyncObj`. It is an `int` for speed, as it is hashed and compared very often."""
 
     id = property(int.__int__)
 

@@ -1,12 +1,13 @@
-"""Decides for which syncs of the journal the event loop may wait.
+"""Decides whether the event loop may block until a sync of the journal has finished.
 
-Waking the loop from another thread costs more processor time than a sync of a fast disk takes, and a write that is made
-alone waits for that. If the loop waits, everything else that the node does waits for the disk instead. So it only waits
-for small frames, at most for `DISK_SLOW_S`, and only while the disk is fast: at least one in ten of the latest syncs
-took less than a millisecond. Others may take longer without any fault of the disk, because the processors are busy.
+Syncs run on another thread. Waking the event loop from that thread costs more CPU time than a sync of a fast disk
+takes, and this adds to the latency of a write when there are no concurrent writes. Blocking the loop avoids the
+wake-up, but makes everything else on the node wait for the disk. So the loop only blocks for small frames, for at most
+`DISK_SLOW_S`, and only while the disk is fast. The disk counts as fast if at least one in ten of the latest syncs took
+less than a millisecond. The other syncs may have taken longer only because the CPUs were busy.
 
-After a slow sync, the loop waits for no sync until the disk has been fast for a while. So of a series of them, only
-the first can delay it.
+After a slow sync, the loop does not block again until the disk has been fast for a while. So in a series of slow syncs,
+only the first one can delay the loop.
 """
 
 from __future__ import annotations
@@ -16,14 +17,14 @@ from coordinator.thresholds import DISK_FAST_S, DISK_SLOW_S
 FRAME_SIZE_BYTES_MAX = 16_384
 PROOF = 90
 _GAIN = 9
-"""Credit for a fast sync. Any other one costs 1, so the credit grows if more than one in ten are fast."""
+"""The credit that a fast sync earns. Other syncs cost 1, so the credit grows if more than one in ten syncs is fast."""
 
 
 class DiskSpeed:
     """Remembers how fast the latest syncs were."""
 
     def __init__(self, proof: float = PROOF) -> None:
-        """`proof`: the credit that a disk needs; infinite: the loop waits for no sync."""
+        """`proof` is the credit that the disk must earn by fast syncs before the loop blocks; infinity means never."""
         self._proof = proof
         self._credit: float = 0
 
@@ -37,5 +38,5 @@ class DiskSpeed:
             self._credit -= 1
 
     def suits_loop(self, frame_size_bytes: int) -> bool:
-        """Whether the event loop may wait for the sync of a frame of this size."""
+        """Whether the event loop may block during the sync of a frame of this size."""
         return self._credit >= self._proof and frame_size_bytes <= FRAME_SIZE_BYTES_MAX

@@ -101,8 +101,9 @@ class Dispatcher:
     def receive(self, member: int, message: Message) -> None:
         """Handles a message. An exception must stop this member.
 
-        The sender may not be in this member's member set yet. Leaders and candidates are accepted all the same, as
-        their logs may be newer; votes and replies to a leader only count from voters.
+        The sender may not be in this member's member set yet. Messages from leaders and candidates are accepted anyway,
+        because their logs may be newer. Votes, and replies to a leader, count toward a quorum only if they come from
+        voters.
         """
         match message:
             case Append():
@@ -125,7 +126,7 @@ class Dispatcher:
             case PreVote():
                 self._handle_pre_vote(member, message)
             case PreVoteGrant():
-                # The next pass starts the election if a quorum has granted.
+                # If a quorum has granted its pre-vote, the next pass of the engine starts the election.
                 self._elections.handle_grant(member, message.term)
             case TimeoutNow():
                 self._transfer.note_handover(member)
@@ -161,7 +162,7 @@ class Dispatcher:
                 _log.warning("member %d sent an unexpected message", member)
 
     def _note_term(self, term: int) -> bool:
-        """Enters a newer term; returns whether it was newer."""
+        """Enters `term` as a follower if it is newer than the current term. Returns whether it was newer."""
         if term <= self._core.term:
             return False
         self._core.follow_term(term)
@@ -176,7 +177,8 @@ class Dispatcher:
     def _handle_pre_vote(self, member: int, question: PreVote) -> None:
         core = self._core
         if self._removed(member):
-            # A leader elected after the removal does not send it the log, from which it would learn of its removal.
+            # Tell the removed member directly. A leader that was elected after the removal sends it no entries, so it
+            # would never learn of its removal from the log.
             self._send(member, RemovalNotice())
         elif question.term <= core.term:
             self._send(member, TermNotice(core.term))
@@ -195,7 +197,7 @@ class Dispatcher:
         if request.transfer and request.term > core.term:
             self._transfer.note_handover(core.leader)
         if request.term == core.term and core.vote == member and core.role is Role.FOLLOWER:
-            # It has this member's vote already; the reply may have been lost.
+            # This member has already voted for the candidate. Repeat the vote, as the reply may have been lost.
             self._durability.hold(member, Vote(core.term))
             return
         core.handle_vote_request(member, request)
@@ -210,8 +212,8 @@ class Dispatcher:
             self._voters_term, self._voters = vote.term, set()
         if member not in self._voters:
             self._voters.add(member)
-            # `SyncObj` has counted a vote of this member itself. If it is not a voter, and the number of voters is
-            # even, an election takes one more vote.
+            # `SyncObj` always counts this member's own vote. If this member is not a voter, and the number of voters is
+            # even, `SyncObj` would see a majority one vote too early. So the first vote is not passed on in that case.
             if core.voting or len(core.others) % 2 or len(self._voters) > 1:
                 core.handle_vote(member, vote.term)
 
@@ -262,7 +264,10 @@ class Dispatcher:
             self._handle_entries(member, append)
 
     def _handle_old_append(self, member: int, append: Append) -> None:
-        """Handles entries from before the start of this log: those are in the snapshot, hence committed and equal."""
+        """Handles a message that begins before the first entry of this member's log.
+
+        The earlier entries are in the snapshot. So they are committed, and equal to the leader's entries.
+        """
         core = self._core
         known = core.first_index - append.prev_index
         if known >= len(append.entries):
@@ -289,7 +294,8 @@ class Dispatcher:
             if mine is None or mine.term != term:
                 break
             if mine.content != content and mine.content != NO_OP:
-                # The term was used twice. A no-op may stand for the last entry of a snapshot.
+                # Two different entries have the same index and term, so the term was used twice. A no-op is exempt,
+                # because it may be a placeholder for the last entry of a snapshot.
                 self._history_check.stop(member, mine.index)
             matching += 1
         if matching == len(append.entries):
@@ -302,7 +308,8 @@ class Dispatcher:
     def _acknowledge_known(self, member: int, end: int, append: Append) -> None:
         """Handles a message without new entries. Its commit index is valid up to `end`, the last entry that it covers.
 
-        The reply is also a sign of life, so it does not wait for the disk: it acknowledges what is synced already.
+        The reply is also a sign of life, so it does not wait for the disk: it acknowledges only the entries that are
+        already synced.
         """
         core = self._core
         core.follow_leader(member, append.term, min(append.commit_index, end))
@@ -314,7 +321,7 @@ class Dispatcher:
             self.acknowledge(member, end)
 
     def acknowledge(self, member: int, match: int) -> None:
-        """Acknowledges to the leader that this log matches its own up to `match`, once that is on disk."""
+        """Acknowledges that this member's log matches the leader's up to `match`, once those entries are on disk."""
         self._durability.hold(member, AppendAck(self._core.term, False, 0, match))
 
     def _reject(self, member: int, prev_index: int, next_index: int) -> None:

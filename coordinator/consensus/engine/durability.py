@@ -1,8 +1,8 @@
 """Syncs the journal, and delays the messages that depend on it.
 
 Acknowledgements, votes and requests for votes wait in an outbox until the fsync that covers them has returned. One
-fsync runs at a time, and covers everything appended before it started. It runs on a thread of its own. If `disk_speed`
-allows that, the event loop waits for it, but never for long.
+fsync runs at a time, and covers everything appended before it started. It runs on a thread of its own. If the disk is
+fast (`disk_speed.py`), the event loop blocks until the fsync returns, but never for long.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from coordinator.metrics.measures import Histogram
 from coordinator.thresholds import DISK_SLOW_S
 
 COMMIT_RECORD_S = 0.02
-"""After a pause of the syncs that is this long, the commit index is recorded without one."""
+"""If no sync has begun for this long, a new commit index is written to the record of the journal's end, unsynced."""
 
 
 class Durability:
@@ -44,7 +44,7 @@ class Durability:
     ) -> None:
         """`synced` is called on the loop after each sync, `failed` when one fails. A failed sync is never repeated.
 
-        `durations`: of the syncs, except for the last one when this member stops.
+        `durations` records how long each sync takes, except for the final sync when this member stops.
         """
         self._journal = journal
         self._send = send
@@ -58,15 +58,15 @@ class Durability:
         self._thread = JournalThread()
         self._outbox: deque[tuple[int, int, Message]] = deque()
         self._newest: dict[int, tuple[int, Message]] = {}
-        """The last message held for each member, and the mark of the journal that it waits for."""
+        """For each member, the `Journal.mark` that the last delayed message to it waits for, and that message."""
         self._running: asyncio.Future[None] | None = None
         self._last_write: asyncio.Future[None] | None = None
-        """Of `write_file`."""
+        """The future of the latest write that `write_file` has started."""
         self._obsolete: deque[str] = deque()
         """Journal files to be removed, oldest first."""
         self._removing = False
         self._next: JournalSync | None = None
-        """A sync for which the loop will wait in its next turn."""
+        """A sync that will run in the next turn of the event loop, while the loop blocks."""
         self._stopped = False
         self._abandoned = False
 
@@ -76,14 +76,14 @@ class Durability:
 
     @property
     def running_s(self) -> float:
-        """For how long the running sync has lasted; 0: there is none."""
+        """The seconds since the running sync began; 0 if no sync is running."""
         return self._now() - self._began_at if self._journal.syncing else 0.0
 
     def hold(self, member: int, message: Message) -> None:
         """Sends a message once everything that is in the journal now is on disk.
 
-        A repetition of the last message is dropped while that one waits. Otherwise each heartbeat and each request for
-        a vote would take more memory while the disk hangs.
+        A message is dropped if it repeats the last message to the same member, and that message is still waiting.
+        Otherwise each heartbeat and each request for a vote would take more memory while the disk hangs.
         """
         mark = self._journal.mark
         if mark > self._journal.synced_mark and self._newest.get(member) == (mark, message):
@@ -94,8 +94,8 @@ class Durability:
     def tick(self, *, sending: bool = False) -> None:
         """Sends the messages that are due, and starts a sync if there are changes and no sync is running.
 
-        `sending`: other members wait for messages that leave at the end of this turn of the event loop. So a sync for
-        which the loop waits begins in the next turn.
+        `sending` is true if other members wait for messages that leave at the end of this turn of the event loop. A
+        sync that blocks the loop then begins in the next turn, so that it does not delay those messages.
         """
         if self._outbox:
             self._release()
@@ -127,7 +127,7 @@ class Durability:
             self.write_file(record, lambda: None)
 
     def _run_next(self) -> None:
-        """Runs a sync while the loop waits."""
+        """Runs the pending sync, and blocks the event loop until it has finished, but for at most `DISK_SLOW_S`."""
         sync, self._next = self._next, None
         if sync is None or self._abandoned:
             return
@@ -153,9 +153,9 @@ class Durability:
         self._disk_speed.note(duration_s)
 
     def write_file(self, write: Callable[[], None], written: Callable[[], None]) -> None:
-        """Runs a write of another file on the thread of the syncs, and then calls `written` on the loop.
+        """Runs `write`, which writes some other file, on the journal's thread. Then calls `written` on the loop.
 
-        Like a sync, it is never repeated: this member stops if it fails.
+        As with a sync, a failed write is never repeated: this member stops instead.
         """
         writing = asyncio.get_running_loop().run_in_executor(self._thread, write)
         self._last_write = writing
@@ -171,7 +171,8 @@ class Durability:
         try:
             if not self._abandoned and not self._journal.syncing:
                 loop = asyncio.get_running_loop()
-                # The next sync may make newer files obsolete, and those must not be removed first.
+                # Remove the obsolete files first. The final sync may remove newer files, and files must go oldest
+                # first.
                 obsolete = tuple(self._obsolete)
                 await loop.run_in_executor(self._thread, self._journal.remove_segments, obsolete)
                 await loop.run_in_executor(self._thread, self._journal.sync)
@@ -204,7 +205,7 @@ class Durability:
         self._synced()
 
     def _remove_next(self) -> None:
-        """Removes one file. A snapshot can make hundreds obsolete, and syncs must not wait for all of them."""
+        """Removes one obsolete file. A snapshot can make hundreds obsolete, and syncs must not wait for all of them."""
         if self._obsolete and not self._removing and not self._stopped:
             self._removing = True
             removal = asyncio.get_running_loop().run_in_executor(
@@ -254,7 +255,10 @@ class _Job(NamedTuple):
 
 
 class _AwaitedJob:
-    """A call for which the loop blocks. It does so on a lock: before Python 3.13, `SimpleQueue` can miss a timeout."""
+    """A call that runs on the journal's thread while the event loop blocks.
+
+    The loop blocks on a lock rather than a queue, because before Python 3.13, `SimpleQueue` can miss a timeout.
+    """
 
     def __init__(self, call: Callable[[], None]) -> None:
         self._call = call
@@ -293,7 +297,11 @@ class JournalThread(Executor):
         return ended
 
     def run_within(self, wait_s: float, call: Callable[[], None]) -> asyncio.Future[None] | None:
-        """Blocks until a call has ended, and raises its error. If it takes longer, returns a future for its end."""
+        """Runs `call` on the thread, and blocks for at most `wait_s`.
+
+        If the call ends in time, returns None or raises the call's error. Otherwise returns a future for the call's
+        end.
+        """
         job = _AwaitedJob(call)
         self._put(job)
         if not job.ended.acquire(timeout=wait_s):
@@ -318,7 +326,7 @@ class JournalThread(Executor):
             if isinstance(job, _AwaitedJob):
                 job.run()
                 continue
-            # Raised if the loop is closed: then no one waits for the result.
+            # `call_soon_threadsafe` raises RuntimeError if the loop is closed. Then no one waits for the result.
             with contextlib.suppress(RuntimeError):
                 try:
                     result = job.call()

@@ -1,24 +1,26 @@
-"""When this member starts an election, and which candidates it accepts.
+"""Decides when this member starts an election, and which candidates it accepts.
 
 Before a member raises its term it asks the others whether they would vote for it (PreVote, Ongaro 2014, section 9.6).
 Members that hear from a leader refuse (section 4.2.3). So a member that was partitioned, or that is the only one that
 can't reach the leader, does not disturb the cluster.
 
-A member that is being removed can still be elected until it knows that its removal is committed (section 4.2.2): it may
-be the only one with that entry, and then the others can't elect a leader without it. Its own vote does not count.
+A member that is being removed can still be elected until it knows that its removal is committed (section 4.2.2). It may
+be the only member that has the entry with its removal, and then the other members can't elect a leader without it. Its
+own vote does not count.
 
-A leader is suspected when its connection breaks, because usually that means that its process has ended. If it also
-refuses a new connection, it is gone: this member then grants pre-votes, and asks for them itself after a short random
-time, because the others notice it at the same moment. A new connection clears the suspicion. If none succeeds within a
-part of the election timeout, the leader counts as gone, too. All this only starts pre-votes: a leader stays if a
-majority still hears from it.
+A leader is *suspected* when its connection breaks, because that usually means that its process has ended. If the leader
+also refuses a new connection, it counts as *gone*. This member then grants pre-votes. It also asks for pre-votes
+itself, but after a short random delay, because the other members notice the failure at the same moment. A new
+connection clears the suspicion. If no connection succeeds within a fraction of the election timeout, the leader counts
+as gone, too. These rules only start pre-votes, so a leader stays in office if a majority still hears from it.
 
-When all members start together, none leads. So a member that has connections to all others, and heard from no leader
-since its start, only waits for some heartbeats. A member that is the only voter doesn't wait at all.
+When all members start together, there is no leader. So a member that is connected to all other voters, and has heard
+from no leader since its start, only waits for a few heartbeat periods instead of an election timeout. A member that is
+the only voter doesn't wait at all.
 
-An election takes two syncs in a row, which may be longer than any timeout. So a member neither asks for pre-votes nor
-grants them while its term or vote waits for its disk, and for as long again afterwards (DESIGN.md, "When disks are
-slow").
+An election takes two syncs in a row, the candidate's term and then the votes, and these may take longer than any
+timeout. So a member neither asks for pre-votes nor grants them while its term or vote is being synced. After the sync,
+it goes on refusing for as long as the sync took (DESIGN.md, "When disks are slow").
 """
 
 from __future__ import annotations
@@ -36,7 +38,10 @@ from coordinator.metrics.measures import DiskLatency
 
 SUSPICION_SHARE_MIN = 0.25
 SUSPICION_SHARE_MAX = 0.5
-"""Share of the shortest election timeout within which a leader whose connection broke must reconnect."""
+"""A leader whose connection broke must reconnect within a random share of the shortest election timeout.
+
+The share is drawn between `SUSPICION_SHARE_MIN` and `SUSPICION_SHARE_MAX`.
+"""
 
 REFUSED_S_MAX = 0.015
 """Longest random delay before a member asks for votes after the leader's process has ended."""
@@ -47,10 +52,10 @@ is gone.
 
 START_HEARTBEATS_MIN = 1.5
 START_HEARTBEATS_MAX = 2.5
-"""How many heartbeats of a leader must be missing after a start before a member asks for votes."""
+"""After its start, a member waits for a leader for a random number of heartbeat periods between these two bounds."""
 
 RACE_SHARE = 0.25
-"""Share of the shortest election timeout during which, of two members that ask for pre-votes, one withdraws."""
+"""If two members ask for pre-votes within this share of the shortest election timeout, one of them withdraws."""
 
 log = structlog.get_logger()
 
@@ -76,20 +81,20 @@ class Elections:
         self._heartbeat_s = settings.heartbeat_ms / 1_000
         self._race_s = RACE_SHARE * self._timeout_s_min
         self._asked_at: float | None = None
-        """When the current round of pre-votes began; None: there is none."""
+        """When the current round of pre-votes began; None if no round is under way."""
         self._asked_again_at = 0.0
         self._granted: set[int] = set()
         self._heard_at = 0.0
-        """When this member last heard from a leader; 0: never."""
+        """When this member last heard from a leader; 0 if it never has."""
         self._suspected: int | None = None
-        """The leader while its connection is broken, else None."""
+        """The id of the leader while the connection to it is broken; otherwise None."""
         self._gone_at = 0.0
-        """From when on a suspected leader counts as gone."""
+        """The time from which the suspected leader counts as gone."""
         self._synced_vote = core.term, core.vote
         self._undecided_until = 0.0
-        """Until when the election of the current term may still be decided by what was synced last."""
+        """The time until which this member's newly synced vote or vote request may still decide the election."""
         self.transfer_term = 0
-        """The term of the election that the leader asked this member to start; 0: none."""
+        """The term of the election that the leader asked this member to start; 0 if the leader has not asked."""
 
     def start(self) -> None:
         """Begins the first election timeout."""
@@ -134,7 +139,10 @@ class Elections:
         return not core.vote_is_synced or core.now() < self._undecided_until
 
     def note_sync(self) -> None:
-        """Called after each sync of the journal. A vote or a request for votes that it releases must still arrive."""
+        """Called after each sync of the journal. If it stored a new term or vote, pre-votes pause for a while.
+
+        The vote or the vote request that waited for the sync is only sent now, and needs time to take effect.
+        """
         core = self._core
         if core.vote_is_synced and (vote := (core.term, core.vote)) != self._synced_vote:
             self._synced_vote = vote
@@ -166,7 +174,8 @@ class Elections:
             return False
         asking = self._asked_at is not None and core.now() - self._asked_at < self._race_s
         if asking and (theirs, member) < (mine, core.this):
-            return False  # both ask at the same time and would split the votes: this one wins
+            # Both members are asking at once and would split the votes. This member has precedence.
+            return False
         if asking:
             self._asked_at = None
             self._granted.clear()
@@ -178,7 +187,11 @@ class Elections:
         return request.term > self._core.term and not request.transfer and self.has_leader()
 
     def has_leader(self) -> bool:
-        """Whether this member leads and a quorum answers, or heard from a leader within an election timeout."""
+        """Whether there is a working leader.
+
+        On a leader, a quorum must have answered within an election timeout. On other members, the leader must have been
+        heard within an election timeout, and must not count as gone.
+        """
         core = self._core
         if core.leading:
             return core.quorum_answered_within(self._timeout_s_min)
@@ -226,7 +239,7 @@ class Elections:
             core.shorten_election_timeout(heartbeats * self._heartbeat_s)
 
     def handle_timeout_now(self, leader: int, term: int) -> None:
-        """The leader asks this member to start an election, to transfer its leadership."""
+        """Handles the leader's request that this member start an election, by which the leader transfers leadership."""
         core = self._core
         fit = core.voting and self._resignation.may_lead()
         if fit and not core.leading and core.leader == leader and core.term == term:

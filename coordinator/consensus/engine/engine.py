@@ -54,15 +54,15 @@ class Engine:
     ) -> None:
         """`on_fatal` is called once, on the loop, if the engine stops because of an error.
 
-        `disk` and `make_transport` replace the data folder and TCP, for tests. With `disk`, the loop waits for no sync
-        unless `disk_speed` allows it.
+        `disk` and `make_transport` replace the data folder and TCP, for tests. If `disk` is given, the event loop never
+        blocks on a sync, unless a `disk_speed` that allows blocking is given too.
         """
         self.settings = settings
         self.measures = measures or Measures()
         self.failure: FatalError | None = None
-        """The error that stopped the engine; None: there was none."""
+        """The error that stopped the engine; None if there was no error."""
         self.last_snapshot_s = 0.0
-        """How long `stop` may wait, after leaving the cluster, for a snapshot that shortens the next start."""
+        """How long `stop` may wait, after closing the connections, for a snapshot that speeds up the next start."""
         self._application = application
         self._on_fatal = on_fatal
         self._disk = disk
@@ -71,7 +71,7 @@ class Engine:
         self._client_addresses = {settings.this.id: settings.client_address}
         self._replica: Replica | None = None
         self._running: Replica | None = None
-        """The same object, but only while this member takes part."""
+        """The same object as `_replica` while this member takes part in the cluster; otherwise None."""
         self._stopped = False
         self._closing: asyncio.Task[None] | None = None
 
@@ -188,7 +188,7 @@ class Engine:
     async def read_barrier(self, timeout_s: float) -> bool:
         replica = self._running
         if replica is None:
-            await asyncio.sleep(0)  # as in `confirm`
+            await asyncio.sleep(0)  # a caller that retries in a loop must not block the event loop
             return False
         waiter = replica.reads.add_read()
         replica.scheduler.request_pass()
@@ -239,7 +239,7 @@ class Engine:
     # Not part of the interface.
 
     async def caught_up(self) -> None:
-        """Returns once this member, which must have started, is not `Condition.catching_up`."""
+        """Returns once `Condition.catching_up` is false. The engine must have been started."""
         await self.replica.catching_up.done.wait()
 
     async def compact_now(self) -> int:
@@ -256,7 +256,7 @@ class Engine:
 
     @property
     def replica(self) -> Replica:
-        """The parts of this engine, once it was started; for tests."""
+        """The object that holds the parts of this engine, for tests. The engine must have been started."""
         assert self._replica is not None, "the engine was not started"
         return self._replica
 

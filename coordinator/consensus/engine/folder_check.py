@@ -1,4 +1,4 @@
-"""Ignores members that run with another data folder than before; see `consensus.folder_ids`.
+"""Ignores a member whose data folder is not the one that it had before; see `consensus.folder_ids`.
 
 Each member sends the id of its folder as the first message of each connection. Members of earlier releases don't, and
 are accepted.
@@ -25,7 +25,7 @@ _log = logging.getLogger(__name__)
 
 
 class FolderCheck:
-    """Decides which messages are handled."""
+    """Decides from the sender's folder id whether a message is handled, delayed or dropped."""
 
     def __init__(
         self,
@@ -35,16 +35,19 @@ class FolderCheck:
         deliver: Callable[[int, Sequence[Message]], None],
         name_of: Callable[[int], str],
     ) -> None:
-        """`deliver` receives the messages that had to wait, with their sender."""
+        """`deliver` is called with a member and its delayed messages, once that member's folder id is on disk."""
         self._ids = ids
         self._durability = durability
         self._send = send
         self._deliver = deliver
         self._name_of = name_of
         self._unsaved: set[int] = set()
-        """Members whose folder is known, but not on disk yet."""
+        """The members whose folder id has been received, but is not on disk yet."""
         self._waiting: dict[int, list[Message]] = {}
-        """The messages of such members. Their number is limited by what a member sends without a reply."""
+        """The delayed messages of the members in `_unsaved`.
+
+        The lists stay short, because a member only sends a limited number of messages without getting a reply.
+        """
         self._refused: set[int] = set()
 
     def note_connection(self, member: int, connected: bool) -> None:
@@ -73,7 +76,8 @@ class FolderCheck:
     def _handle_notice(self, member: int, folder: int) -> None:
         known = self._ids.members.get(member)
         if known is None:
-            # This member may only count votes and acknowledgements of a folder that it will still know after a restart.
+            # Store the id first. Votes and acknowledgements may only count if this member will still know the sender's
+            # folder after a restart.
             self._ids.members[member] = folder
             self._unsaved.add(member)
             write = partial(self._ids.write, self._ids.encode())

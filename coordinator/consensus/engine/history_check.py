@@ -1,9 +1,9 @@
-"""Notices what Raft assumes never to happen: a member that returns with an old copy of its folder, or runs twice.
+"""Detects two faults that Raft rules out: a member that returns with an old copy of its folder, or that runs twice.
 
-Such a member can help to elect a leader that lacks committed entries. So a follower begins each connection to a leader,
-and each term, with a `LogCheck`. It arrives before the follower's other messages, so the leader's verdict arrives
-before the reply to any read, and before the snapshot that it asks for. The follower then stops with its data unchanged.
-Members of earlier releases ignore these notices.
+Such a member can help to elect a leader that lacks committed entries. So a follower sends the leader a `LogCheck` on
+each new connection and in each new term. The check arrives before the follower's other messages. If the logs differ,
+the leader's `LogDiffers` therefore arrives before the reply to any read, and before any snapshot. The follower then
+stops with its data unchanged. Members of earlier releases ignore these notices.
 """
 
 from __future__ import annotations
@@ -30,18 +30,18 @@ from coordinator.consensus.notices import (
 from coordinator.errors import HistoryForked
 
 SHRUNK_S = 900.0
-"""For how long a shrunken log is reported. Its member catches up at once, but an operator must still hear of it."""
+"""For how long a shrunken log is reported. The member catches up at once, but an operator must still be told."""
 CLONE_S = 60.0
-"""For how long a clone is reported after its last sign of life."""
+"""For how long a clone (a second process that runs as the same member) is reported after its last sign of life."""
 LOG_CHECKSUMS_SENT = 8
 PROCESSES_MAX = 8
-"""Earlier processes that are remembered of each member."""
+"""The number of processes that are remembered for each member, to detect clones."""
 
 _log = logging.getLogger(__name__)
 
 
 class HistoryCheck:
-    """Both sides of the comparison, and what was found out about other members."""
+    """Compares logs, as a follower and as a leader, and keeps the incidents that were found about other members."""
 
     def __init__(
         self,
@@ -58,13 +58,13 @@ class HistoryCheck:
         self._catching_up = catching_up
         self._process = secrets.randbits(62)
         self._processes: dict[int, list[int]] = {}
-        """Those of each member in the order of their first connections."""
+        """For each member, the random numbers of its processes, in the order in which the processes first connected."""
         self._checked = (0, 0)
         """The leader and the term of the last `LogCheck` on a connection that still exists."""
         self._acknowledged: dict[int, int] = {}
-        """Up to where each member had committed entries on its disk before its present connection."""
+        """For each member, the highest committed index that it had acknowledged before its present connection."""
         self._incidents: dict[tuple[int, IncidentKind], tuple[str, float]] = {}
-        """The message of each, and its end."""
+        """For each member and kind of incident, the message and the time until which the incident is reported."""
 
     @property
     def incidents(self) -> tuple[Incident, ...]:
@@ -135,7 +135,11 @@ class HistoryCheck:
     # The leader.
 
     def _compare(self, member: int, check: LogCheck) -> None:
-        """A leader has all entries that were committed in its term or before (Ongaro 2014, section 3.6.3)."""
+        """Compares a follower's log with this leader's, and reports a forked history or a shrunken log.
+
+        A leader has all entries that were committed in its term or before (Ongaro 2014, section 3.6.3). So if it lacks
+        a committed entry of the follower, the history has forked.
+        """
         if not self._core.leading or self._core.term < check.term:
             return
         for theirs in check.committed:
@@ -150,7 +154,7 @@ class HistoryCheck:
                 f"had acknowledged entry {acknowledged}"
             )
             if check.catching_up:
-                # It knows, and votes for no log that lacks them.
+                # The follower knows of its loss, and votes for no candidate that lacks the lost entries.
                 _log.warning("%s", message)
             else:
                 self._report(member, "shrunk-log", message, SHRUNK_S)
@@ -163,19 +167,22 @@ class HistoryCheck:
         return any(mine.contradicts(theirs) for mine in (*nearest, *journal.log_checksums))
 
     def _fingerprint(self, index: int) -> list[Fingerprint]:
-        """Returns that of an entry, if it is in memory."""
+        """Returns a list with the fingerprint of the entry at `index`; it is empty if the entry is not in memory."""
         entry = self._journal.entry(index)
         return [] if entry is None else [fingerprint(index, entry.term, entry.content)]
 
     # Every member.
 
     def _note_process(self, member: int, process: int) -> None:
-        """A process that was followed by another one has ended, unless both run."""
+        """Records which process a member has connected from, and reports a clone if an earlier process returns.
+
+        A new process normally means a restart. If an earlier process connects again afterwards, both are running.
+        """
         seen = self._processes.setdefault(member, [])
         if process not in seen:
             seen.append(process)
             del seen[:-PROCESSES_MAX]
-            # It may have been repaired. If not, it stops again.
+            # The member has restarted, so its fork may have been repaired. If not, it stops and is reported again.
             self._incidents.pop((member, "forked-history"), None)
         elif process != seen[-1]:
             self.note_clone(member)

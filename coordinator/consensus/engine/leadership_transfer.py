@@ -15,13 +15,13 @@ from coordinator.consensus.engine.core import Core
 from coordinator.errors import RequestError, Status
 
 RESIGNED_S = 60.0
-"""For so long, a member that handed its leadership over is the last choice for the next transfer."""
+"""For this many seconds after a member has handed over its leadership, it is the last choice as the next leader."""
 KEEPING_UP_ENTRIES = 1_000
-"""Unless the other members lack more entries than this."""
+"""A member that resigned recently is still preferred to members that are more than this many entries behind it."""
 
 
 class LeadershipTransfer:
-    """At most one transfer at a time."""
+    """Transfers this member's leadership to another voter. At most one transfer runs at a time."""
 
     def __init__(
         self,
@@ -32,7 +32,7 @@ class LeadershipTransfer:
         request_pass: Callable[[], None],
         ended: Callable[[], None],
     ) -> None:
-        """`retry_s`: the target is asked again after this time. `ended` is called after each attempt."""
+        """The target is asked again to start an election after `retry_s`. `ended` is called after each attempt."""
         self._ended = ended
         self._resigned_at: dict[int, float] = {}
         self._core = core
@@ -108,7 +108,7 @@ class LeadershipTransfer:
         return core.is_voter(member) and core.answered_within(member, 2 * self._retry_s)
 
     def best_of(self, members: Iterable[int]) -> int | None:
-        """Returns the connected one that should lead next; None: there is none."""
+        """Returns the best next leader among those of `members` that are connected, or None if none is connected."""
 
         def rank(member: int) -> tuple[bool, int, int]:
             handicap = KEEPING_UP_ENTRIES * self.resigned_recently(member)

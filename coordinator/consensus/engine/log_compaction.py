@@ -1,11 +1,12 @@
 """Log compaction: when the journal has grown, takes a snapshot and drops the entries that it covers.
 
-A snapshot costs time in proportion to the state. So the next one is due only when the journal is as large as the last
-one was before compression: then a write costs the same for ten keys as for a million. Memory holds only the last part
-of such a journal. A follower that needs more gets a snapshot, which is taken for it if the newest one is too old.
+A snapshot costs time in proportion to the size of the state. So the next snapshot is due only when the journal is as
+large as the last snapshot was before compression. Then a write costs the same with ten keys as with a million. Only the
+last part of such a large journal is kept in memory. A follower that needs earlier entries gets a snapshot. If the
+newest snapshot ends before the entries in memory begin, the leader first takes a new one.
 
-A restart applies entries several times slower than it loads a snapshot. So a member that has time, or that stops, takes
-one early if a restart would have much to apply.
+At a restart, applying entries is several times slower than loading a snapshot. So a member that is idle, or that is
+stopping, takes a snapshot early if a restart would have many entries to apply.
 """
 
 from __future__ import annotations
@@ -36,20 +37,27 @@ _FULL = (errno.ENOSPC, errno.EDQUOT)
 P = ParamSpec("P")
 T = TypeVar("T")
 ENTRIES_PER_STEP = 1_000
-"""Entries that are freed in one turn of the event loop."""
+"""The largest number of entries that are freed in one turn of the event loop."""
 RETRY_S = 10.0
-"""Pause before another snapshot for a follower when there was no room for the last one, or it was damaged."""
+"""The pause before the next attempt after a snapshot could not be written for lack of space, or came out damaged."""
 OPEN_ATTEMPTS_MAX = 3
-"""A snapshot that is being written may be too old, and the next one may fail."""
+"""How many attempts `open` makes. The snapshot that is already being written may be too old, and the next may fail."""
 EARLY_STATE_SHARE = 1 / 3
 EARLY_JOURNAL_SHARE = 1 / 16
-"""An early snapshot must replace entries of these shares of the last snapshot and of `journal_size_bytes_max`."""
+"""An early snapshot is only taken if the entries that were applied since the last snapshot reach two sizes.
+
+These are `EARLY_STATE_SHARE` of the last snapshot's uncompressed size, and `EARLY_JOURNAL_SHARE` of
+`journal_size_bytes_max`.
+"""
 QUIET_S = 1.0
 QUIET_SIZE_BYTES = 64 * KIB
-"""A member has time when it has applied less than this size for this long."""
+"""A member counts as idle when it has applied less than `QUIET_SIZE_BYTES` of entries for at least `QUIET_S`."""
 RETAINED_SHARE = 1 / 4
 RETAINED_SHARE_QUIET = 1 / 64
-"""Shares of `journal_size_bytes_max` that stay after a snapshot; the second if no member is behind or likely to be."""
+"""The entries that are kept after a snapshot may take up `RETAINED_SHARE` of `journal_size_bytes_max`.
+
+`RETAINED_SHARE_QUIET` applies instead if this member is idle, and no other member is behind or disconnected.
+"""
 
 
 def _add(writer: SnapshotWriter, encode: Callable[[], bytes]) -> int:
@@ -111,12 +119,15 @@ class LogCompaction:
         changed: Callable[[], None],
         failed: Callable[[BaseException], None],
     ) -> None:
-        """`durations`: of writing snapshots. `in_use` returns the snapshots that are being sent to followers.
+        """`durations` records how long it takes to write each snapshot.
 
-        `settled` returns whether there is a leader, and this member has applied all of its log. `all_current`: whether
-        the other members have that log too, as far as this one can tell.
-        `first_index_needed`: of the entries that these followers will need; None: they need none.
-        `changed` is called when the journal was shortened, `failed` when a snapshot can't be written.
+        `settled` returns whether there is a leader and this member has applied its whole log. `all_current` returns
+        whether the other members are up to date too, as far as this member can tell.
+
+        `in_use` returns the snapshots that are being sent to followers. `first_index_needed` returns the index from
+        which those followers will need entries afterwards, or None if they need no entries.
+
+        `changed` is called when the journal has been shortened, and `failed` when a snapshot can't be written.
         """
         self._settings = settings
         self._core = core
@@ -133,7 +144,7 @@ class LogCompaction:
         self._in_use = in_use
         self._first_index_needed = first_index_needed
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="snapshot")
-        """Separate, so that snapshots and other work on threads don't delay each other."""
+        """Snapshots have a thread of their own, so that they and other work on threads don't delay each other."""
         self._held: list[HeldSnapshot] = []
         self._cancelled = False
         self._size_floor = 0
@@ -143,7 +154,10 @@ class LogCompaction:
         self._saved_size = 0
         """`Applier.size_bytes` when the last snapshot was begun or received."""
         self._quiet_at = 0.0
-        """When this member has time, unless `Applier.size_bytes` or the term go beyond the next two values."""
+        """The time from which this member counts as idle.
+
+        The time is set anew if `Applier.size_bytes` exceeds `_quiet_size_max`, or the term differs from `_quiet_term`.
+        """
         self._quiet_size_max = 0
         self._quiet_term = 0
         self._retry_at = 0.0
@@ -160,7 +174,7 @@ class LogCompaction:
 
     @property
     def repair_failed(self) -> bool:
-        """Whether an attempt to replace that file has just failed."""
+        """Whether an attempt to replace the damaged snapshot has failed within the last `RETRY_S`."""
         return self.damaged and self._core.now() < self._retry_at
 
     @property
@@ -174,7 +188,7 @@ class LogCompaction:
 
     @property
     def shortens_restart(self) -> bool:
-        """Whether a snapshot now would take less time than it saves a restart."""
+        """Whether taking a snapshot now would cost less time than it would save at the next restart."""
         unsaved = self._applier.size_bytes - self._saved_size
         return (
             unsaved >= EARLY_JOURNAL_SHARE * self._settings.journal_size_bytes_max
@@ -188,7 +202,7 @@ class LogCompaction:
         size = self._journal.size_bytes
         limit = self.interval_size_bytes
         self._size_floor = min(self._size_floor, size)
-        # A journal that stays large after a snapshot must grow before the next one.
+        # If the journal is still large after a snapshot, it must grow by a quarter of the limit before the next one.
         if size > limit and size > self._size_floor + limit // 4:
             self.begin()
         elif self.damaged:
@@ -198,17 +212,17 @@ class LogCompaction:
             self.begin(quiet=True)
 
     def _has_time(self) -> bool:
-        """Returns whether writes have paused, and not because the cluster is in trouble."""
+        """Returns whether this member is idle: writes have paused, and not because the cluster is failing."""
         core, applied = self._core, self._applier.size_bytes
         if applied <= self._quiet_size_max and core.term == self._quiet_term:
             return core.now() >= self._quiet_at and self._settled()
-        # Until the election timeout, a leader that hangs looks like one without writes.
+        # Wait for at least an election timeout. Until then, a leader that hangs looks like a leader without writes.
         self._quiet_at = core.now() + max(QUIET_S, self._settings.election_timeout_ms_max / 1_000)
         self._quiet_size_max, self._quiet_term = applied + QUIET_SIZE_BYTES, core.term
         return False
 
     def free_recovered(self) -> None:
-        """Drops most of the log from memory after a start; on disk it may be as large as the state."""
+        """Drops the oldest entries from memory after a start, as the recovered log may be as large as the state."""
         journal = self._journal
         excess = journal.memory_size_bytes - self._settings.journal_size_bytes_max
         stop = 0
@@ -220,9 +234,11 @@ class LogCompaction:
         journal.forget_before(min(stop, self._core.applied_index))
 
     def begin(self, *, quiet: bool = False) -> asyncio.Task[None] | None:
-        """Starts a snapshot of the current state, unless one is running. Returns its task; None: nothing is new.
+        """Starts a snapshot of the current state, unless a snapshot is already being written.
 
-        `quiet`: few writes are expected, so that the memory of the log is given up afterwards.
+        Returns the task that writes the snapshot, or None if nothing was applied since the newest snapshot. `quiet` is
+        true if few writes are expected. Then fewer entries are kept afterwards, and freed memory is returned to the
+        operating system.
         """
         if self._writing is None and not self._cancelled:
             self._saved_size = self._applier.size_bytes
@@ -249,7 +265,7 @@ class LogCompaction:
         """Returns a snapshot of the current state or a later one; its file stays until closed. Raises RequestError."""
         wanted = self._core.applied_index
         if self.newest is not None and self.newest.index >= wanted:
-            # Without writes, every backup would be a copy of this one file.
+            # Check the existing file first. While there are no writes, every backup would be a copy of this one file.
             await self.verify(self.newest)
         for _ in range(OPEN_ATTEMPTS_MAX):
             if self.newest is not None and self.newest.index >= wanted and not self.damaged:
@@ -265,7 +281,10 @@ class LogCompaction:
         )
 
     async def verify(self, snapshot: Snapshot) -> bool:
-        """Reads a file again, and returns whether it is intact. If the newest one is not, another snapshot follows."""
+        """Reads a snapshot's file again, and returns whether it is intact.
+
+        If the newest snapshot turns out to be damaged, this member then writes a new one.
+        """
         try:
             with closing(HeldSnapshot(snapshot, self._store, self._held)):
                 if await asyncio.to_thread(self._store.check, snapshot.name) == snapshot:
@@ -282,7 +301,11 @@ class LogCompaction:
         return False
 
     def for_follower(self) -> Snapshot | None:
-        """Returns the newest snapshot if the log in memory continues it; else starts another one, and returns None."""
+        """Returns the snapshot to send to a follower, or None if a new snapshot must be written first.
+
+        The newest snapshot can be sent if it is intact and all entries after it are in memory. Otherwise this method
+        starts a new snapshot.
+        """
         if self.newest_index >= self._journal.first_index and not self.damaged:
             return self.newest
         if self._core.now() >= self._retry_at:
@@ -354,8 +377,12 @@ class LogCompaction:
         self._retry_at = self._core.now() + RETRY_S
 
     async def _write_slices(self, description: Description, capture: Capture) -> Snapshot | None:
-        """Reads slices on the event loop; encodes, compresses and writes them on the thread. None: it was cancelled."""
-        # Only a snapshot from a leader has the landmarks of the entries that this member has never had.
+        """Writes a snapshot, and returns None if it was cancelled.
+
+        The slices of the state are read on the event loop, and are encoded, compressed and written on the thread.
+        """
+        # Carry over the log checksums of the previous snapshot. If that snapshot came from a leader, it is the only
+        # source of checksums for entries that this member has never had.
         inherited = self.newest.log_checksums if self.newest is not None else ()
         log_checksums = self._journal.log_checksums.up_to(description.index, inherited)
         writer = await self._on_thread(self._store.begin, description, log_checksums)
@@ -392,11 +419,14 @@ class LogCompaction:
 
     @property
     def _memory_size_max(self) -> int:
-        """The size of entries in memory up to which a follower that receives a snapshot finds those after it."""
+        """The most memory that entries may take up while they are kept for a follower that is receiving a snapshot."""
         return max(4 * self._settings.journal_size_bytes_max, self._content_size)
 
     async def _shorten_journal(self, index: int, retained_share: float) -> None:
-        """Keeps the snapshot's last entry and some before it, for followers that are slightly behind."""
+        """Drops the entries that the snapshot at `index` covers, except for the most recent ones.
+
+        The snapshot's last entry and some entries before it are kept for followers that are slightly behind.
+        """
         journal = self._journal
         first = journal.first_index
         budget = retained_share * self._settings.journal_size_bytes_max
@@ -407,7 +437,7 @@ class LogCompaction:
             and needed < keep
             and journal.memory_size_bytes < self._memory_size_max
         ):
-            # Otherwise a follower that is receiving that snapshot would need another one afterwards.
+            # Keep the entries after a snapshot that is being sent, or its follower would need another snapshot next.
             keep = min(keep, max(first, needed))
         while keep > first and index - keep < self._settings.retained_entries:
             entry = journal.entry(keep - 1)

@@ -47,7 +47,7 @@ class Membership:
         self._transferring = transferring
         self._changed = changed
         self._waiting: tuple[int, int, asyncio.Future[bool]] | None = None
-        """(index, term, future) of the change under way; the result is False if its entry was lost."""
+        """The index, term and future of the change under way. The future's result is False if the entry was lost."""
 
     async def change(self, change: MemberChange, *, force: bool, timeout_s: float) -> None:
         """See `interface.Consensus.change_members`."""
@@ -92,8 +92,8 @@ class Membership:
             raise RequestError(
                 Status.UNAVAILABLE, "NOT_LEADER", "only the leader can change the members"
             )
-        # Until the first entry of its term is committed, a leader may not know of a change of the term before
-        # (Ongaro 2015, "bug in single-server membership changes").
+        # Until the first entry of its term is committed, a leader may not know of a membership change from the previous
+        # term (Ongaro 2015, "bug in single-server membership changes").
         if not core.noop_committed or self._history.newest_index > core.commit_index:
             raise RequestError(
                 Status.ABORTED, "CHANGE_UNDER_WAY", "another change of the members is under way"

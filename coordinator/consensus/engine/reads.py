@@ -1,11 +1,12 @@
 """Linearizable reads without a write: ReadIndex (Ongaro 2014, section 6.4).
 
-A leader records its commit index and sends a probe to all voters. Once a quorum has confirmed that it knows no newer
-term, the index contains everything that was committed before the probe. One probe serves all reads that were waiting
-when it was sent. A follower requests such an index from the leader. The read then waits until this member has applied
-the index.
+A leader records its commit index and sends a probe to all voters. Once a quorum has answered that it knows no newer
+term, the recorded index covers every entry that was committed before the probe. One probe serves all reads that were
+waiting when it was sent. For a read on a follower, the follower requests such an index from the leader. The read then
+waits until this member has applied the index.
 
-If that follower and the leader are a quorum, its request replaces the probe (DESIGN.md, "Confirming the leader").
+If the follower and the leader form a quorum, the follower's request replaces the probe (DESIGN.md, "Confirming the
+leader").
 """
 
 from __future__ import annotations
@@ -29,10 +30,10 @@ from coordinator.consensus.codec import (
 from coordinator.consensus.engine.core import Core
 
 _REQUESTS_MAX = 16
-"""Number of followers' requests that may wait for the next probe. A follower sends one at a time, and repeats it."""
+"""The most requests of followers that may wait for the next probe. Each follower has one open request at a time."""
 
 _SWEEP_MIN = 64
-"""Futures that are done are only removed from a list that is longer than this."""
+"""A list of waiting futures is only cleared of finished futures when it is longer than this."""
 
 Waiter = asyncio.Future[bool]
 _T = TypeVar("_T")
@@ -47,7 +48,7 @@ class _Probe:
     reads: list[Waiter]
     confirmations: list[asyncio.Future[int | None]]
     requests: list[tuple[int, int]]
-    """(member, its round) of followers' requests."""
+    """For each request of a follower, the follower's id and the round number in its request."""
     answers: set[int] = field(default_factory=set)
 
 
@@ -62,7 +63,7 @@ class _LeaderRequest:
 
 
 class _Waiting(Generic[_T]):
-    """Futures that wait for the next probe or request. Cancelled ones are removed before they outnumber the others."""
+    """Futures that wait for the next probe or request. Cancelled futures are removed whenever the list doubles."""
 
     def __init__(self) -> None:
         self.futures: list[asyncio.Future[_T]] = []
@@ -90,16 +91,16 @@ class Reads:
     def __init__(
         self, core: Core, send: Send, retry_s: float, confirming_term: Callable[[], int]
     ) -> None:
-        """`retry_s`: a probe or request without a reply is sent again after this time.
+        """A probe or request that gets no reply is sent again after `retry_s`.
 
-        `confirming_term`: see `interface.Consensus`.
+        `confirming_term` returns the value of `interface.Consensus.confirming_term`.
         """
         self._core = core
         self._send = send
         self._retry_s = retry_s
         self._confirming_term = confirming_term
-        # Random, so that a reply to a previous process of this member is not mistaken for a current one. A round has 62
-        # bits on the wire; half of the range is left for counting.
+        # Round numbers begin at a random value, so that a reply to a previous process of this member is not mistaken
+        # for a current one. A round has 62 bits on the wire; half of the range is left for counting.
         self._rounds = itertools.count(secrets.randbits(61))
         self._reads: _Waiting[bool] = _Waiting()
         self._confirmations: _Waiting[int | None] = _Waiting()
@@ -112,13 +113,13 @@ class Reads:
         self._order = itertools.count()
 
     def add_read(self) -> Waiter:
-        """Returns a future: True once everything committed now is applied here, False if the engine stops."""
+        """Returns a future that yields True once all entries committed so far are applied, or False after `stop`."""
         waiter: Waiter = asyncio.get_running_loop().create_future()
         self._reads.add([waiter])
         return waiter
 
     def add_confirmation(self) -> asyncio.Future[int | None]:
-        """Returns a future: the term in which this leader was confirmed, or None if it no longer leads."""
+        """Returns a future that yields the term in which this leader was confirmed, or None if it no longer leads."""
         waiter: asyncio.Future[int | None] = asyncio.get_running_loop().create_future()
         if self._core.leading:
             self._confirmations.add([waiter])
@@ -174,7 +175,7 @@ class Reads:
         self._ready = []
 
     def is_confirmed_by(self, member: int, term: int) -> bool:
-        """Whether this member leads `term`, knows all commits, and is a quorum together with `member`."""
+        """Whether this member leads `term`, has committed its no-op, and forms a quorum together with `member`."""
         core = self._core
         current = core.leading and term == core.term and core.noop_committed
         return current and core.is_voter(member) and core.is_quorum(1)
@@ -241,7 +242,7 @@ class Reads:
         if request is not None and request.leader != core.leader:
             self._requeue_reads()
         elif request is not None and core.now() - request.asked_at > self._retry_s:
-            # With the same round, so that a reply counts however long it takes.
+            # Repeat the request with the same round number, so that a late reply to the first attempt still counts.
             request.asked_at = core.now()
             self._send_request(request)
         if self._leader_request is not None or core.leader is None or core.leader == core.this:
@@ -261,7 +262,7 @@ class Reads:
         return self._send(request.leader, ReadRequest(request.round))
 
     def _requeue_reads(self) -> None:
-        """Lets the reads that wait for the leader's reply wait for the next request."""
+        """Gives up the open request to the leader, and queues its reads for the next request."""
         if self._leader_request is not None:
             self._reads.add(self._leader_request.reads)
             self._leader_request = None

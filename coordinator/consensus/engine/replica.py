@@ -1,4 +1,8 @@
-"""Connects the parts of the engine: passes, events and callbacks of `SyncObj` reach the part that handles them."""
+"""Connects the parts of the engine, and routes events and the callbacks of `SyncObj` to the part that handles them.
+
+The engine does its work in *passes*. A pass runs after the messages and calls of one turn of the event loop have been
+handled. It runs elections, commits and applies entries, replicates new entries, and starts a sync of the journal.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +43,7 @@ from coordinator.errors import MemberRemoved
 from coordinator.metrics.measures import Measures
 
 ANSWER_TURNS = 3
-"""Turns of the event loop in which the answers to clients leave that a commit allows."""
+"""The number of turns of the event loop that it takes after a commit until the replies to clients have been sent."""
 
 _log = logging.getLogger(__name__)
 
@@ -72,7 +76,7 @@ class Replica:
         self._loop = asyncio.get_running_loop()
         self._committed_member_set_index = 0
         self._answer_turns = 0
-        """Turns of the event loop until the followers are told of the newest commit; 0: they were."""
+        """The turns of the event loop until the followers are told of the newest commit; 0 if no notice is delayed."""
         self._reported: tuple[object, ...] = ()
         self.journal = storage.journal
         self.history = storage.history
@@ -107,10 +111,10 @@ class Replica:
         )
 
     def _make_follower_parts(self) -> None:
-        """Creates what every member needs."""
+        """Creates the parts of the engine that every member needs."""
         settings, core, journal, send = self.settings, self.core, self.journal, self.transport.send
         election_s = settings.election_timeout_ms_min / 1_000
-        # Longer than the period of heartbeats, so that these are the only thing that wakes an idle follower.
+        # `rest_s` is meant to be longer than the heartbeat period, so that only heartbeats wake an idle follower.
         rest_s = min(1.5 * settings.heartbeat_ms / 1_000, election_s / 4)
         self.scheduler = PassScheduler(
             self._run_pass,
@@ -180,7 +184,7 @@ class Replica:
         )
 
     def _make_leader_parts(self) -> None:
-        """Creates what a leader needs."""
+        """Creates the parts of the engine that a leader needs."""
         settings, core, send = self.settings, self.core, self.transport.send
         self.sender = SnapshotSender(
             settings,
@@ -273,7 +277,7 @@ class Replica:
 
     @property
     def busy(self) -> bool:
-        """See `interface.Consensus`. Once the followers have committed everything, nothing waits for this disk."""
+        """See `interface.Consensus`. Proposals don't wait for a sync of entries that the followers have committed."""
         return self.leadership_transfer.active or (
             self.durability.syncing and self.core.commit_index < self.journal.last_index
         )
@@ -288,7 +292,7 @@ class Replica:
             self.application.ready_to_propose()
 
     def _deliver(self, member: int, messages: Sequence[Message]) -> None:
-        """Handles messages that had to wait for the folder check."""
+        """Handles messages that `FolderCheck` has delayed until the sender's folder id was on disk."""
         try:
             for message in messages:
                 if self.ended:
@@ -300,7 +304,7 @@ class Replica:
         self.scheduler.request_pass()
 
     def cancel_waiting(self) -> None:
-        """Ends all passes, and all calls that wait for an outcome."""
+        """Stops running passes, and ends all calls that wait for an outcome."""
         self.ended = True
         self.scheduler.stop()
         self.reads.stop()
@@ -350,7 +354,7 @@ class Replica:
     # Passes.
 
     def _run_pass(self) -> None:
-        """One pass: elections, commits, applying, replication, syncs."""
+        """Runs one pass: holds elections, commits, applies and replicates entries, and starts a sync."""
         self.elections.tick()
         core = self.core
         committed = core.commit_index
@@ -382,7 +386,10 @@ class Replica:
             self.application.leadership_changed(status)
 
     def _count_answer_turn(self) -> None:
-        """Sends commit notices once the answers to clients have left, unless entries have taken the news along."""
+        """Counts a turn of the event loop, and sends commit notices once the replies to clients have been sent.
+
+        A follower that has meanwhile received the commit index together with new entries gets no notice.
+        """
         self._answer_turns -= 1
         if self._answer_turns:
             self._loop.call_soon(self._count_answer_turn)
@@ -390,7 +397,7 @@ class Replica:
             self.replication.send_notices()
 
     def message_handled(self, member: int, message: Message) -> None:
-        """Requests a pass, unless an acknowledgement leaves nothing to do for it."""
+        """Requests a pass, unless the message was an acknowledgement after which there is nothing to commit or send."""
         acknowledged = self.core.leading and type(message) is AppendAck
         if (
             not acknowledged
@@ -408,7 +415,8 @@ class Replica:
             if self.core.leading:
                 self.resignation.tick()
             if not self.core.leading or self.replication.quorum_index() <= self.core.commit_index:
-                # The sync only allows held messages to be sent, and the next sync to start.
+                # The sync commits nothing, so no whole pass is needed. It is enough to send the messages that waited
+                # for the sync, and to start the next sync.
                 self.durability.tick(sending=self.core.leading)
                 return
         except Exception as error:
@@ -420,7 +428,7 @@ class Replica:
             self._apply_member_set()
 
     def _note_stall(self) -> None:
-        """This process was paused, so messages of other members may be waiting to be read: no timeout counts."""
+        """Restarts the timeouts after a pause of this process, because messages may still be waiting to be read."""
         if self.core.leading:
             self.core.reset_answer_times()
         else:
@@ -441,7 +449,7 @@ class Replica:
         self.application.members_changed(self.members)
 
     def _all_current(self) -> bool:
-        """Returns whether all other members are connected, and if this one leads, have its whole log."""
+        """Returns whether all other members are connected and, if this member leads, have all committed entries."""
         core = self.core
         return all(
             self.transport.connected(peer.id)
@@ -455,7 +463,7 @@ class Replica:
         return self.history.at(self.core.applied_index)
 
     def _update_transport(self) -> None:
-        # Removed members are only informed once their removal is committed.
+        # A removed member is only told of its removal once the removal is committed.
         self.transport.set_peers(self.members, self._committed_members.removed)
 
     def _check_member_set_committed(self) -> None:
@@ -469,7 +477,8 @@ class Replica:
         self._committed_member_set_index = index
         self._update_transport()
         for member in self.history.newest.removed:
-            # A removed member may have missed the entry or its commit, and no other member will send it.
+            # A removed member may have missed the entry with its removal, or the commit of that entry, and no member
+            # replicates to it any more.
             self.transport.send(member, RemovalNotice())
         if self.settings.this.id in self.history.newest.removed:
             raise MemberRemoved

@@ -1,8 +1,9 @@
 """Log replication: how a leader sends its log to the followers.
 
-A follower whose log matches the leader's receives entries in the pass in which they are appended, many messages ahead
-of its acknowledgements; nothing in flight is sent again. After an election, a new connection or a rejection, the leader
-does not know up to which entry the logs match. It then probes the follower with one message at a time.
+A follower whose log matches the leader's is sent new entries as soon as they are appended. Replication is pipelined:
+many messages may be in flight before their acknowledgements arrive, and entries in flight are not sent again. After an
+election, a new connection or a rejection, the leader does not know up to which entry the logs match. It then probes the
+follower with one message at a time.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ class Progress:
     next_index: int
     """The next entry to send."""
     probing: bool = True
-    """Whether it is unknown up to where the logs match."""
+    """Whether the leader is still searching for the index up to which the two logs match."""
     awaiting: int | None = None
-    """While probing: the `prev_index` of the message with entries that is in flight."""
+    """While probing, the `prev_index` of the message with entries that is in flight; None if there is none."""
     in_flight: deque[tuple[int, int]] = field(default_factory=deque)
     """(last index, size in bytes) of each message with entries that is in flight."""
     in_flight_size_bytes: int = 0
@@ -53,11 +54,11 @@ class SnapshotFeed(Protocol):
     def feed(self, member: int) -> None: ...
 
     def note_match(self, member: int, match: int) -> None:
-        """The follower's log matches up to `match`."""
+        """Called when a follower has acknowledged that its log matches the leader's up to `match`."""
         ...
 
     def note_connection(self, member: int) -> None:
-        """A connection was made or lost: messages in flight may be lost."""
+        """Called when a connection was made or lost, so that messages in flight may be lost."""
         ...
 
     def forget_all(self) -> None: ...
@@ -117,7 +118,7 @@ class Replication:
             progress.sent_commit_index = 0
 
     def quorum_index(self) -> int:
-        """Returns the highest index on the disks of a quorum. A leader that votes counts up to its own last sync."""
+        """Returns the highest index that is on the disks of a quorum. A voting leader counts up to its last sync."""
         core = self._core
         indexes = core.match_indexes()
         if core.voting:
@@ -154,10 +155,10 @@ class Replication:
             if ack.index <= self._journal.last_index:
                 self._handle_match(member, progress, ack.index)
         elif progress.probing:
-            # A rejection of an earlier probe was already handled.
+            # Only a rejection of the latest probe counts. Rejections of earlier probes have already been handled.
             if ack.prev_index == progress.next_index - 1:
                 if ack.prev_index <= self._core.match_index(member):
-                    # It has lost entries, which must no longer count as stored there.
+                    # The follower has lost entries that it had acknowledged, so they must no longer count as stored.
                     self._core.forget_match_index(member)
                 self._go_back(member, progress, min(ack.index, ack.prev_index))
         elif ack.prev_index > (match := self._core.match_index(member)):
@@ -191,12 +192,14 @@ class Replication:
 
     def _feed(self, member: int, progress: Progress) -> bool:
         """Sends entries until the window is full. Returns whether anything was sent."""
-        # The only voter leads before its term is on disk. After a crash, it could use that term for other entries.
+        # A sole voter becomes leader before its term is on disk. It must send no entries until then, because after a
+        # crash it could use the same term for different entries.
         if not self._connected(member) or not self._core.vote_is_synced:
             return False
         if progress.next_index <= self._journal.first_index:
             progress.probing = True
-            # A member that has dropped out would get the same chunks again and again.
+            # Send a snapshot only to a follower that answers. A member that has dropped out (`Consensus.drop_out`)
+            # ignores chunks, and would be sent the same chunks again and again.
             if self._core.answered_within(member, self._settings.silence_ms_max / 1_000):
                 self._snapshots.feed(member)
             return False
@@ -245,7 +248,7 @@ class Replication:
         core = self._core
         previous = progress.next_index - 1
         if previous < self._journal.first_index:
-            # Its next entry is in a snapshot. This message only prevents an election and does not concern its log.
+            # The follower needs a snapshot. This heartbeat only prevents an election, and does not affect its log.
             return self._send(member, Append(core.term, 0, 0, 0, ()))
         previous_term, commit_index = core.term_at(previous), core.commit_index
         message = Append(core.term, previous, previous_term, commit_index, entries, notice)

@@ -1,8 +1,9 @@
-"""When a leader hands its leadership to a fitter member, and when a member does not stand for election.
+"""Decides when a leader hands over to a fitter member, and when a member does not stand for election.
 
-`DiskLatency` says whether its disk is slow, as it does for the member's trouble. To know whether others are faster, a
-leader follows one entry at a time, and compares its own sync with the time that the followers take to commit it
-alone. So it does not resign if all disks are slow, or if the cluster needs its disk anyway.
+`DiskLatency` says whether this member's disk is slow; the member's health conditions use the same measure. To find out
+whether the followers' disks are faster, the leader times one entry at a time. It compares the duration of its own sync
+with the time that the followers take to commit the entry without the leader's disk. So a leader does not resign if all
+disks are slow, or if no quorum can commit without its disk.
 """
 
 from __future__ import annotations
@@ -30,9 +31,12 @@ from coordinator.thresholds import (
 )
 
 RETRY_ELECTIONS = 5
-"""Election timeouts between two attempts. Writes wait during each."""
+"""The number of election timeouts between two attempts to resign. Attempts are rare because each one delays writes."""
 RELUCTANT_ELECTIONS = 1.5
-"""Election timeouts without a leader after which a member that resigned campaigns: it may have the longest log."""
+"""A member that has resigned campaigns again after this many election timeouts without a leader.
+
+It may have the longest log, so that no other member can be elected.
+"""
 
 _log = logging.getLogger(__name__)
 
@@ -44,7 +48,7 @@ class _Entry:
     index: int
     appended_at: float
     followers_s: float | None = None
-    """How long the followers took to commit it; None: they have not."""
+    """How long the followers took to commit the entry without the leader's disk; None if they have not done so."""
 
     def followers_beat(self, sync_s: float) -> bool:
         return self.followers_s is not None and sync_s > FITTER_FACTOR * self.followers_s
@@ -72,7 +76,11 @@ class Resignation:
         """See `interface.Consensus.drop_out`."""
         self._followed: _Entry | None = None
         self._newest = _Entry(0, 0.0)
-        """The next one to follow. It is timed from the start, or the followers would seem faster than they are."""
+        """The newest entry, which is the next one to be judged.
+
+        It is timed from the moment it was appended. If timing began later, the followers would seem faster than they
+        are.
+        """
         self._slow_entries = 0
         self._slow_since = 0.0
         self._resigned_at = -math.inf
@@ -90,11 +98,19 @@ class Resignation:
         return self._durability.running_s > self._election_s
 
     def may_lead(self) -> bool:
-        """Whether this member could lead now. Without its disk, it would raise the term and ask for no votes."""
+        """Whether this member is fit to campaign now.
+
+        If its disk hangs, a candidate would raise its term but could not ask for votes, as the requests wait for a
+        sync.
+        """
         return not (self.drop_out_wanted or self._sync_is_overdue)
 
     def leaves_election_to_others(self, leaderless_s: float) -> bool:
-        """Whether this member has given way recently, and another one may still be elected."""
+        """Whether this member waits instead of campaigning, because it has resigned recently.
+
+        `leaderless_s` is the time since it last heard from a leader. It waits only while another member may still be
+        elected.
+        """
         return (
             self._core.now() - self._resigned_at < RESIGNED_S
             and leaderless_s < RELUCTANT_ELECTIONS * self._election_s
@@ -152,7 +168,7 @@ class Resignation:
         self._resign(cause, fitter, urgent=False)
 
     def _resign(self, cause: str, fitter: Collection[int], *, urgent: bool) -> None:
-        """`urgent`: even a member that resigned recently is better."""
+        """Begins a transfer to the best member in `fitter`. If `urgent`, members that resigned recently qualify too."""
         core, transfer = self._core, self._transfer
         if not core.leading or transfer.active or core.now() < self._retry_at:
             return
@@ -167,7 +183,8 @@ class Resignation:
 
     async def _hand_over(self, cause: str, target: int) -> None:
         _log.warning("this member gives up its leadership: %s", cause)
-        with contextlib.suppress(RequestError):  # The target or an operator was quicker.
+        # The transfer is refused if the target has become unavailable, or if an operator began a transfer first.
+        with contextlib.suppress(RequestError):
             if await self._transfer.run(target, self._election_s):
                 self._resigned_at = self._core.now()
 

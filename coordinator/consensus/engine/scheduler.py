@@ -1,4 +1,7 @@
-"""Schedules the passes of the engine: one in each turn of the event loop with an event, and one at each deadline."""
+"""Schedules the passes of the engine: one in each turn of the event loop that had an event, and one at each deadline.
+
+A pass is one round of the engine's work, such as committing, applying and replicating; see `replica.py`.
+"""
 
 from __future__ import annotations
 
@@ -6,9 +9,9 @@ import asyncio
 from collections.abc import Callable
 
 GRAIN_S = 0.002
-"""Shortest timer. Timers of the loop may fire a little early, which must not lead to ever shorter ones."""
+"""The shortest delay of a timer. Timers may fire a little early, and must not be set again for ever shorter delays."""
 EARLY_S = 0.001
-"""How early they may fire. Timers are set later by this much, or most deadlines would take two of them."""
+"""How early the loop's timers may fire. Each timer is set this much later, or most deadlines would need two timers."""
 
 
 class PassScheduler:
@@ -25,9 +28,10 @@ class PassScheduler:
         stalled: Callable[[], None],
         failed: Callable[[BaseException], None],
     ) -> None:
-        """`wait_s` returns the seconds until the next deadline. If it is over after a pass, the next pass comes after
-        `again_s`. There is a pass at least every `rest_s`. `stalled` is called before a pass that comes more than
-        `stalled_s` after the previous one.
+        """`wait_s` returns the seconds until the next deadline.
+
+        If the deadline is still in the past after a pass, the next pass comes after `again_s`. There is a pass at least
+        every `rest_s`. `stalled` is called before a pass that comes more than `stalled_s` after the previous pass.
 
         `failed` receives the exception of a pass; no other pass follows.
         """
@@ -52,14 +56,14 @@ class PassScheduler:
         self.request_pass()
 
     def stop(self) -> None:
-        """Ends all passes."""
+        """Stops running passes."""
         self._running = False
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
     def request_pass(self) -> None:
-        """Runs a pass in this turn of the event loop."""
+        """Schedules a pass that runs after the callbacks that are already queued on the event loop."""
         if self._running and not self._due:
             self._due = True
             assert self._loop is not None
@@ -84,7 +88,7 @@ class PassScheduler:
             self._failed(error)
 
     def _set_timer(self, at: float) -> None:
-        """Sets the timer, unless it is set for a slightly earlier time: then it is set again when it fires."""
+        """Sets the timer for `at`. A timer that is set slightly earlier is kept, as `_on_timer` will set it again."""
         if not self._running:
             return
         if self._timer is not None and 0 <= at - self._timer_at < self._rest_s / 2:

@@ -1,8 +1,8 @@
 """Sends a snapshot to a follower whose next entry is no longer in the leader's log (InstallSnapshot).
 
 The file is sent in chunks, a few at a time, each acknowledged by its offset. A follower that misses a chunk reports how
-much it has. It uses the snapshot only after the whole file is checked and on disk. If it refuses the file, the
-leader checks its own copy before it sends anything again.
+many bytes it has. The follower uses the snapshot only after the whole file is checked and on disk. If the follower
+refuses the file, the leader checks its own copy before it sends anything again.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ _log = logging.getLogger(__name__)
 AWAITED_S = 30.0
 """For how long the entries after a snapshot are kept for a follower that is not connected any more."""
 REFUSED_S_MAX = 30.0
-"""The pause before an intact file is sent once more to a follower that keeps refusing it doubles up to this."""
+"""The longest pause before an intact file is sent again to a follower that keeps refusing it. The pause doubles."""
 _PAUSE_S_MAX = 0.1
-"""Longest sleep of a sender that keeps to its rate, so that it soon notices its end."""
+"""The longest single sleep of a rate-limited sender, so that it soon notices when its transfer has ended."""
 
 
 @dataclass
@@ -47,13 +47,16 @@ class _Sending:
     complete: bool = False
     """Whether the last chunk was sent since the file was last checked."""
     needs_check: bool = False
-    """Whether the file must be checked before the next chunk."""
+    """Whether the file must be checked before the next chunk, as a read failed or the follower refused the file."""
     refused_s: float = 0.0
-    """The pause after the next check."""
+    """How long to pause before sending again, if the next check finds the file intact."""
 
 
 class SnapshotSender:
-    """The leader's side. Files are read on other threads, one chunk at a time for each follower."""
+    """The leader's side of a snapshot transfer.
+
+    Files are read on other threads, one chunk at a time for each follower.
+    """
 
     def __init__(
         self,
@@ -65,7 +68,10 @@ class SnapshotSender:
         send: Send,
         failed: Callable[[BaseException], None],
     ) -> None:
-        """`newest` returns the snapshot to send; None while that is being written. `verify`: whether one is intact."""
+        """`newest` returns the snapshot to send, or None while that snapshot is being written.
+
+        `verify` returns whether the file of a snapshot is intact.
+        """
         self._verify = verify
         self._settings = settings
         self._core = core
@@ -83,7 +89,10 @@ class SnapshotSender:
 
     @property
     def first_index_needed(self) -> int | None:
-        """The index of the oldest snapshot that a follower is receiving, which will need all entries after it."""
+        """The index of the oldest snapshot that a follower is receiving, or None if no follower is receiving one.
+
+        That follower will need all entries after this index.
+        """
         since = self._core.now() - AWAITED_S - self._settings.silence_ms_max / 1_000
         awaited = (s.snapshot.index for s in self._sending.values() if s.heard_at > since)
         return min(awaited, default=None)
@@ -164,7 +173,7 @@ class SnapshotSender:
             del self._sending[member]  # The next call of `feed` starts with a newer snapshot.
 
     def note_match(self, member: int, match: int) -> None:
-        """The follower's log matches up to `match`, so it may not need the snapshot any more."""
+        """Called when a follower's log matches up to `match`. Ends its transfer if it no longer needs the snapshot."""
         sending = self._sending.get(member)
         if sending is not None and sending.snapshot.index <= match:
             del self._sending[member]
@@ -173,11 +182,12 @@ class SnapshotSender:
         self._sending.clear()
 
     def note_connection(self, member: int) -> None:
-        """A connection was made or lost: chunks in flight may be lost."""
+        """Called when a connection was made or lost, so that chunks in flight may be lost."""
         sending = self._sending.get(member)
         if sending is not None:
             if sending.acked >= sending.snapshot.size:
-                # It had received everything, but a restart may have lost it. If not, it will reply so.
+                # The follower had received the whole file, but may have lost it in a restart. So begin again. If the
+                # follower still has the file, it will say so in its reply.
                 sending.acked = 0
             sending.sent = sending.acked
 
@@ -197,7 +207,7 @@ class SnapshotSender:
 @dataclass
 class _Receiving:
     key: tuple[int, int, int, int, int]
-    """(sender, term, index, term of the snapshot, size)."""
+    """Identifies the transfer: the sender, its term, and the index, term and size of the snapshot."""
     received: int = 0
     """Number of bytes received, some of which may not be written yet."""
     asked_at: float = 0.0
@@ -209,7 +219,7 @@ T = TypeVar("T")
 
 
 class SnapshotReceiver:
-    """The follower's side. Chunks are written on another thread, in order."""
+    """The follower's side of a snapshot transfer. Chunks are written on another thread, in order."""
 
     def __init__(
         self,
@@ -234,7 +244,7 @@ class SnapshotReceiver:
         self._failed = failed
         self._receiving: _Receiving | None = None
         self._installing_index = 0
-        """Index of the complete snapshot that is being installed; 0: there is none."""
+        """Index of the complete snapshot that is being installed; 0 if none is."""
         self._queue: asyncio.Queue[tuple[_Receiving, int, SnapshotChunk]] = asyncio.Queue()
         self._writer: asyncio.Task[None] | None = None
 
@@ -250,11 +260,11 @@ class SnapshotReceiver:
     def handle_chunk(self, member: int, chunk: SnapshotChunk) -> None:
         """Handles a chunk from the current leader."""
         if chunk.index <= self._core.commit_index:
-            # Its entries are committed here already: never go back.
+            # This member has already committed all entries in the snapshot, and must not go back to an older state.
             self._acknowledge(member, self._core.commit_index)
             return
         if chunk.index <= self._installing_index:
-            # This snapshot or a newer one is complete.
+            # This snapshot or a newer one has been received completely, and is being installed.
             self._send(member, SnapshotAck(self._core.term, chunk.index, chunk.size, False))
             return
         if chunk.size > self._settings.snapshot_size_bytes_max:
@@ -319,7 +329,7 @@ class SnapshotReceiver:
     async def _on_disk(self, call: Callable[[], T]) -> T:
         """Runs a call on the other thread. If the task is cancelled meanwhile, it still waits for the end of the call.
 
-        After a stop, another process may use the folder.
+        The call must not outlive `stop`, because another process may use the data folder afterwards.
         """
         running = asyncio.ensure_future(self._background.run(call))
         try:
@@ -330,15 +340,15 @@ class SnapshotReceiver:
 
 
 NICENESS = 10
-"""Added to the nice value of the program, see nice(2)."""
+"""The amount by which the thread's nice value exceeds the nice value of the process; see nice(2)."""
 
 
 class LowPriorityThread:
     """One thread that runs calls in order, with low priority where the system supports that for threads (Linux).
 
-    It also holds the interpreter lock with low priority. If other programs keep all processors busy, the event loop may
-    wait for that lock for some tens of milliseconds. This is acceptable only for installing a snapshot: no client waits
-    for a member whose whole state is about to be replaced.
+    The thread keeps its low priority while it holds the global interpreter lock. If other programs keep all CPUs busy,
+    the event loop may wait for that lock for some tens of milliseconds. This is acceptable only for installing a
+    snapshot: no client waits for a member whose whole state is about to be replaced.
     """
 
     def __init__(self, name: str) -> None:

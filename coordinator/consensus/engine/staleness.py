@@ -1,10 +1,12 @@
-"""Measures how long ago this member last had applied everything that the cluster had committed.
+"""Measures how long ago this member was last current, which means that it had applied all committed entries.
 
-Each message of the leader names its commit index. Once that is applied, this member is known to have been current when
-the message arrived. A leader uses its own commit index, while a quorum answers it. So the measure costs no messages.
+Each message from the leader carries the leader's commit index. Once this member has applied that index, it counts as
+having been current at the time when the message arrived. A leader uses its own commit index, as long as a quorum
+answers it. So the measurement needs no extra messages.
 
-That only holds while messages arrive without delay. After a gap, they may have waited in a queue for any time, as when
-this process was paused. They then don't count until a linearizable read has been confirmed quickly.
+This reasoning only holds while messages arrive without delay. After a gap in the messages, as when this process was
+paused, the next messages may have waited in a queue for any length of time. Messages are then ignored for the
+measurement until a linearizable read has completed quickly.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from coordinator.consensus.settings import EngineSettings
 from coordinator.thresholds import BEHIND_ELECTIONS
 
 SAMPLES_MAX = 256
-"""A member that lags by more of them looks staler than it is."""
+"""The most samples of the leader's commit index that are kept. A member that lags by more looks staler than it is."""
 
 
 class _Sample(NamedTuple):
@@ -37,24 +39,24 @@ class Staleness:
         self._period_s = settings.heartbeat_ms / 2_000
         self._gap_s = settings.election_timeout_ms_min / 1_000
         self._samples: deque[_Sample] = deque(maxlen=SAMPLES_MAX)
-        """Those whose index is not applied yet."""
+        """The samples of the leader's commit index that this member has not applied yet, oldest first."""
         self._sampled_at = core.now() - self._period_s
         self._verifying = False
         self._current_at: float | None = None
         self._leader_commit_index = 0
         self._lacking_since = 0.0
-        """When it last learned of commits while it had applied all earlier ones."""
+        """When this member last received a commit index while it had applied all commits that it knew of before."""
         self._behind_s = BEHIND_ELECTIONS * settings.election_timeout_ms_max / 1_000
 
     @property
     def current_at(self) -> float | None:
-        """By `Core.now`; None: not since this member started."""
+        """The time (`Core.now`) at which this member was last current; None if it has not been since its start."""
         self._take_applied()
         return self._current_at
 
     @property
     def behind(self) -> bool:
-        """Whether the last leader has committed entries that are not applied here, and that has been so for a while."""
+        """Whether this member has lagged behind the leader's commit index for `BEHIND_ELECTIONS` election timeouts."""
         return self._lacks_entries and self._core.now() - self._lacking_since >= self._behind_s
 
     @property
@@ -83,7 +85,7 @@ class Staleness:
             self._samples.append(_Sample(commit_index, self._core.term, now))
 
     def note_snapshot_needed(self) -> None:
-        """Records that the leader no longer has the next entry of this member."""
+        """Records that the leader's log no longer has the next entry that this member needs."""
         self._learn(self._core.applied_index + 1, self._core.now())
 
     def _take_applied(self) -> None:
