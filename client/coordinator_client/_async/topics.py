@@ -113,6 +113,7 @@ class TopicReader(Closing, Iterating[TopicMessage]):
     def __init__(self, keys: KeySpace, prefix: str, after: int | None) -> None:
         self._keys = keys
         self._prefix = prefix
+        self._only_new = after is None
         self._after = after or 0
         """The revision of the last message that was returned; at first, the revision after which to begin."""
         self._messages: deque[TopicMessage] = deque()
@@ -131,7 +132,10 @@ class TopicReader(Closing, Iterating[TopicMessage]):
 
     @property
     def revision(self) -> int:
-        """The revision of the last message that was returned. Pass it to `Topic.read(after=…)` to continue there."""
+        """The revision of the last message that was returned; before the first one, the revision after which it began.
+
+        Pass it to `Topic.read(after=…)` to continue there.
+        """
         return self._after
 
     async def __aenter__(self) -> Self:
@@ -139,6 +143,8 @@ class TopicReader(Closing, Iterating[TopicMessage]):
             await self._watch.open()
         except errors.Compacted:
             await self._read_all()
+        if self._only_new:
+            self._after = self._watch.next_revision - 1
         return self
 
     async def _read_all(self) -> None:

@@ -49,6 +49,17 @@ async def test_history_that_is_compacted_is_not_needed(stage: Stage, client: aio
         assert await texts(reader, 1) == ["5"]
 
 
+async def test_a_reader_of_new_messages_never_returns_to_older_ones(client: aio.Client) -> None:
+    topic = client.topic("orders")
+    await topic.publish("old")
+    async with topic.read() as reader:
+        await topic.publish("new")
+        async with topic.read(after=reader.revision) as continued:
+            assert await texts(continued, 1) == ["new"]
+        await reader._read_all()  # This happens if history is compacted while the reader lags.
+        assert await texts(reader, 1) == ["new"]
+
+
 async def test_old_messages_are_deleted_by_their_number(client: aio.Client) -> None:
     topic = client.topic("orders", keep=20)
     for number in range(50):
