@@ -107,7 +107,10 @@ def _read_settings() -> None:
 
 def _reduce_stack_size() -> None:
     """Makes the stacks of new Python threads slightly smaller, unless the program has set a size."""
-    if threading.stack_size() or platform.libc_ver()[0] != "glibc":
+    if programs_size := threading.stack_size():
+        threading.stack_size(programs_size)  # The call without an argument has reset the size.
+        return
+    if platform.libc_ver()[0] != "glibc":
         return
     import resource  # not there on Windows
 

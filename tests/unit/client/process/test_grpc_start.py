@@ -109,3 +109,11 @@ def test_a_client_from_before_monkey_patching_raises_a_clear_error(
     assert "call gevent.monkey.patch_all() first" in run(
         GREENLETS, transport, stage_thread.addresses, "late"
     )
+
+
+def test_the_stack_size_of_the_program_is_kept() -> None:
+    program = (
+        "import threading; from coordinator_client._process import grpc_start\n"
+        "threading.stack_size(1 << 24); grpc_start.prepare(); print(threading.stack_size())"
+    )
+    assert int(run(program, GRPCIO)) == 1 << 24
