@@ -21,7 +21,7 @@ Clients need a session to number the deletes that free space. The number of sess
 """
 
 _UPGRADE = "and the upgrade is finalized: see `coordctl status`"
-NEEDS_VERSION_3 = Failure(
+NEEDS_NEWER_VERSION = Failure(
     Code.OLD_VERSION, f"this can be used when all members run a release that knows it, {_UPGRADE}"
 )
 """The result of a command that needs a newer version of the state. It is refused before it enters the log."""
@@ -71,7 +71,7 @@ class Description(msgspec.Struct, frozen=True, gc=False):
     """Whether the command is accepted while the alarm CORRUPT is raised."""
     version: int = 1
     """The first version of the state that supports the command."""
-    too_early: Failure = NEEDS_VERSION_3
+    too_early: Failure = NEEDS_NEWER_VERSION
     """The result of the command while the cluster uses an earlier version of the state."""
 
     @property

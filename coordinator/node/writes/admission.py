@@ -21,7 +21,7 @@ from coordinator.settings.core import Limits
 from coordinator.shares.admission import Admission
 from coordinator.state import schemas
 from coordinator.state.commands import UNREADABLE, Command, Put, Txn, decode_command
-from coordinator.state.description import NEEDS_VERSION_3, Description
+from coordinator.state.description import NEEDS_NEWER_VERSION, Description
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import SYSTEM, VERSION
 from coordinator.state.results import Outcome
@@ -121,8 +121,8 @@ class WriteAdmission:
     def _check_version(self, command: Description) -> None:
         """Refuses commands that members of older releases can't decode, and schemas, which they would not enforce."""
         version = self._state.version
-        if version < command.version and command.too_early is NEEDS_VERSION_3:
-            message = NEEDS_VERSION_3.message
+        if version < command.version and command.too_early is NEEDS_NEWER_VERSION:
+            message = NEEDS_NEWER_VERSION.message
         elif version < schemas.VERSION and any(map(schemas.is_schema, command.puts)):
             message = (
                 "schemas can be used when all members run a release that knows them, and the upgrade is finalized: "

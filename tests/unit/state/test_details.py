@@ -20,7 +20,7 @@ from coordinator.state.commands import (
     UseVersion,
     Write,
 )
-from coordinator.state.description import NEEDS_VERSION_3
+from coordinator.state.description import NEEDS_NEWER_VERSION
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import KeyValue
 from coordinator.state.results import Code
@@ -81,7 +81,10 @@ def test_details_change_nothing_before_all_members_know_them():
     machine = machine_of(2)
     before = machine.digest()
     inner = Txn((), (), (DetailedPut(b"k", b"", flags=1),))
-    assert run(machine, Write(Txn((), (Put(b"a", b""), inner)), RequestId(1, 0))) is NEEDS_VERSION_3
+    assert (
+        run(machine, Write(Txn((), (Put(b"a", b""), inner)), RequestId(1, 0)))
+        is NEEDS_NEWER_VERSION
+    )
     assert machine.digest() == before
 
 

@@ -34,7 +34,7 @@ from coordinator.state.commands import (
     Write,
     WriteZnodes,
 )
-from coordinator.state.description import NEEDS_VERSION_3
+from coordinator.state.description import NEEDS_NEWER_VERSION
 from coordinator.state.keyspace import Keyspace
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import Access, Acl, Identity, Permission
@@ -253,7 +253,7 @@ def test_nothing_changes_before_all_members_know_znodes():
     machine = StateMachine()
     commands = MountZnodes(b"/zk"), WriteZnodes(()), ResumeZnodes(1), RemoveZnodes(())
     outcomes = machine.apply(bundle([*PROLOGUE, UseVersion(2), *commands])).outcomes
-    assert all(outcome.result is NEEDS_VERSION_3 for outcome in outcomes[-4:])
+    assert all(outcome.result is NEEDS_NEWER_VERSION for outcome in outcomes[-4:])
 
 
 # --- order --------------------------------------------------------------------------------------
