@@ -43,9 +43,8 @@ def amounts(cell: str) -> list[float]:
 
 def documented() -> dict[str, list[float]]:
     """Returns the numbers of each row that has some, by its first cell."""
-    page = (ROOT / "docs/faq.md").read_text(encoding="utf-8")
-    section = page.split("\n## Expiry and timeouts\n")[1].split("\n## ")[0]
-    rows = re.findall(r"^\| (.*?) \| (.*?) \|", section, re.MULTILINE)
+    page = (ROOT / "docs/reference/expiry.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^\| (.*?) \| (.*?) \|", page, re.MULTILINE)
     return {what: amounts(default) for what, default in rows if amounts(default)}
 
 
