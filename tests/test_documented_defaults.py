@@ -107,7 +107,7 @@ def test_the_table_has_the_real_defaults() -> None:
         "old versions of settings and flags": settings(
             "archive_age_ms_min", "archive_versions_min"
         ),
-        "the token of a log-in": settings("token_ttl_ms"),
+        "the token of a login": settings("token_ttl_ms"),
         "a certificate; an authority": [CERTIFICATE_DAYS * DAY_S, AUTHORITY_DAYS * DAY_S],
         "scheduled backups": [
             *settings("backup_interval_ms", "backup_files_min"),
@@ -165,4 +165,4 @@ def test_the_timeline_of_a_stale_node_has_the_real_times() -> None:
     stale_s = STALE_ELECTIONS * settings("election_timeout_ms_max")[0]
     assert f"{stale_s:g} s by default" in page
     assert f"| {stale_s:g} s | is stale" in page
-    assert f"| {stale_s + STALE_WAIT_S:g} s | has used up its patience" in page
+    assert f"| {stale_s + STALE_WAIT_S:g} s | ends its stale wait" in page

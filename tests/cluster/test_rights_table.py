@@ -263,7 +263,7 @@ def test_row(served: tuple[Node, Client], task: str, tmp_path: Path) -> None:
             TASKS[task](nobody)
             return
         with pytest.raises(REFUSALS):
-            TASKS[task](nobody if ROWS[task] == "a log-in" else user)
+            TASKS[task](nobody if ROWS[task] == "a login" else user)
         admin.add_role("team")
         stack.callback(admin.delete_role, "team")
         admin.grant_role(USER, "team")
