@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import structlog
 from msgspec.structs import replace
@@ -32,36 +32,27 @@ from coordinator.node.health.clock import ClusterClock
 from coordinator.node.health.disk_watch import DiskWatch
 from coordinator.node.health.examination import examine, vitals_of
 from coordinator.node.health.freshness import Freshness, NotCurrent, StaleWaitDeadline
-from coordinator.node.health.integrity import Integrity
 from coordinator.node.health.load import Load
+from coordinator.node.health.monitor import HealthMonitor
 from coordinator.node.health.polls import MemberPolls
-from coordinator.node.health.scrubbing import Scrubbing
 from coordinator.node.health.starvation import Starvation
-from coordinator.node.health.troubles import Troubles
 from coordinator.node.interface import Alarm, MemberStatus
 from coordinator.node.messages import (
-    NOT_ATTACHED,
     OLDER,
-    ONLY_LOOK,
     AdministrationReply,
     ChangeMembers,
     ChannelQuestion,
     ChannelReport,
-    ConfirmingKeepAlive,
-    ConnectionLost,
     Delivered,
     DigestReport,
     DiskReport,
     Figures,
     Finalize,
     Forward,
-    KeepAlive,
-    KeepAliveReply,
     Progress,
     ProgressQuestion,
     Published,
     Refused,
-    Renewal,
     SubscriberQuestion,
     SubscriberReport,
     Transfer,
@@ -77,20 +68,10 @@ from coordinator.node.reads.snapshot_downloads import (
     StateExport,
 )
 from coordinator.node.reads.watches import Allows, Filter, Watcher, WatchHub, WatchStream
-from coordinator.node.sessions.attachments import Attachments
-from coordinator.node.sessions.expirer import SessionExpirer
 from coordinator.node.sessions.expiry import ExpiryPolicy, KeepNothing
-from coordinator.node.sessions.explanations import Explanations
-from coordinator.node.sessions.keepalives import KeepAlives
-from coordinator.node.sessions.overload_poll import OverloadPoll
-from coordinator.node.sessions.silences import SilenceLedger
-from coordinator.node.upkeep import restored_start
-from coordinator.node.upkeep.compaction import LEAST_SHARE, Compaction
-from coordinator.node.upkeep.retention import Retention
-from coordinator.node.upkeep.state_version import StateVersion
-from coordinator.node.upkeep.time_correction import TimeCorrection
-from coordinator.node.upkeep.unused_counters import UnusedCounters
-from coordinator.node.upkeep.znode_sweeps import ZnodeSweeps
+from coordinator.node.sessions.manager import SessionManager
+from coordinator.node.upkeep.compaction import LEAST_SHARE
+from coordinator.node.upkeep.manager import Upkeep
 from coordinator.node.writes.admission import WriteAdmission
 from coordinator.node.writes.proposals import Proposals
 from coordinator.node.writes.raised_alarms import RaisedAlarms
@@ -106,22 +87,9 @@ from coordinator.state.model import CONFIRMING_REQUESTS_VERSION, SYSTEM
 from coordinator.state.results import Outcome
 from coordinator.state.snapshot import Prepared
 from coordinator.version import BUILD
-from coordinator.work.freed_memory import return_freed_memory
-from coordinator.work.jobs import Jobs
 from coordinator.work.lateness import Lateness
 from coordinator.work.scheduler import Kind, Turn, current_scheduler
 from coordinator_common.diagnosis.facts import Examination
-
-TIDY_STEPS = 500
-"""Steps of `StateMachine.tidy` in one turn of the event loop; they take about a millisecond."""
-
-TURNS_PER_RETURN = 4
-"""Turns after which the memory that they freed of a replaced state is returned to the system."""
-
-CHECKS_BEFORE_REST = 20
-"""After this many regular checks without anything to do, all but one in this many are left out."""
-RESTING_SHARE = 0.05
-"""A member that uses more than this share of a core does not rest, as it would miss the stalls that reads cause."""
 
 OWN_TIMEOUT_S = 10.0
 """The time limit of proposals that no client asked for."""
@@ -129,6 +97,20 @@ OWN_TIMEOUT_S = 10.0
 ValueT = TypeVar("ValueT")
 
 log = structlog.get_logger()
+
+
+class _Setup(NamedTuple):
+    """The arguments of `MemberNode` that are needed later, most of them by the parts that `attach` creates."""
+
+    disk_free: Callable[[], int] | None
+    expiry_policy: ExpiryPolicy
+    data_dir: Path | None
+    prove: Callable[[Write, schemas.Get, Rights], Awaitable[Write]] | None
+    hold_format: bool
+    origin: str
+    processor_s: Callable[[], float] | None
+    probe_disk: Callable[[], None] | None
+    disk: Disk | None
 
 
 class MemberNode:
@@ -163,9 +145,17 @@ class MemberNode:
         `processor_s` returns the processor time of this process; None: it is never found to be starved.
         `probe_disk`: see `DiskWatch`. `disk`: see `Ages`.
         """
-        self._hold_format = hold_format
-        self._origin = origin
-        self._prove = prove
+        self._setup = _Setup(
+            disk_free=disk_free,
+            expiry_policy=expiry_policy,
+            data_dir=data_dir,
+            prove=prove,
+            hold_format=hold_format,
+            origin=origin,
+            processor_s=processor_s,
+            probe_disk=probe_disk,
+            disk=disk,
+        )
         self.member = member
         self.cluster_key = cluster_key
         self.limits = limits
@@ -181,8 +171,6 @@ class MemberNode:
         self._admission = Admission(self.state, limits, self.shares, LEAST_SHARE)
         self._hub = WatchHub(self.state, limits, self.measures, self.shares)
         self._revisions = RevisionWaiters(self.state)
-        self._tidying = False
-        self._turns_freeing = 0
         self._draining = False
         self._stopping = False
         self._failed = False
@@ -190,62 +178,37 @@ class MemberNode:
         self._leadership_changed = asyncio.Event()
         self.lateness = Lateness()
         self.freshness = Freshness(timing, self.lateness)
-        self._starvation = Starvation(processor_s)
-        self._disk_watch = DiskWatch(self.measures.journal_sync, probe_disk)
         self.load = Load(self.lateness)
-        self._silences = SilenceLedger(self.state)
-        self._session_jobs = Jobs()
         self._accounts_callbacks: list[Callable[[Concerned], None]] = []
-        self._disk_free = disk_free
-        self._data_dir = data_dir
-        self._disk = disk
-        self._policy = expiry_policy
         self._raised_alarms = RaisedAlarms(self.state)
         self._write_admission = WriteAdmission(
             self.state, limits, self._raised_alarms, self._refuses_growth, self._admission
         )
-        self._scrubbing = Scrubbing(self.state, limits, timing, self._fail)
-        self._timer: asyncio.TimerHandle | None = None
         self._recovered_index = sys.maxsize
         """Entries up to this one were on disk at the start, so what they change is no news."""
-        self._idle_checks = 0
-        self._checked_revision = 0
-        self.resting = False
-        """Whether this member has no sessions and has had no writes for a while, so that it rarely checks anything."""
+        # `attach` creates the parts below, as they need the consensus engine.
         self._consensus: Consensus
         self.clock: ClusterClock
         self.ages: Ages
-        self._time_correction: TimeCorrection
         self._barriers: Barriers
-        self._proposals: Proposals
-        self._explanations = Explanations()
-        self._overload_poll: OverloadPoll
-        self._expirer: SessionExpirer
-        self._keep_alives: KeepAlives
-        self._attachments: Attachments
-        self._administration: Administration
-        self._progress: MemberPolls
-        self._state_version: StateVersion
-        self._snapshot_downloads: SnapshotDownloads
-        self._compaction: Compaction
-        self._retention: Retention
-        self._unused_counters: UnusedCounters
-        self._znode_sweeps: ZnodeSweeps
-        self._integrity: Integrity
         self._space: Space
+        self._proposals: Proposals
+        self._sessions: SessionManager
+        self._administration: Administration
+        self._health: HealthMonitor
+        self._upkeep: Upkeep
+        self._snapshot_downloads: SnapshotDownloads
         self._channels: ChannelHub
-        self._troubles: Troubles
 
     def attach(self, consensus: Consensus) -> None:
         """Connects the consensus engine. Must be called before `start`."""
         self._consensus = consensus
         me, state, limits, timing = self.member.id, self.state, self.limits, self.timing
-        self.ages = ages = Ages(consensus, state, self._disk)
+        setup = self._setup
+        self.ages = ages = Ages(consensus, state, setup.disk)
         self.clock = clock = ClusterClock(consensus, state, me, ages.take_question)
-        self._time_correction = TimeCorrection(consensus, state, clock)
-        clock_wait = restored_start.ClockWait(state, clock)
         self._barriers = Barriers(consensus, state, self.measures, self._refusal)
-        self._space = Space(consensus, state, me, limits, self._disk_free, self.freshness.update)
+        self._space = Space(consensus, state, me, limits, setup.disk_free, self.freshness.update)
         self._proposals = Proposals(
             consensus,
             me,
@@ -254,75 +217,67 @@ class MemberNode:
             lambda: state.version,
             self.measures,
             None
-            if (prove := self._prove) is None
+            if (prove := setup.prove) is None
             else lambda write: prove(write, state.get, state.accounts.rights(write.author)),
             self.shares,
             self._write_admission.needs_space,
             clock.now_s,
-            lambda: clock.awaits_answers() or clock_wait.lasts(),
+            lambda: clock.awaits_answers() or self._upkeep.waits_for_clocks(),
         )
-        self._overload_poll = OverloadPoll(consensus, me, self.load)
-        self._expirer = SessionExpirer(
-            consensus,
-            state,
-            timing,
-            self._offer_own,
-            self._policy,
-            self._overload_poll,
-            me,
-            self.load,
-            self._session_jobs,
-            self.clock.now_ms,
-            self.measures,
+        self._sessions = sessions = SessionManager(
+            self, consensus, state, self.measures, self._offer_own, setup.expiry_policy
         )
-        self.measures.postponements = self._expirer.postponements
-        self._compaction = Compaction(consensus, state, limits, timing, self._offer_own)
-        self._retention = Retention(consensus, state, limits, timing, self._offer_own, ages)
-        self._unused_counters = UnusedCounters(consensus, state, limits, self._offer_own)
-        self._znode_sweeps = ZnodeSweeps(consensus, state, timing, self._offer_own, ages)
-        self._integrity = Integrity(consensus, state, me, timing, self._offer_own, self._fail)
-        self._keep_alives = KeepAlives(consensus, state, self._expirer)
-        self._attachments = Attachments(consensus, state, me, self._expirer, self._session_jobs)
+        # `Node.keep_alive`. It is bound directly, which saves a call for each keep-alive.
+        self.keep_alive = sessions.keep_alive
         self._administration = Administration(consensus, me, timing)
-        self._progress = MemberPolls(
+        polls = MemberPolls(
             consensus,
             me,
             self._figures,
             self.vitals,
             self.load,
-            hold_format=self._hold_format,
-            origin=self._origin,
+            hold_format=setup.hold_format,
+            origin=setup.origin,
         )
-        self._troubles = Troubles(
+        self._health = health = HealthMonitor(
+            self,
             consensus,
-            me,
-            self.freshness,
-            self._starvation,
-            self._progress,
-            self._disk_watch,
+            state,
+            polls,
             self._space,
-            timing,
+            Starvation(setup.processor_s),
+            DiskWatch(self.measures.journal_sync, setup.probe_disk),
+            self._offer_own,
+            self._fail,
         )
         self.freshness.on_change(self._freshness_changed)
-        self._state_version = StateVersion(consensus, state, me, self._progress)
+        self._upkeep = Upkeep(
+            self,
+            consensus,
+            state,
+            self.measures,
+            self.lateness,
+            self._proposals,
+            sessions,
+            health,
+            self._offer_own,
+            lambda: self._draining,
+        )
         self._snapshot_downloads = SnapshotDownloads(
-            consensus, state, limits, self._data_dir, lambda: self.disk_free_bytes
+            consensus, state, limits, setup.data_dir, lambda: self.disk_free_bytes
         )
         self._channels = channels = ChannelHub(consensus, me, limits, self.measures, self.shares)
         self._receivers: dict[type, Callable[[int, Any], None]] = {
             Forward: self._proposals.receive,
             Refused: lambda _, message: self._proposals.refused(message),
-            KeepAlive: self._keep_alives.asked,
-            ConfirmingKeepAlive: self._keep_alives.asked,
-            KeepAliveReply: lambda _, message: self._keep_alives.answered(message),
-            ConnectionLost: self._attachments.reported,
+            **sessions.receivers(),
             ChangeMembers: self._administration.change_asked,
             Transfer: self._administration.transfer_asked,
             AdministrationReply: self._administration.answered,
             ProgressQuestion: self._progress_asked,
             Progress: self._progress_reported,
-            Finalize: lambda *_: self._state_version.finalize_asked(),
-            DigestReport: self._integrity.received,
+            Finalize: lambda *_: self._upkeep.state_version.finalize_asked(),
+            DigestReport: health.integrity.received,
             DiskReport: self._space.received,
             Published: channels.received,
             Delivered: channels.exchange.delivered,
@@ -333,28 +288,28 @@ class MemberNode:
     def _progress_asked(self, member: int, message: ProgressQuestion) -> None:
         if message.overloads:
             # A roll call. The leader must first have this member's report of its sessions.
-            self._session_jobs.then(partial(self._progress.asked, member, message))
+            self._sessions.after_reports(partial(self._health.polls.asked, member, message))
         elif message.ages:
-            progress = replace(self._progress.own(message), ages=self.ages.report())
+            progress = replace(self._health.polls.own(message), ages=self.ages.report())
             self._consensus.send(member, encode_message(progress))
         else:
-            self._progress.asked(member, message)
+            self._health.polls.asked(member, message)
 
     def _progress_reported(self, member: int, message: Progress) -> None:
-        self._progress.answered(member, message)
-        self._overload_poll.answered(member, message)
+        self._health.polls.answered(member, message)
+        self._sessions.overload_reported(member, message)
         self.clock.answered(member, message)
         self._proposals.ready()  # A new leader may have waited for this clock.
         if message.ages is not None:
             self.ages.learn(message.ages)
         if message.vitals is not None:
-            self._troubles.note(member, message.vitals.trouble)
-        self._state_version.answered(member, message)
+            self._health.troubles.note(member, message.vitals.trouble)
+        self._upkeep.state_version.answered(member, message)
         self._channels.exchange.note_version(member, message.messages_version)
 
     def _offer_own(self, command: Command) -> asyncio.Future[Outcome]:
         """Proposes a command that no client asked for."""
-        self._wake()
+        self._upkeep.wake()
         return self._proposals.offer(command, self._loop.time() + OWN_TIMEOUT_S)
 
     def _refuses_growth(self) -> str:
@@ -393,13 +348,13 @@ class MemberNode:
         """Recovers from disk and joins the cluster. Raises what `Consensus.start` raises."""
         await self._consensus.start()
         if self._consensus.term:
-            self._overload_poll.restarted()
+            self._sessions.member_restarted()
         self._recovered_index = self._consensus.status.last_index
         self.ages.start()
         self.freshness.start(self._consensus)
         await self._space.start()
-        self._scrubbing.start()
-        self._check_regularly()
+        self._health.start()
+        self._upkeep.start()
 
     async def hand_over(self, timeout_s: float) -> bool:
         """Transfers leadership, if this member leads; returns False if no other member took over in time.
@@ -429,83 +384,15 @@ class MemberNode:
 
     async def stop(self) -> None:
         """Stops this member. Idempotent."""
-        if self._timer is not None:
-            self._timer.cancel()
-        self.resting = False
+        self._upkeep.stop()
         self.give_up()
         self.freshness.stop()
-        self._troubles.stop()
-        self._progress.stop()
-        self._scrubbing.stop()
+        self._health.stop()
         await self._space.stop()
-        await self._keep_alives.stop()
+        await self._sessions.stop()
         await self._administration.stop()
         await self.ages.stop()
         await self._consensus.stop()
-
-    def _check_regularly(self) -> None:
-        """Checks deadlines, the limits of history, digests, and whether memory can be freed."""
-        period_s = self.timing.session_check_ms / 1000
-        now = self._loop.time()
-        delay_s = self.lateness.measure(now)
-        self.measures.loop_delay.observe(delay_s)
-        self._starvation.tick(now, delay_s)
-        busy = delay_s > 2 * period_s or self._has_work()
-        self._idle_checks = 0 if busy else self._idle_checks + 1
-        self._checked_revision = self.state.revision
-        self.resting = (
-            self._idle_checks >= CHECKS_BEFORE_REST
-            and self._starvation.running_share < RESTING_SHARE
-        )
-        self._set_timer(now)
-        if self._draining or self.freshness.stale.is_set():
-            self.load.refusing(now)
-        self.clock.check(now)
-        self.ages.check(now)
-        self._time_correction.check(now)
-        self._proposals.expire(now)
-        if not self.state.cluster_id or not self.clock.known:
-            self._proposals.ready()
-        self._expirer.check()
-        self._compaction.check(now)
-        self._retention.check(now)
-        self._unused_counters.check(now)
-        self.shares.quotas.measure()
-        self._znode_sweeps.check(now)
-        self._integrity.check(now)
-        self._state_version.check(now)
-        self._troubles.check(now)
-        if self.state.untidy:
-            self._schedule_tidy()  # A capture or scrub may have ended, which kept memory from being freed.
-        if self.resting and self._has_work():
-            self._wake()
-
-    def _has_work(self) -> bool:
-        """Returns whether anything depends on frequent checks. What can make this true must call `_wake`."""
-        state = self.state
-        return bool(
-            state.session_count
-            or state.revision != self._checked_revision
-            or self._proposals.open_count
-            or self._znode_sweeps.under_way
-            or self._unused_counters.under_way
-            or self.shares.quotas.measuring
-        )
-
-    def _wake(self) -> None:
-        """Ends a rest."""
-        if self.resting:
-            assert self._timer is not None
-            self._timer.cancel()
-            self.resting, self._idle_checks = False, 0
-            self._set_timer(self._loop.time())
-
-    def _set_timer(self, now: float) -> None:
-        due_at = now + self.timing.session_check_ms / 1000 * (
-            CHECKS_BEFORE_REST if self.resting else 1
-        )
-        self._timer = self._loop.call_at(due_at, self._check_regularly)
-        self.lateness.tick(now, due_at)
 
     # --- Node ---------------------------------------------------------------------------------------
 
@@ -540,6 +427,11 @@ class MemberNode:
         return self._loop.time() - self._started_at
 
     @property
+    def resting(self) -> bool:
+        """Whether this member is idle, and so runs its periodic checks only rarely."""
+        return self._upkeep.resting
+
+    @property
     def open_proposals(self) -> int:
         return self._proposals.open_count
 
@@ -557,10 +449,14 @@ class MemberNode:
 
     @property
     def trouble(self) -> str:
-        return self._troubles.current or ""
+        return self._health.troubles.current or ""
 
     def alarms(self) -> Sequence[Alarm]:
-        return [*self._integrity.alarms(), *self._space.alarms(), *self._raised_alarms.alarms()]
+        return [
+            *self._health.integrity.alarms(),
+            *self._space.alarms(),
+            *self._raised_alarms.alarms(),
+        ]
 
     def members(self) -> Sequence[MemberStatus]:
         leader = self._consensus.status.leader
@@ -580,8 +476,8 @@ class MemberNode:
     def offer(
         self, command: Command, deadline: float, denied: Callable[[], RequestError] | None = None
     ) -> asyncio.Future[Outcome]:
-        if self.resting:
-            self._wake()
+        if self._upkeep.resting:
+            self._upkeep.wake()
         try:
             if (refusal := self._refusal(deadline)) is not None:
                 raise refusal
@@ -593,8 +489,9 @@ class MemberNode:
     async def rehearse(self, write: Write) -> None:
         state = self.state
         self._write_admission.rehearse(write)
-        while self._prove and not schemas.would_be_proven(write, state.get, state.revision + 1):
-            write = await self._prove(write, state.get, state.accounts.rights(write.author))
+        prove = self._setup.prove
+        while prove and not schemas.would_be_proven(write, state.get, state.revision + 1):
+            write = await prove(write, state.get, state.accounts.rights(write.author))
 
     def before_znode_write(
         self, session: int, sequence: int, read: Callable[[], None] | None
@@ -636,60 +533,22 @@ class MemberNode:
         future.set_result(value)
         return future
 
-    async def keep_alive(
-        self,
-        ids: Sequence[int],
-        deadline: float,
-        attachments: Sequence[int] | None = None,
-        *,
-        periodic: bool = False,
-    ) -> Sequence[Renewal]:
-        if attachments is None:
-            attachments = [NOT_ATTACHED] * len(ids)
-        sent = attachments
-        if self.load.just_stalled(self._loop.time()):
-            # The client may have moved on meanwhile, and its old stream must not take the session back.
-            sent = [NOT_ATTACHED if number > 0 else number for number in attachments]
-        waits_while_stale = isinstance(deadline, StaleWaitDeadline)
-        try:
-            # A stale member could not tell the owners what happens to their locks.
-            with self.freshness.required(
-                partial(self.stale_wait_s, *ids) if waits_while_stale else None
-            ):
-                renewals = await self._keep_alives.keep_alive(ids, sent, deadline, periodic)
-        except (asyncio.CancelledError, NotCurrent):
-            # A live client may have given up on this member for lack of a leader: the next one must not hear of it.
-            self._attachments.forget(ids)
-            raise
-        if sent is not attachments:
-            renewals = [
-                Renewal(each.ttl_ms, each.attachment or max(number, 0), each.left_ms)
-                for each, number in zip(renewals, attachments, strict=True)
-            ]
-        self._attachments.renewed(
-            (id, each.attachment)
-            for id, each, number in zip(ids, renewals, attachments, strict=True)
-            if number != ONLY_LOOK
-        )
-        return renewals
-
     def stale_wait_s(self, *ids: int) -> float:
-        age_s = self.freshness.age_s_min
-        return min((self._attachments.stale_wait_s(id, age_s) for id in ids), default=0.0)
+        return self._sessions.stale_wait_s(*ids)
 
     def explain_expiry(self, revision: int) -> str | None:
-        return self._explanations.of(revision, self._consensus.members)
+        return self._sessions.explain_expiry(revision)
 
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
         # If this member ended the stream, because it stops, the client is alive and connects to another one.
         if not self._draining:
-            self._attachments.broke(list(attachments.items()))
+            self._sessions.connection_lost(attachments)
 
     def call_ended(self, session: int) -> None:
-        self._attachments.call_ended(session)
+        self._sessions.call_ended(session)
 
     def on_call_ended(self, callback: Callable[[int], None]) -> None:
-        self._attachments.call_end_callbacks.append(callback)
+        self._sessions.on_call_ended(callback)
 
     async def change_members(self, change: MemberChange, *, force: bool, deadline: float) -> None:
         await self._administration.change_members(change, force, deadline)
@@ -708,38 +567,41 @@ class MemberNode:
     @property
     def founding(self) -> bool:
         """Whether its cluster is new, and refuses some kinds of writes until all members have answered."""
-        return self._state_version.founding
+        return self._upkeep.state_version.founding
 
     async def finalize_upgrade(self, deadline: float) -> None:
         await self.read(local=False, min_revision=0, deadline=deadline)
-        await self._state_version.finalize(deadline)
+        await self._upkeep.state_version.finalize(deadline)
 
     async def progress(self, timeout_s: float) -> Mapping[int, int]:
-        return await self._progress.ask(timeout_s)
+        return await self._health.polls.ask(timeout_s)
 
     async def figures(self, timeout_s: float) -> Mapping[int, Figures]:
-        return await self._progress.ask_for_figures(timeout_s)
+        return await self._health.polls.ask_for_figures(timeout_s)
 
     async def subscribers(
         self, question: SubscriberQuestion, timeout_s: float
     ) -> Mapping[int, SubscriberReport | None]:
-        return await self._progress.ask_for_subscribers(question, timeout_s)
+        return await self._health.polls.ask_for_subscribers(question, timeout_s)
 
     def report_subscribers_with(
         self, report: Callable[[SubscriberQuestion], Awaitable[SubscriberReport]]
     ) -> None:
-        self._progress.report = report
+        self._health.polls.report = report
 
     def watch_groups(self) -> Iterator[tuple[Filter, Iterable[Watcher]]]:
         return self._hub.groups()
 
     def vitals(self) -> Vitals:
         return vitals_of(
-            self, self.measures, self._starvation.waiting_share, hold_format=self._hold_format
+            self,
+            self.measures,
+            self._health.starvation.waiting_share,
+            hold_format=self._setup.hold_format,
         )
 
     async def examine(self, timeout_s: float) -> Examination:
-        return await examine(self, self._progress, timeout_s)
+        return await examine(self, self._health.polls, timeout_s)
 
     def _figures(self) -> Figures:
         return Figures(
@@ -816,30 +678,20 @@ class MemberNode:
         applied = self.state.apply(entry)
         if self.state.version != version:
             self._log_format(version, index)
-        if self.resting:
-            self._wake()
+        if self._upkeep.resting:
+            self._upkeep.wake()
         if self.state.accounts.revision != accounts:
             self._accounts_changed(self.state.accounts.take_concerned())
         if applied.elected is not None:
             if self.state.compacted_revision != compacted:
                 self._restored_cluster_began(compacted)
-            silent_s = self._silences.close_term()
-            self._expirer.term_opened(applied.elected, silent_s)
-            self._attachments.term_opened(silent_s)
-            self._state_version.term_opened(applied.elected)
+            self._sessions.term_opened(applied.elected)
+            self._upkeep.state_version.term_opened(applied.elected)
             self._barriers.leader_known()
-        if applied.opened or applied.ended or applied.silences:
-            self._silences.applied(index, applied)
-        if applied.opened or applied.ended:
-            self.measures.sessions_opened += len(applied.opened)
-            self.measures.sessions_ended += len(applied.ended)
-            self._expirer.applied(applied)
-            self._attachments.forget(applied.ended)
-        if applied.expired:
-            news = index > self._recovered_index
-            self._explanations.applied(applied.expired, self._consensus.members, news)
+        if applied.opened or applied.ended or applied.silences or applied.expired:
+            self._sessions.applied(index, applied, news=index > self._recovered_index)
         if applied.check is not None:
-            self._integrity.checked(index, applied.check)
+            self._health.integrity.checked(index, applied.check)
         self._admission.applied()
         self._proposals.applied(term, applied.outcomes)
         if applied.batches:
@@ -847,37 +699,16 @@ class MemberNode:
             self._hub.publish(applied.batches)
             self._revisions.wake()
         if self.state.compacted_revision != compacted:
-            self._schedule_tidy()
+            self._upkeep.free_memory_soon()
 
     def _restored_cluster_began(self, revision_before: int) -> None:
         self._hub.state_replaced()
         self._revisions.wake()
-        restored_start.begin(self._consensus, revision_before, self.state.revision)
+        self._upkeep.restored_cluster_began(revision_before)
 
     def _log_format(self, before: int, index: int) -> None:
         if self.state.version != before and index > self._recovered_index:
             log.info("format switched", before=before, format=self.state.version, index=index)
-
-    def _schedule_tidy(self) -> None:
-        if not self._tidying:
-            self._tidying = True
-            self._loop.call_soon(self._tidy)
-
-    def _tidy(self) -> None:
-        freeing = self.state.frees_replaced
-        self._tidying = self.state.tidy(TIDY_STEPS)
-        if freeing:
-            self._turns_freeing += 1
-            if not self._tidying or self._turns_freeing >= TURNS_PER_RETURN:
-                self._turns_freeing = 0
-                returned = self._loop.run_in_executor(None, return_freed_memory)
-                returned.add_done_callback(self._tidy_on)
-                return
-        self._tidy_on()
-
-    def _tidy_on(self, _: object = None) -> None:
-        if self._tidying:
-            self._loop.call_soon(self._tidy)
 
     def capture(self) -> Capture:
         self._snapshot_downloads.note(self._consensus.status.applied_index)
@@ -891,18 +722,16 @@ class MemberNode:
         version = self.state.version
         self.state.restore(prepared)
         self._log_format(version, index)
-        self._wake()
+        self._upkeep.wake()
         self._snapshot_downloads.note(index)
-        self._schedule_tidy()
-        self._expirer.state_replaced(term)
-        self._silences.state_replaced(index)
+        self._upkeep.free_memory_soon()
+        self._sessions.state_replaced(index, term)
         self._proposals.state_replaced()
         self._hub.state_replaced()
         self.shares.quotas.state_replaced()
         self._admission.applied()
         self._accounts_changed(Concerned(everybody=True))
-        self._integrity.state_replaced()
-        self._scrubbing.state_replaced()
+        self._health.state_replaced()
         self._revisions.wake()
 
     def leadership_changed(self, status: ConsensusStatus) -> None:
@@ -913,14 +742,14 @@ class MemberNode:
             self.leader_changes += 1
             self._barriers.leader_known()
         self.freshness.update()
-        self._expirer.leadership_changed(status)
+        self._sessions.leadership_changed(status)
         self._proposals.leadership_changed(status)
-        self._keep_alives.leadership_changed()
+        self._sessions.resend_keep_alives()
         self._administration.leadership_changed()
         self._leadership_changed.set()
         self._leadership_changed.clear()
-        self._wake()
-        self._state_version.ask_soon()
+        self._upkeep.wake()
+        self._upkeep.state_version.ask_soon()
 
     def members_changed(self, members: tuple[Peer, ...]) -> None:
         self.member = next((peer for peer in members if peer.id == self.member.id), self.member)
@@ -943,10 +772,10 @@ class MemberNode:
         if connected:
             self.clock.ask(member)
             self._proposals.peer_connected(member)
-            self._integrity.peer_connected(member)
-            self._expirer.peer_connected()
-            self._state_version.ask_soon()
+            self._health.integrity.peer_connected(member)
+            self._sessions.peer_connected()
+            self._upkeep.state_version.ask_soon()
         else:
             self._administration.peer_lost(member)
-            self._overload_poll.peer_lost(member)
+            self._sessions.peer_lost(member)
             self._channels.exchange.peer_lost(member)

@@ -64,7 +64,7 @@ MUTATIONS = [
     Mutation("a-future-revision-has-no-age", AGES, "min(revision, newest)", "revision", MEASURED),
     Mutation(
         "the-time-is-set-back-without-a-write",
-        "coordinator/node/member.py",
+        "coordinator/node/upkeep/manager.py",
         "        self._time_correction.check(now)\n",
         "",
         JUMPS,

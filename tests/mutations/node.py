@@ -326,7 +326,7 @@ SESSIONS = [
     ),
     of_node(
         "a-snapshot-ends-all-silence",
-        "member",
+        "sessions/manager",
         "        self._silences.state_replaced(index)\n",
         "",
         "silences",
@@ -334,7 +334,7 @@ SESSIONS = [
     of_node(
         "silence-is-repeated-for-a-member-that-connects",
         "member",
-        "            self._expirer.peer_connected()\n",
+        "            self._sessions.peer_connected()\n",
         "",
         "silences",
     ),
@@ -417,8 +417,8 @@ SESSIONS = [
     ),
     of_node(
         "a-stalled-member-takes-no-session-back",
-        "member",
-        "if self.load.just_stalled(self._loop.time()):",
+        "sessions/manager",
+        "if self._load.just_stalled(self._loop.time()):",
         "if False:",
         "load",
     ),

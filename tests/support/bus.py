@@ -272,7 +272,7 @@ class Bus:
             consensus.application = node
             node.attach(consensus)
             # The bus determines the version, so that the log has no entries which depend on when members reply.
-            node._state_version.ask_soon = lambda: None
+            node._upkeep.state_version.ask_soon = lambda: None
             self.members.append(consensus)
             self.nodes.append(node)
         self.member_set = member_set_of(tuple(member.peer for member in self.members))

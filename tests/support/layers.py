@@ -43,6 +43,12 @@ UNCHECKED = {"node.interface.UncheckedNode", "catalog.catalog", "access.control"
 HOSTED = {"gateways", "features", "checks"}
 """The packages that run on the host."""
 
+FACADES = {
+    "node.sessions": {"node.sessions.manager", "node.sessions.expiry"},
+    "node.upkeep": {"node.upkeep.manager", "node.upkeep.compaction.LEAST_SHARE"},
+}
+"""Packages that have one interface, each with the only names that code outside the package may import from it."""
+
 PACKAGES = {
     "state": allow(
         "errors",
@@ -455,6 +461,10 @@ def complain_about_import(module: str, imported: str) -> str | None:
             else f"{home}/ may not import {top}: see PACKAGES in tests/support/layers.py"
         )
     name = imported.removeprefix("coordinator").lstrip(".")
+    for package, public in FACADES.items():
+        outside = not includes({package}, module)
+        if outside and includes({package}, name) and not includes(public, name):
+            return f"coordinator.{name} is private to its package: use {package}.manager"
     if includes(HOSTED, module) and includes(UNCHECKED, name):
         return f"{home}/ may not import coordinator.{name}: use the host, see gateways/interface.py"
     fine = includes(

@@ -16,7 +16,7 @@ from coordinator.consensus.interface import Consensus, Role
 from coordinator.errors import REPLACEMENT_STEPS, FatalError
 from coordinator.node.interface import Alarm, AlarmKind
 from coordinator.node.messages import DigestReport, encode_message
-from coordinator.node.upkeep.internal_proposer import InternalProposer, Offer
+from coordinator.node.writes.internal_proposer import InternalProposer, Offer
 from coordinator.settings.core import Timing
 from coordinator.state.commands import DigestCheck
 from coordinator.state.digest import DIGEST_VERSION

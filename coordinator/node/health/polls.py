@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from coordinator.consensus.interface import Consensus
 from coordinator.node.health.load import Load
+from coordinator.node.health.load_reports import with_load
 from coordinator.node.interface import Node
 from coordinator.node.messages import (
     MESSAGES_VERSION,
@@ -23,7 +24,6 @@ from coordinator.node.messages import (
     Vitals,
     encode_message,
 )
-from coordinator.node.sessions.overload_poll import with_load
 from coordinator.state.model import VERSION
 
 PROGRESS_TIMEOUT_S = 0.25

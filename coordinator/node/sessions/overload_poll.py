@@ -10,40 +10,16 @@ from __future__ import annotations
 import asyncio
 import math
 import secrets
-from collections.abc import Callable, Iterable, Sequence
-
-from msgspec.structs import replace
+from collections.abc import Callable
 
 from coordinator.consensus.interface import Consensus
-from coordinator.node.health.load import PERIODS_MAX, Load, Period
+from coordinator.node.health.load import Load
+from coordinator.node.health.load_reports import periods_of
 from coordinator.node.messages import Progress, ProgressQuestion, encode_message
 from coordinator.node.sessions.extensions import Extensions, Report
 
 REPLY_S = 2.0
 """How long a member may take to reply. Elections don't restart this time."""
-
-
-def with_load(progress: Progress, load: Load, now: float) -> Progress:
-    """Returns the reply of this member to a roll call."""
-    left_s = now - load.left_at(now)
-    return replace(
-        progress,
-        overloads=_ages(load.overloads(now), now),
-        lags=_ages(load.lags(now), now),
-        left_ms=None if left_s == math.inf else round(1000 * left_s),
-    )
-
-
-def _ages(periods: Iterable[Period], now: float) -> tuple[tuple[int, int], ...]:
-    return tuple((round(1000 * (now - start)), round(1000 * (now - end))) for start, end in periods)
-
-
-def _periods(ages: Sequence[tuple[int, int]], now: float) -> list[Period]:
-    return [
-        (now - start_ms / 1000, now - end_ms / 1000)
-        for start_ms, end_ms in ages[-PERIODS_MAX:]
-        if start_ms > end_ms >= 0
-    ]
 
 
 class OverloadPoll:
@@ -120,10 +96,10 @@ class OverloadPoll:
         if not self._first < message.number <= self._number:
             return
         now = self._loop.time()
-        overloads = _periods(message.overloads, now)
+        overloads = periods_of(message.overloads, now)
         self._reported[member] = Report(
             overloads,
-            overloads if message.lags is None else _periods(message.lags, now),
+            overloads if message.lags is None else periods_of(message.lags, now),
             -math.inf if message.left_ms is None else now - max(message.left_ms, 0) / 1000,
             math.inf if message.lags is None else -math.inf,  # Earlier releases name no sessions.
         )

@@ -1,1 +1,4 @@
-"""What the leader proposes by itself, without a client that asks for it."""
+"""A member's periodic work, and the commands that the leader proposes without a client's request, such as compactions.
+
+Code outside this package uses only `manager.Upkeep`. Its docstring says how to add periodic work.
+"""

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections import deque
 
 from coordinator.consensus.interface import Consensus, Role
-from coordinator.node.upkeep.internal_proposer import InternalProposer, Offer
 from coordinator.node.writes import space
+from coordinator.node.writes.internal_proposer import InternalProposer, Offer
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Compact
 from coordinator.state.machine import StateMachine

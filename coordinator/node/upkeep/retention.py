@@ -15,7 +15,7 @@ from typing import TypeVar
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.node.health.ages import Ages
 from coordinator.node.upkeep.compaction import room_for
-from coordinator.node.upkeep.internal_proposer import InternalProposer, Offer
+from coordinator.node.writes.internal_proposer import InternalProposer, Offer
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.archive import Archive, Gap, OldVersion, Scope
 from coordinator.state.commands import TrimArchive

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from coordinator.consensus.interface import Consensus, Role
-from coordinator.node.upkeep.internal_proposer import InternalProposer, Offer
+from coordinator.node.writes.internal_proposer import InternalProposer, Offer
 from coordinator.settings.core import Limits
 from coordinator.state.commands import FreeCounters
 from coordinator.state.machine import StateMachine

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from coordinator.consensus.interface import Consensus, Role
 from coordinator.node.health.ages import Ages
-from coordinator.node.upkeep.internal_proposer import InternalProposer, Offer
+from coordinator.node.writes.internal_proposer import InternalProposer, Offer
 from coordinator.settings.core import Timing
 from coordinator.state.commands import RemoveZnodes
 from coordinator.state.machine import StateMachine

@@ -120,7 +120,9 @@ class Stage:
 
     async def crash_under_guard(self, call: Call) -> None:
         for node in self.bus.nodes:
-            node._expirer._endings._policy = Guard(Limits(guard_instances_min=1), node.timing)
+            node._sessions._expirer._endings._policy = Guard(
+                Limits(guard_instances_min=1), node.timing
+            )
         call.close()
         await idle(2)
         states = self.node.state.versions_of(state_key("pay", "a"))

@@ -45,7 +45,7 @@ class Fleet:
         self.ids = itertools.count(1)
         self.sessions, self.streams, self.tasks = {}, {}, {}
         for node in bus.nodes:
-            node._expirer._endings._policy = Guard(Limits(), Timing())
+            node._sessions._expirer._endings._policy = Guard(Limits(), Timing())
 
     async def start(self, ids: Iterable[str], state="passing", check=None, every_s=TTL_S / 3):
         """Starts programs, whose keep-alives are spread evenly."""

@@ -186,8 +186,8 @@ def test_a_follower_is_not_blamed_for_the_damaged_snapshot_of_its_leader(
     patient: StaleWaitDeadline,
 ) -> None:
     patient.bus.members[0].sick = Condition(0.0, snapshot_damaged=True)
-    own = patient.c._progress._vitals
-    patient.c._progress._vitals = lambda: msgspec.structs.replace(own(), trouble="behind")
+    own = patient.c._health.polls._vitals
+    patient.c._health.polls._vitals = lambda: msgspec.structs.replace(own(), trouble="behind")
     assert "The snapshot of a is damaged" in patient.finds(1, "warning troubles a")
 
 
@@ -200,14 +200,14 @@ def test_a_member_that_stopped_for_a_fork_is_not_to_be_started(patient: StaleWai
 
 
 def test_a_member_that_knows_a_newer_format(patient: StaleWaitDeadline) -> None:
-    own = patient.c._progress._vitals
+    own = patient.c._health.polls._vitals
 
     def newer(*arguments: Any) -> Any:
         return msgspec.structs.replace(own(*arguments), format_max=99, format_held=held)
 
     held = False
     assert patient.run("upgrade", "finalize").stdout.startswith("the cluster uses format")
-    patient.c._progress._vitals = newer
+    patient.c._health.polls._vitals = newer
     found = patient.finds(1, "warning versions")
     assert "with formats up to 99 on c" in found and "hold_format" in found
     held = True
@@ -284,7 +284,7 @@ def test_lag(patient: StaleWaitDeadline, name: str) -> None:
 
 def test_a_member_of_an_older_version(patient: StaleWaitDeadline) -> None:
     def answer(member: int, question: ProgressQuestion) -> None:
-        reply = patient.c._progress.own(question)
+        reply = patient.c._health.polls.own(question)
         figures = reply.figures and msgspec.structs.replace(reply.figures, version="0.1.0")
         reply = msgspec.structs.replace(reply, figures=figures, vitals=None)
         patient.c._consensus.send(member, encode_message(reply))
@@ -296,7 +296,7 @@ def test_a_member_of_an_older_version(patient: StaleWaitDeadline) -> None:
 
 
 def test_a_clock_that_is_no_number_is_refused(patient: StaleWaitDeadline) -> None:
-    reply = patient.c._progress.own(ProgressQuestion(1, vitals=True))
+    reply = patient.c._health.polls.own(ProgressQuestion(1, vitals=True))
     vitals = msgspec.structs.replace(reply.vitals, time_s=float("nan"))
     with pytest.raises(ValueError, match="float"):
         decode_message(encode_message(msgspec.structs.replace(reply, vitals=vitals)))

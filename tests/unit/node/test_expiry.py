@@ -71,7 +71,7 @@ async def ended(bus: Bus, session_id: int) -> None:
 
 async def test_a_leader_asks_the_policy_before_it_ends_sessions(bus: Bus) -> None:
     policy = KeepOne()
-    bus.nodes[0]._expirer._endings._policy = policy
+    bus.nodes[0]._sessions._expirer._endings._policy = policy
     for id, key in ((7, b"/a"), (8, b"/b")):
         await bus.nodes[1].propose(SessionOpen(id, TTL_MS), soon())
         await bus.nodes[1].propose(Write(Put(key, b"v", session=id)), soon())
@@ -94,7 +94,7 @@ async def test_a_leader_asks_the_policy_before_it_ends_sessions(bus: Bus) -> Non
 @pytest.mark.ci
 async def test_one_command_ends_sessions_with_a_limited_number_of_keys(bus: Bus) -> None:
     policy = KeepOne()
-    bus.nodes[0]._expirer._endings._policy = policy
+    bus.nodes[0]._sessions._expirer._endings._policy = policy
     size = EXPIRE_KEYS_MAX // 2 + 1
     bus.held = True
     opening = [
@@ -119,7 +119,7 @@ async def test_one_command_ends_sessions_with_a_limited_number_of_keys(bus: Bus)
 
 
 async def test_a_repeated_expiry_spares_a_new_session_with_the_same_id(bus: Bus) -> None:
-    expirer = bus.nodes[0]._expirer
+    expirer = bus.nodes[0]._sessions._expirer
     await bus.nodes[1].propose(SessionOpen(7, 60_000), soon())
     unknown: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
     unknown.set_exception(OutcomeUnknown("nobody knows"))
@@ -144,7 +144,7 @@ async def test_many_expiries_do_not_block_the_event_loop(bus: Bus) -> None:
             asyncio.get_running_loop().call_soon(turn)
             return Inheritance()
 
-    bus.nodes[0]._expirer._endings._policy = KeepSlowly()
+    bus.nodes[0]._sessions._expirer._endings._policy = KeepSlowly()
     count = 3 * EXPIRE_IDS_MAX
     bus.held = True
     opening = [

@@ -195,6 +195,6 @@ async def test_a_starved_leader_gives_way_to_a_fitter_majority(
 ) -> None:
     for node in bus.nodes:
         if node.member.name in starved:
-            node._starvation._ticks = run(*STARVED)._ticks
+            node._health.starvation._ticks = run(*STARVED)._ticks
     await asyncio.sleep(2)
     assert [to for member in bus.members for _, to in member.resigned][:1] == fitter

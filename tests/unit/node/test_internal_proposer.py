@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from coordinator.errors import RequestError, Status
-from coordinator.node.upkeep.internal_proposer import InternalProposer
+from coordinator.node.writes.internal_proposer import InternalProposer
 from coordinator.state.commands import Command, Compact
 from coordinator.state.results import Done, Outcome
 

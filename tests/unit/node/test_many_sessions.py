@@ -127,7 +127,7 @@ async def test_a_large_keep_alive_takes_several_turns(
     bus: Bus, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looks = count_looks(bus, monkeypatch)
-    renewals = await bus.nodes[0]._expirer.renewer.keep_alive(IDS, [0] * len(IDS), 1.0)
+    renewals = await bus.nodes[0]._sessions._expirer.renewer.keep_alive(IDS, [0] * len(IDS), 1.0)
     assert renewals is not None and all(each.ttl_ms for each in renewals)
     assert max(looks.values()) <= LOOKS_MAX
 
@@ -138,7 +138,7 @@ async def test_a_new_leader_knows_a_session_that_it_has_not_reached_yet(
 ) -> None:
     bus.elect(2)
     await bus.settle(3)
-    expirer = bus.nodes[1]._expirer
+    expirer = bus.nodes[1]._sessions._expirer
     assert expirer._deadlines.term and IDS[-1] not in expirer._deadlines.ends
     renewals = await expirer.renewer.keep_alive(IDS[-1:], [number], 1.0)
     assert renewals is not None and renewals[0].left_ms == 1000 * TTL_S
@@ -157,7 +157,7 @@ async def test_a_member_reports_its_sessions_before_it_answers_a_overload_poll(b
     bus.elect(2)
     await bus.settle(1_000)
     sent.clear()
-    bus.nodes[2]._attachments.term_opened({})
+    bus.nodes[2]._sessions._attachments.term_opened({})
     bus.nodes[2].message_received(2, encode_message(ProgressQuestion(7, overloads=True)))
     await until(lambda: any(isinstance(each, Progress) and each.number == 7 for each in sent))
     reply = next(each for each in sent if isinstance(each, Progress) and each.number == 7)
@@ -167,7 +167,7 @@ async def test_a_member_reports_its_sessions_before_it_answers_a_overload_poll(b
 
 @pytest.mark.ci
 async def test_a_keep_alive_that_waits_for_its_turn_comes_before_an_expiry(bus: Bus) -> None:
-    expirer = bus.nodes[0]._expirer
+    expirer = bus.nodes[0]._sessions._expirer
     answers = []
 
     def tap(origin: int, member: int, payload: bytes) -> bool:
@@ -189,7 +189,7 @@ async def test_a_keep_alive_that_waits_for_its_turn_comes_before_an_expiry(bus: 
 async def test_keep_alives_that_wait_too_long_are_refused_and_their_wait_is_excused(
     bus: Bus,
 ) -> None:
-    expirer, began, wait_s = bus.nodes[0]._expirer, now(), TTL_S / 2
+    expirer, began, wait_s = bus.nodes[0]._sessions._expirer, now(), TTL_S / 2
 
     def others() -> Job:
         while now() < began + wait_s:
@@ -214,7 +214,7 @@ async def test_a_report_that_waits_does_not_undo_a_later_keep_alive(bus: Bus) ->
 
 @pytest.mark.ci
 async def test_the_guard_judges_all_sessions_that_end_together(bus: Bus) -> None:
-    bus.nodes[1]._expirer._endings._policy = Guard(Limits(), Timing())
+    bus.nodes[1]._sessions._expirer._endings._policy = Guard(Limits(), Timing())
     bus.elect(2)
     state = bus.nodes[1].state
     await until(lambda: all(map(is_system, state.sessions())), 2 * TTL_S)
@@ -223,7 +223,7 @@ async def test_the_guard_judges_all_sessions_that_end_together(bus: Bus) -> None
 
 @pytest.mark.ci
 async def test_a_leader_that_is_deposed_while_it_judges_leaves_nothing_behind(bus: Bus) -> None:
-    guard = bus.nodes[0]._expirer._endings._policy = Guard(Limits(), Timing())
+    guard = bus.nodes[0]._sessions._expirer._endings._policy = Guard(Limits(), Timing())
     record = guard._record
 
     def depose(*arguments):
@@ -239,7 +239,7 @@ async def test_a_leader_that_is_deposed_while_it_judges_leaves_nothing_behind(bu
 
 @pytest.mark.ci
 async def test_keep_alives_do_not_wait_for_a_backlog_of_expiries(bus: Bus) -> None:
-    expirer, state = bus.nodes[0]._expirer, bus.nodes[0].state
+    expirer, state = bus.nodes[0]._sessions._expirer, bus.nodes[0].state
     bus.held = True
     await until(lambda: len(expirer._endings._under_way) == endings.UNDER_WAY_MAX, 2 * TTL_S)
     renewals = await expirer.renewer.keep_alive(IDS[-1:], [0], 0.1)
@@ -253,7 +253,7 @@ async def test_keep_alives_do_not_wait_for_a_backlog_of_expiries(bus: Bus) -> No
 
 @pytest.mark.ci
 async def test_a_session_is_renewed_while_another_of_its_batch_is_being_ended(bus: Bus) -> None:
-    expirer, live = bus.nodes[0]._expirer, IDS[-1]
+    expirer, live = bus.nodes[0]._sessions._expirer, IDS[-1]
     await asyncio.sleep(TTL_S / 4)
     await expirer.renewer.keep_alive([live], [0], 1.0)
     bus.held = True
@@ -269,7 +269,7 @@ async def test_a_session_is_renewed_while_another_of_its_batch_is_being_ended(bu
 @pytest.mark.ci
 @pytest.mark.parametrize("at_once", [True, False])
 async def test_an_expiry_stays_open_if_its_repetition_is_refused(bus: Bus, at_once: bool) -> None:
-    expirer, loop = bus.nodes[0]._expirer, asyncio.get_running_loop()
+    expirer, loop = bus.nodes[0]._sessions._expirer, asyncio.get_running_loop()
     expire, commands = expirer._endings._expire, []
 
     def refuse(command):
@@ -312,7 +312,7 @@ async def test_a_check_that_fails_loses_no_session(
     bus: Bus, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     await asyncio.sleep(TTL_S / 2)
-    expirer = bus.nodes[0]._expirer
+    expirer = bus.nodes[0]._sessions._expirer
     owner = {"_first_is_due": expirer._deadlines, "_groups": expirer._endings}.get(name, expirer)
     errors = fail_once(monkeypatch, owner, name, 1 if name == "_groups" else 20)
     await until(lambda: not bus.nodes[0].state.session_count, TTL_S)
@@ -324,7 +324,7 @@ async def test_a_check_that_fails_loses_no_session(
 async def test_a_policy_that_fails_keeps_no_session_from_ending(
     bus: Bus, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    guard = bus.nodes[0]._expirer._endings._policy = Guard(Limits(), Timing())
+    guard = bus.nodes[0]._sessions._expirer._endings._policy = Guard(Limits(), Timing())
     monkeypatch.setattr(guard, name, lambda *_: 1 / 0)
     await until(lambda: not bus.nodes[0].state.session_count, 2 * TTL_S)
     assert not guard._expiring
@@ -338,7 +338,7 @@ async def test_closed_sessions_leave_the_heap_before_their_ttl(bus: Bus) -> None
             bus.append(encode_bundle([encode_proposal(0, 0, each)]))
     await asyncio.sleep(TTL_S / 2)
     assert bus.nodes[0].measures.sessions_ended == 3 * len(IDS)
-    assert len(bus.nodes[0]._expirer._deadlines._heap) == len(IDS)
+    assert len(bus.nodes[0]._sessions._expirer._deadlines._heap) == len(IDS)
     await until(lambda: not bus.nodes[0].state.session_count, 2 * TTL_S)
 
 
@@ -347,7 +347,7 @@ async def test_postponed_sessions_are_estimated_from_a_few(
 ) -> None:
     bus.elect(2)
     await asyncio.sleep(0.75 * TTL_S)
-    expirer, looks = bus.nodes[1]._expirer, count_looks(bus, monkeypatch)
+    expirer, looks = bus.nodes[1]._sessions._expirer, count_looks(bus, monkeypatch)
     expirer._survey._surveyed_at -= survey.SURVEY_S
     assert [each.sessions for each in expirer.postponements()] == [len(IDS)]
     assert looks.total() <= TURN

@@ -8,9 +8,9 @@ from collections.abc import AsyncIterator
 import pytest
 
 from coordinator.errors import RequestError, Status
-from coordinator.node import member
-from coordinator.node.member import TIDY_STEPS, TURNS_PER_RETURN
 from coordinator.node.reads.watches import Filter
+from coordinator.node.upkeep import tidying
+from coordinator.node.upkeep.tidying import TIDY_STEPS, TURNS_PER_RETURN
 from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     AddToken,
@@ -153,7 +153,7 @@ async def test_the_memory_of_a_replaced_state_is_returned_while_it_is_freed(
         await node.propose(Write(Txn((), puts)), soon())
     returns: list[bool] = []
     monkeypatch.setattr(
-        member, "return_freed_memory", lambda: returns.append(node.state.frees_replaced)
+        tidying, "return_freed_memory", lambda: returns.append(node.state.frees_replaced)
     )
     node.restore(bus.committed, bus.term, node.prepare(StateMachine().capture().encode()))
     await until(lambda: returns and not returns[-1])

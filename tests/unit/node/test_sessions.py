@@ -87,7 +87,7 @@ async def test_a_deposed_leader_ends_no_session(bus: Bus) -> None:
     assert bus.nodes[0].state.session(7) is None  # the expiry precedes the new term, so it is valid
     await opened(bus, 8)
     bus.held = True
-    stale = bus.nodes[1]._expirer
+    stale = bus.nodes[1]._sessions._expirer
     term = bus.term
     bus.elect(3)
     bus.held = False
@@ -123,7 +123,7 @@ async def test_a_keep_alive_waits_for_an_expiry_in_progress(bus: Bus) -> None:
 
 async def test_a_keep_alive_on_the_leader_waits_for_an_expiry_in_progress(bus: Bus) -> None:
     await opened(bus, 7)
-    expirer = bus.nodes[0]._expirer
+    expirer = bus.nodes[0]._sessions._expirer
     bus.held = True
     await until(lambda: expirer._endings.due, 5)
     answer = asyncio.create_task(expirer.renewer.keep_alive([7], [-1], 5.0))
@@ -136,7 +136,7 @@ async def test_a_keep_alive_on_the_leader_waits_for_an_expiry_in_progress(bus: B
 
 async def test_no_keep_alive_is_confirmed_if_an_expiry_began_meanwhile(bus: Bus) -> None:
     await opened(bus, 7)
-    expirer = bus.nodes[0]._expirer
+    expirer = bus.nodes[0]._sessions._expirer
 
     async def expire() -> None:
         bus.held = True
@@ -150,7 +150,7 @@ async def test_the_opening_of_an_earlier_term_starts_no_deadlines(bus: Bus) -> N
     await opened(bus, 7)
     bus.held = True
     bus.elect(1)
-    expirer = bus.nodes[0]._expirer
+    expirer = bus.nodes[0]._sessions._expirer
     expirer.term_opened(bus.term - 1, {})
     assert expirer._deadlines.term == 0
     expirer.term_opened(bus.term, {})
@@ -206,7 +206,7 @@ async def test_a_session_that_the_leader_has_not_applied_yet_is_not_reported_as_
 @pytest.mark.parametrize("when", ["confirming", "waiting"])
 async def test_a_leader_that_lost_its_term_meanwhile_confirms_nothing(bus: Bus, when: str) -> None:
     await opened(bus, 7, 600 if when == "waiting" else 10_000)
-    expirer = bus.nodes[0]._expirer
+    expirer = bus.nodes[0]._sessions._expirer
     if when == "waiting":
         bus.held = True
         await asyncio.sleep(0.8)  # its expiry is in progress
@@ -366,10 +366,10 @@ async def test_a_grace_does_not_extend_the_ttl(bus: Bus) -> None:
     start = now()
     number = await graceful(bus, ttl_ms=600, grace_ms=600)
     await asyncio.sleep(0.3)
-    deadline = bus.nodes[0]._expirer._deadlines.ends[7]
+    deadline = bus.nodes[0]._sessions._expirer._deadlines.ends[7]
     bus.nodes[1].connection_lost({7: number})
     await bus.settle()
-    assert bus.nodes[0]._expirer._deadlines.ends[7] == deadline
+    assert bus.nodes[0]._sessions._expirer._deadlines.ends[7] == deadline
     ended = await wait_until_ended(bus, 7, 5.0)
     assert ended - start < 0.6 + SLACK_S
 

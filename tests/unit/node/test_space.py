@@ -115,7 +115,7 @@ async def test_a_full_state_accepts_deletes_and_then_writes_again(bus: Bus) -> N
     await bus.nodes[1].propose(delete, soon())
     assert bus.nodes[0].state.revision == before + 1
     await refused(bus, 1)
-    bus.nodes[0]._compaction.check(soon())  # as the leader does regularly
+    bus.nodes[0]._upkeep._compaction.check(soon())  # as the leader does regularly
     await bus.settle()
     assert bus.nodes[0].state.size_bytes < 0.95 * QUOTA
     for node in (1, 2, 3):

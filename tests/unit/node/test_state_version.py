@@ -154,7 +154,7 @@ async def test_finalizing_names_each_member_that_is_down_or_old() -> None:
         with pytest.raises(RequestError, match=r"a does not answer.*; c does not answer"):
             await bus.nodes[1].finalize_upgrade(soon())
         bus.cut.clear()
-        other = bus.nodes[0]._progress
+        other = bus.nodes[0]._health.polls
         other.own = lambda question=None: Progress(question.number if question else 0, 1, 2)
         with pytest.raises(RequestError, match=r"a runs an older .*; c runs an older release"):
             await bus.nodes[1].finalize_upgrade(soon())

@@ -60,7 +60,11 @@ async def test_a_lease_is_granted_renewed_and_revoked(etcd: Etcd) -> None:
 async def test_reading_the_remaining_ttl_does_not_renew(etcd: Etcd) -> None:
     granted = await lease(etcd, "LeaseGrant", pb.LeaseGrantRequest(TTL=60))
     leader = etcd.bus.nodes[0]
-    expirer = leader._expirer if leader._expirer._deadlines.term else etcd.node._expirer
+    expirer = (
+        leader._sessions._expirer
+        if leader._sessions._expirer._deadlines.term
+        else etcd.node._sessions._expirer
+    )
     before = dict(expirer._deadlines.ends)
     await lease(etcd, "LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=granted.ID))
     assert expirer._deadlines.ends == before and granted.ID in before

@@ -1,0 +1,213 @@
+"""`SessionManager`, the interface of this package. The package's docstring says how its parts work together."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from coordinator.consensus.interface import Consensus, ConsensusStatus
+from coordinator.metrics.measures import Measures
+from coordinator.node.health.freshness import NotCurrent, StaleWaitDeadline
+from coordinator.node.interface import Node
+from coordinator.node.messages import (
+    NOT_ATTACHED,
+    ONLY_LOOK,
+    ConfirmingKeepAlive,
+    ConnectionLost,
+    KeepAlive,
+    KeepAliveReply,
+    Progress,
+    Renewal,
+)
+from coordinator.node.sessions.attachments import Attachments
+from coordinator.node.sessions.expirer import SessionExpirer
+from coordinator.node.sessions.expiry import ExpiryPolicy
+from coordinator.node.sessions.explanations import Explanations
+from coordinator.node.sessions.keepalives import KeepAlives
+from coordinator.node.sessions.overload_poll import OverloadPoll
+from coordinator.node.sessions.silences import SilenceLedger
+from coordinator.node.writes.internal_proposer import Offer
+from coordinator.state.machine import StateMachine
+from coordinator.state.results import Applied
+from coordinator.work.jobs import Jobs
+
+
+class SessionManager:
+    """Renews and expires sessions, like the `Lessor` of etcd. Every member has one; only the leader's has deadlines."""
+
+    def __init__(
+        self,
+        node: Node,
+        consensus: Consensus,
+        state: StateMachine,
+        measures: Measures,
+        offer: Offer,
+        policy: ExpiryPolicy,
+    ) -> None:
+        """`offer` proposes a command. `policy` decides which keys of expired sessions are kept."""
+        me = node.member.id
+        self._consensus = consensus
+        self._measures = measures
+        self._load = load = node.load
+        self._freshness = node.freshness
+        self._loop = asyncio.get_running_loop()
+        self._jobs = jobs = Jobs()
+        self._silences = SilenceLedger(state)
+        self._explanations = Explanations()
+        self._overload_poll = poll = OverloadPoll(consensus, me, load)
+        self._expirer = expirer = SessionExpirer(
+            consensus,
+            state,
+            node.timing,
+            offer,
+            policy,
+            poll,
+            me,
+            load,
+            jobs,
+            node.clock.now_ms,
+            measures,
+        )
+        measures.postponements = expirer.postponements
+        self._keep_alives = KeepAlives(consensus, state, expirer)
+        self._attachments = Attachments(consensus, state, me, expirer, jobs)
+
+    # --- Calls for this member's clients; `node.interface.Node` documents their arguments -------------
+
+    async def keep_alive(
+        self,
+        ids: Sequence[int],
+        deadline: float,
+        attachments: Sequence[int] | None = None,
+        *,
+        periodic: bool = False,
+    ) -> Sequence[Renewal]:
+        """Has the leader renew sessions, and returns a renewal for each session."""
+        if attachments is None:
+            attachments = [NOT_ATTACHED] * len(ids)
+        sent = attachments
+        if self._load.just_stalled(self._loop.time()):
+            # The client may have moved on meanwhile, and its old stream must not take the session back.
+            sent = [NOT_ATTACHED if number > 0 else number for number in attachments]
+        waits_while_stale = isinstance(deadline, StaleWaitDeadline)
+        try:
+            # A stale member could not tell the owners what happens to their locks.
+            with self._freshness.required(
+                partial(self.stale_wait_s, *ids) if waits_while_stale else None
+            ):
+                renewals = await self._keep_alives.keep_alive(ids, sent, deadline, periodic)
+        except (asyncio.CancelledError, NotCurrent):
+            # A live client may have given up on this member for lack of a leader: the next one must not hear of it.
+            self._attachments.forget(ids)
+            raise
+        if sent is not attachments:
+            renewals = [
+                Renewal(each.ttl_ms, each.attachment or max(number, 0), each.left_ms)
+                for each, number in zip(renewals, attachments, strict=True)
+            ]
+        self._attachments.renewed(
+            (id, each.attachment)
+            for id, each, number in zip(ids, renewals, attachments, strict=True)
+            if number != ONLY_LOOK
+        )
+        return renewals
+
+    def stale_wait_s(self, *ids: int) -> float:
+        """Returns the staleness up to which this member may keep the clients of these sessions waiting."""
+        age_s = self._freshness.age_s_min
+        return min((self._attachments.stale_wait_s(id, age_s) for id in ids), default=0.0)
+
+    def connection_lost(self, attachments: Mapping[int, int]) -> None:
+        """Tells the leader that a client's keep-alive stream broke, which starts the disconnect grace."""
+        self._attachments.broke(list(attachments.items()))
+
+    def call_ended(self, session: int) -> None:
+        """Tells all members that a call has ended which kept a session alive, possibly together with other calls."""
+        self._attachments.call_ended(session)
+
+    def on_call_ended(self, callback: Callable[[int], None]) -> None:
+        """Registers a function that is called with the session whenever any member reports `call_ended`."""
+        self._attachments.call_end_callbacks.append(callback)
+
+    def explain_expiry(self, revision: int) -> str | None:
+        """Returns why the session expired whose keys were deleted at a revision, or None if that is unknown."""
+        return self._explanations.of(revision, self._consensus.members)
+
+    # --- The life of this member ----------------------------------------------------------------------
+
+    def member_restarted(self) -> None:
+        """Called at the start if this member has run before, and so has forgotten which sessions it renewed."""
+        self._overload_poll.restarted()
+
+    def check(self) -> None:
+        """On the leader, begins to expire the sessions whose deadline has passed. Called every `session_check_ms`."""
+        self._expirer.check()
+
+    async def stop(self) -> None:
+        """Drops all deadlines, and fails the keep-alives that are waiting."""
+        await self._keep_alives.stop()
+
+    # --- Events of the log and of consensus -----------------------------------------------------------
+
+    def term_opened(self, term: int) -> None:
+        """Called after applying `LeaderElected`. The new leader starts all deadlines, and all members report to it."""
+        silent_s = self._silences.close_term()
+        self._expirer.term_opened(term, silent_s)
+        self._attachments.term_opened(silent_s)
+
+    def applied(self, index: int, applied: Applied, *, news: bool) -> None:
+        """Called after applying an entry that opened or ended sessions, or that noted their silence.
+
+        `news` is False if the entry is only replayed after a start. Its expiries are then not logged again.
+        """
+        if applied.opened or applied.ended or applied.silences:
+            self._silences.applied(index, applied)
+        if applied.opened or applied.ended:
+            self._measures.sessions_opened += len(applied.opened)
+            self._measures.sessions_ended += len(applied.ended)
+            self._expirer.applied(applied)
+            self._attachments.forget(applied.ended)
+        if applied.expired:
+            self._explanations.applied(applied.expired, self._consensus.members, news)
+
+    def state_replaced(self, index: int, term: int) -> None:
+        """Called after a snapshot has replaced the state. Drops all deadlines and all noted silences."""
+        self._expirer.state_replaced(term)
+        self._silences.state_replaced(index)
+
+    def leadership_changed(self, status: ConsensusStatus) -> None:
+        """Drops all deadlines if this member has stopped leading."""
+        self._expirer.leadership_changed(status)
+
+    def resend_keep_alives(self) -> None:
+        """Sends the unanswered keep-alives again. Called when the leader may have changed."""
+        self._keep_alives.leadership_changed()
+
+    def peer_connected(self) -> None:
+        """On the leader, declares the silent sessions again, as a member that has just connected may not know them."""
+        self._expirer.peer_connected()
+
+    def peer_lost(self, member: int) -> None:
+        """Stops waiting for the reply of a disconnected member to the overload poll."""
+        self._overload_poll.peer_lost(member)
+
+    # --- Messages from other members ------------------------------------------------------------------
+
+    def receivers(self) -> dict[type, Callable[[int, Any], None]]:
+        """Returns the handler for each type of message about sessions. A handler takes the sender and the message."""
+        return {
+            KeepAlive: self._keep_alives.asked,
+            ConfirmingKeepAlive: self._keep_alives.asked,
+            KeepAliveReply: lambda _, message: self._keep_alives.answered(message),
+            ConnectionLost: self._attachments.reported,
+        }
+
+    def after_reports(self, call: Callable[[], object]) -> None:
+        """Calls a function as soon as this member has sent its pending reports about sessions to the leader."""
+        self._jobs.then(call)
+
+    def overload_reported(self, member: int, message: Progress) -> None:
+        """Takes a member's reply to the overload poll. Replies to other questions are ignored."""
+        self._overload_poll.answered(member, message)
