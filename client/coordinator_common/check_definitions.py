@@ -25,7 +25,11 @@ HEADER_SIZE_MAX = 1024
 TEXT_SIZE_MAX = 1024
 URL_SIZE_MAX = 2048
 ALIAS_INTERVAL_S = 30.0
-"""An alias runs when its target changes. This is only for a result that could not be written then."""
+"""The interval of an alias check.
+
+An alias check runs whenever the instance that it copies changes. The interval only matters if the result could not be
+written at that time.
+"""
 
 _HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}")
 _URL = re.compile(r"(https?://[^\s/?#@]+)?(/[\x21-\x22\x24-\x7e]*)?", re.ASCII)
@@ -41,7 +45,7 @@ class InvalidCheck(ValueError):
 
 
 class HttpTarget(msgspec.Struct, frozen=True):
-    """An HTTP request, and the response that passes."""
+    """The request that an HTTP check sends, and the conditions that the response must meet for the check to pass."""
 
     host: str
     port: int
@@ -54,11 +58,11 @@ class HttpTarget(msgspec.Struct, frozen=True):
     tls_verify: bool
     body: str = ""
     warning_status: int = 0
-    """The status code that means `warning`; 0: none."""
+    """The status code that means `warning`; 0 if no code does."""
     redirects: bool = False
     """Whether redirects to the same host are followed."""
     server_name: str = ""
-    """The name in the certificate; empty: the host."""
+    """The name that the server's certificate must have; empty means the same as `host`."""
 
     @property
     def authority(self) -> str:
@@ -96,11 +100,11 @@ class GrpcTarget(msgspec.Struct, frozen=True):
 
 
 class Alias(msgspec.Struct, frozen=True):
-    """An instance whose health a check mirrors."""
+    """The instance or machine whose health an alias check copies."""
 
     node: str
     id: str
-    """Portable; empty: the node itself."""
+    """The portable id of the instance; empty if the check copies the health of the machine `node` itself."""
 
 
 Target = HttpTarget | TcpTarget | GrpcTarget
@@ -110,22 +114,25 @@ class Check(msgspec.Struct, frozen=True):
     """A valid check."""
 
     target: Target | None
-    """None: the service itself reports the result, or the check is an alias."""
+    """What the nodes probe; None for a TTL check, whose result the service itself reports, and for an alias."""
     interval_s: float
     timeout_s: float
     failures_before_critical: int
     successes_before_passing: int
     deregister_s: float | None
-    """How long the check may be critical before the instance is removed; None: it is not removed."""
+    """How long the check may be critical before the instance is removed; None means that it is never removed."""
     loopback: bool = True
-    """Whether it may connect to the loopback of the node that runs it."""
+    """Whether the check may connect to a loopback address of the node that runs it."""
     alias: Alias | None = None
     failures_before_warning: int = 0
-    """0: it passes until it is critical."""
+    """After this many failures, a passing check becomes `warning`. With 0, it passes until it is critical."""
 
 
 def parse_check(fields: Mapping[str, Any], address: str, port: int, interval_ms_min: int) -> Check:
-    """Returns a check. Raises InvalidCheck; unknown fields are ignored. `address`, `port`: those of the instance."""
+    """Parses the fields of a check, and ignores unknown fields. Raises InvalidCheck.
+
+    `address` and `port` are the instance's. The check probes them unless its fields name another host or port.
+    """
     kind = fields.get("kind")
     if kind != "alias" and (not isinstance(kind, str) or kind not in _TARGETS):
         raise InvalidCheck(f"kind is none of {', '.join(_TARGETS)}")
@@ -186,7 +193,7 @@ def _http(fields: Mapping[str, Any], address: str, port: int) -> Target:
 
 
 def _split_url(url: str, port: int) -> tuple[str, int, str]:
-    """Returns host, port and path of an absolute URL; `port`: the default of its scheme."""
+    """Returns the host, port and path of an absolute URL. `port` is the default port of the URL's scheme."""
     try:
         parts = urlsplit(url)
         host, port = parts.hostname or "", port if parts.port is None else parts.port

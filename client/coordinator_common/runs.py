@@ -1,7 +1,12 @@
-"""What an instance keeps when its program registers again (docs/reference/services.md, "The state of an instance").
+"""Decides what an instance keeps when its program registers again: its state, its check results and its id.
 
-These pure functions are the rule for every way to register, in the server and in the client library. Their callers only
-recognise runs, and read and write keys. coordinator/catalog/DESIGN.md has the reasons.
+A *run* is the life of a program from its start to its end. One run may register several times, for example after it has
+lost its session. When most instances of a service lose their sessions at once, the *guard* (self-preservation) keeps
+them for a while, and marks their states as `guarded`.
+
+These pure functions implement the rule in docs/reference/services.md, "The state of an instance", for every way to
+register, in the server and in the client library. Their callers only recognise runs, and read and write keys.
+coordinator/catalog/DESIGN.md has the reasons.
 """
 
 from __future__ import annotations
@@ -23,13 +28,16 @@ from coordinator_common.service_reader import (
 from coordinator_common.service_rules import HEALTHY, OPERATORS_STATUSES
 
 VERSIONS_MAX = 100
-"""The versions of each key in which a run is looked for."""
+"""How many of the newest versions of each key are searched for a run."""
 PRESUMED_MS_MAX = 300_000
-"""How long after the end of its session a program that does not name its run may count as the same run."""
+"""A program that does not name its run may count as the same run for this long after its session has ended."""
 STOPPING_STATUSES = ("draining", "critical")
 """Programs often stop with these statuses. A restarted program that inherited one would never get calls."""
 RESUMES = "resumes"
-"""The field of a guarded state with the healthy status that an operator has set for the time when the run returns."""
+"""The name of a field in a guarded state. It has a healthy status that an operator has set meanwhile.
+
+That status takes effect only when the run registers again.
+"""
 BY_PROGRAM = "by_program"
 """This field marks a state with which a program begins a maintenance, or ends a maintenance or a drain.
 
@@ -43,9 +51,10 @@ _RANK = re.compile(rb',"first_revision":\d+\}\Z')
 
 
 def is_successor(old: bytes, new: bytes) -> bool:
-    """Returns whether a definition has another address, port or version than the one that it replaces.
+    """Returns whether the definition `new` has another address, port or version than the definition `old`.
 
-    Where a program does not name its run, such a definition is that of a new run. Results of checks never apply to it.
+    If so, the check results of `old` never apply to `new`. If the program does not name its run, `new` also counts as
+    the definition of a new run.
     """
     return old != new and _program(old) != _program(new)
 
@@ -68,18 +77,18 @@ class Version(NamedTuple):
 
 
 class Memory(NamedTuple):
-    """What history has of a run."""
+    """The facts about a run that were found in the history of its instance's keys."""
 
     definition: Version
-    """The last one that it wrote."""
+    """The last version of the definition that the run wrote."""
     state: InstanceState | None
-    """Its last state, whoever set it, except for the guard; None: it is not known."""
+    """The run's last state, set by the program or an operator but not by the guard; None if unknown."""
     later: Sequence[Version]
-    """What happened to the definition's key since, the oldest first."""
+    """The writes and deletes of the definition's key after `definition`, the oldest first."""
 
     @property
     def removal(self) -> str:
-        """The cause with which its definition was deleted; empty: that still exists, or was replaced."""
+        """The cause with which the run's definition was deleted; empty if it still exists, or was overwritten."""
         return self.later[0].cause if self.later else ""
 
     @property
@@ -88,9 +97,12 @@ class Memory(NamedTuple):
         return any(not each.cause for each in self.later)
 
     def is_presumed_for(self, user: str, now_ms: int, *, deletes: bool = False) -> bool:
-        """Returns whether a program that looks like this run, but may have restarted, counts as this run.
+        """Returns whether a program that looks like this run, but may have restarted, is presumed to be this run.
 
-        `deletes`: the program deletes its instance in order to register it again.
+        The program is presumed to be this run if nothing has happened to the run's definition. The same holds if the
+        definition was only removed because its session was lost, at most PRESUMED_MS_MAX ago, and `user` had written
+        it. With `deletes`, a plain delete counts like a lost session, because the program deletes its instance in order
+        to register it again.
         """
         lost = self.removal in ("SESSION_EXPIRED", "CONNECTION_LOST")
         return not self.later or (
@@ -104,8 +116,13 @@ class Memory(NamedTuple):
 def recall(
     definitions: Sequence[Version], states: Sequence[Version], is_own: Callable[[Version], bool]
 ) -> Memory | None:
-    """Finds a run in the versions of an instance's keys, the newest first. `is_own` recognises its definitions."""
-    # The guard rewrites the definitions that it keeps. Such a version is skipped, unless it is the oldest in history.
+    """Finds a run in the history of an instance's keys; returns None if the run wrote none of the definitions.
+
+    `definitions` and `states` are the versions of the two keys, the newest first. `is_own` returns whether the run
+    wrote a version of the definition.
+    """
+    # When the guard keeps an instance, it rewrites the definition in the same revision as the guarded state. Such a
+    # version of the definition is skipped, unless it is the oldest in history.
     guarded = {each.kv.mod_revision for each in states if parse_state(each.kv.value).guarded}
     later: list[Version] = []
     for version in definitions:
@@ -113,7 +130,8 @@ def recall(
         if by_guard and version is not definitions[-1]:
             continue
         if not version.cause and is_own(version):
-            # A state key without a session outlasts the definition.
+            # A state key without a session outlasts the definition. If the definition was only deleted since, and the
+            # state key still exists, even its newest versions belong to this run.
             outlasted = len(later) == 1 and later[0].cause and states and not states[0].cause
             own = states
             if later and not outlasted:
@@ -131,10 +149,12 @@ def _last_state(states: Sequence[Version], defined_revision: int) -> InstanceSta
     for version in states:
         state = InstanceState() if version.cause else _state_set(version.kv.value)
         if kept is not None:
-            # The guard adds its note to an operator's state that has none.
+            # `kept` is a drain or maintenance that the guard has marked. If the operator gave no note, the guard added
+            # its own, so the version before is returned, which has no note.
             return state if state == InstanceState(kept.status) else kept
         if state.guarded and state.status == "critical":
-            # The guard never overwrites a drain or maintenance, so any earlier one had already been lifted.
+            # The guard never overwrites a drain or maintenance with `critical`. So any drain or maintenance in the
+            # older versions had already been ended.
             by_guard = True
         elif not (by_guard and state.status in OPERATORS_STATUSES):
             kept = InstanceState(state.status, state.note)
@@ -146,7 +166,7 @@ def _last_state(states: Sequence[Version], defined_revision: int) -> InstanceSta
 
 
 def _state_set(value: bytes) -> InstanceState:
-    """Returns the state in the value of a state key, or the healthy one that the guard holds back; see `RESUMES`."""
+    """Returns the state in the value of a state key. For a guarded state, a healthy status in `RESUMES` wins."""
     state = parse_state(value)
     status = (parse_object(value) or {}).get(RESUMES) if state.guarded else None
     return InstanceState(status, state.note) if status in HEALTHY else state
@@ -169,7 +189,8 @@ def _was_lifted(status: str, states: Sequence[Version], definitions: Sequence[Ve
         # A new drain does not count, because the later run may have drained itself in order to stop.
         if after.status == status == "maintenance":
             return False
-        # Eureka's API writes `unknown` when an override ends.
+        # The status `unknown` also ends a drain or maintenance, because Eureka's API writes it when a status override
+        # is removed.
         if after.status in (*HEALTHY, "unknown") and parse_state(old.kv.value).status == status:
             return True
     return False
@@ -181,11 +202,17 @@ def _was_lifted(status: str, states: Sequence[Version], definitions: Sequence[Ve
 def state_kept(
     found: bytes | None, run: Memory | None, *, restored: bool = False, uncertain: bool = False
 ) -> InstanceState | None:
-    """Returns the state of a run that registers again; None: it begins with the state that it registers with.
+    """Returns the state that a run keeps when it registers again.
 
-    `found`: the value of the state key, if that is this run's. A guarded value is the cluster's, and one that was
-    `restored` from a backup may be outdated, so of these only a drain or maintenance counts, where history has nothing.
-    `uncertain`: the program may also have restarted, because it sends the same request when it starts.
+    None means that the run keeps nothing, and begins with the state in its registration.
+
+    `found` is the present value of the state key if that key belongs to this run, and otherwise None. Normally, that
+    value is kept. But a guarded value was written by the cluster, and a value that was `restored` from a backup may be
+    outdated. In these two cases, and if there is no value, the state comes from `run`, the run's history. If history
+    has no state, a guarded or restored value is kept only if it is a drain or maintenance.
+
+    `uncertain` means that the program may have restarted, because it sends the same request when it starts. It then
+    does not get one of the STOPPING_STATUSES back from history, or from a guarded or restored value.
     """
     present = None if found is None else _state_set(found)
     if found is not None and not (restored or parse_state(found).guarded):
@@ -197,9 +224,10 @@ def state_kept(
 
 
 def is_operators(state: InstanceState, programs: Collection[InstanceState]) -> bool:
-    """Returns whether a state is a drain or maintenance that is none of those that the program itself has set.
+    """Returns whether a state is a drain or maintenance that an operator has set.
 
-    Such a state outlasts an update, and a write of the program that arrives late.
+    `programs` are the states that the program itself has set; any other drain or maintenance is an operator's. An
+    operator's state is kept when the program updates its registration, and when a write of the program arrives late.
     """
     return state.status in OPERATORS_STATUSES and state not in programs
 
@@ -208,12 +236,12 @@ def is_operators(state: InstanceState, programs: Collection[InstanceState]) -> b
 
 
 class ResultChanges(NamedTuple):
-    """What a registration does with the stored results of its checks, by their names."""
+    """The names of the checks whose stored results a registration must write again or delete."""
 
     moved: list[str]
-    """These are written again under the registration's session, because readers would otherwise ignore them."""
+    """These results are written again under the registration's session, or readers would ignore them."""
     deleted: list[str]
-    """These are about another run, address or check, and readers would not ignore them."""
+    """These results are deleted: they are about another run, address or check, but readers would still use them."""
 
 
 def result_changes(
@@ -221,7 +249,7 @@ def result_changes(
 ) -> ResultChanges:
     """Returns what to do with the results `found` when `definition` is written under `session`.
 
-    `previous`: the last definition with this id, if it is of the same run; None: all checks begin anew.
+    `previous` is the last definition with this id if the same run wrote it. If it is None, all checks begin anew.
     """
     changes = ResultChanges([], [])
     if previous and previous.session == session and not is_successor(previous.value, definition):
@@ -232,7 +260,7 @@ def result_changes(
     )
     for name, result in found.items():
         if checks[name].get("kind") == TTL:
-            # A report under the registration's own session is the program's.
+            # A result under the registration's own session was reported by the registering program, so it stays.
             if name not in kept and not (session and result.session == session):
                 changes.deleted.append(name)
         elif previous and name in kept and is_current(checks[name], previous, parse_result(result)):
@@ -258,22 +286,25 @@ def checks_kept(old: bytes, new: bytes) -> set[str]:
 
 
 def rank_of(definition: StoredValue) -> int:
-    """Returns the revision at which the run of a definition first registered. The id belongs to the highest."""
+    """Returns the *rank* of a definition: the revision at which its run first registered.
+
+    If several runs use the same id, the run with the highest rank is listed.
+    """
     rank = (parse_object(definition.value) or {}).get("first_revision")
     written = definition.mod_revision
     return rank if type(rank) is int and 0 < rank < written else written
 
 
 def has_precedence(rank: int, other: StoredValue, *, guarded: bool) -> bool:
-    """Returns whether a returning run takes its id from the run with the definition `other`.
+    """Returns whether a run with this rank, which registers again, takes the id from the definition `other`.
 
-    The run that started last is listed, and a `guarded` one counts as removed.
+    The run that started last is listed. `guarded` says that only the guard keeps `other`, which then counts as removed.
     """
     return guarded or rank_of(other) < rank
 
 
 def with_rank(definition: bytes, rank: int) -> bytes:
-    """Returns the value with which a run writes a definition. `rank` 0: it registers for the first time."""
+    """Returns a definition with the run's rank added. A `rank` of 0, for a run's first registration, adds nothing."""
     return b'%s,"first_revision":%d}' % (definition[:-1], rank) if rank else definition
 
 

@@ -17,11 +17,11 @@ from coordinator_common.validation import json_object
 TTL = "ttl"
 """The kind of check whose result the service itself reports."""
 ALIAS = "alias"
-"""The kind of check that mirrors the health of another instance, or of a node of Consul."""
+"""The kind of check that copies the health of another instance, or of a machine (a node in Consul's terms)."""
 
 
 class Stored(Protocol):
-    """A key, or the instance that it defines."""
+    """Anything with the session and the revisions of a stored key: the key itself, or the instance that it defines."""
 
     @property
     def session(self) -> int: ...
@@ -66,10 +66,11 @@ class Details(TypedDict):
 def read_definition(
     service: str, id: str, fields: Mapping[str, Any], kv: Stored
 ) -> tuple[str, str, Details]:
-    """Returns the name of the service and the id that an instance was registered with, and its details.
+    """Returns the service name and the id with which an instance was registered, and the instance's details.
 
-    `service`, `id`: those in the key. `fields`: from the value of `kv`; `definition_fault` has accepted them. An
-    invalid part of their field `full` is ignored, so that all releases list the same instances.
+    `service` and `id` are the portable forms from the key. `fields` are parsed from the value of `kv`, and
+    `definition_fault` must have accepted them. The field `full` has the original names, tags and metadata where they
+    differ from the portable forms. An invalid part of `full` is ignored, so that all releases list the same instances.
     """
     tags, metadata = fields.get("tags"), fields.get("metadata")
     if isinstance(full := fields.get("full"), dict):
@@ -100,7 +101,7 @@ def read_definition(
 
 
 def split_ports(written: Mapping[str, Any]) -> tuple[dict[str, int], dict[str, str]]:
-    """Returns the numbers and the protocols of valid ports, by name; no protocols for TCP."""
+    """Returns the numbers and the protocols of validated ports, each by name. TCP ports get no protocol entry."""
     ports: dict[str, int] = {}
     protocols: dict[str, str] = {}
     for name, port in written.items():
@@ -135,9 +136,9 @@ class InstanceState(msgspec.Struct, frozen=True, gc=False):
     status: str = "passing"
     """One of STATUSES."""
     note: str = ""
-    """A sentence for people."""
+    """A sentence that explains the status to people."""
     guarded: bool = False
-    """Whether its session has ended and the cluster keeps it for a while."""
+    """Whether the instance's session has ended, and the cluster's guard (self-preservation) keeps it for a while."""
 
 
 NOT_REPORTED = InstanceState("critical", "nothing is reported")
@@ -181,8 +182,9 @@ def parse_result(kv: StoredValue) -> CheckResult:
 def is_current(definition: Mapping[str, Any], instance: Stored, result: CheckResult) -> bool:
     """Returns whether a result is about this instance, and not about an earlier one with the same id.
 
-    A node writes results under the session of the definition, so a result of another session, or one older than the
-    definition, is about an earlier instance. What a service reports has a session of its own.
+    A node writes results under the session of the definition. So a result is about an earlier instance if it has
+    another session, or is older than the definition. The result of a TTL check always counts, because the program
+    reports it under a separate session. `definition` is the definition of the check.
     """
     return definition.get("kind") == TTL or (
         result.session == instance.session and result.mod_revision >= instance.create_revision
@@ -210,9 +212,9 @@ def check_states(
 
 
 def worst(own: InstanceState, checks: Mapping[str, InstanceState]) -> InstanceState:
-    """Returns the state of an instance: its own, unless that is healthy and a check is worse.
+    """Returns an instance's overall state: `own`, from its state key, unless `own` is healthy and a check is worse.
 
-    If several checks are equally bad, the note is from the first one by name.
+    If several checks are equally bad, the note comes from the check whose name sorts first.
     """
     if own.status not in rules.RESULTS or not checks:
         return own

@@ -1,11 +1,11 @@
 """The rules for services and their instances, as docs/reference/keys.md specifies them: keys, names, sizes, states.
 
-`service_reader` reads keys by these rules, for the client library and for the server. A function named
-`…_fault` returns what is wrong with a value, as the end of a sentence that starts with the name of the field; None if
-the value is valid. `caller_fault` is only for new registrations, the others are also for existing ones.
+`service_reader` reads keys by these rules, for the client library and for the server. A function named `…_fault`
+returns what is wrong with a value, or None if the value is valid. The text completes a sentence that starts with the
+name of the field. `caller_fault` applies only to new registrations; the other functions also apply to stored instances.
 
 Names, ids, tags and metadata are stored in a *portable* form, which every release reads and which fits into keys and
-DNS. Whatever differs from it is stored as well, in the field `full` of the definition.
+DNS. If the original form differs from the portable form, it is stored as well, in the field `full` of the definition.
 """
 
 from __future__ import annotations
@@ -27,9 +27,12 @@ STATES = "state"
 CHECKS = "checks"
 SETTINGS = "settings"
 NODES = "consul-nodes"
-"""The service whose instances are the records of machines, with the checks and the metadata of these."""
+"""The name of a special service. Each of its instances is the record of a machine, with its checks and metadata."""
 MACHINES = "/system/machines/"
-"""Who may write this prefix followed by the portable name of a machine, owns the machine. No such key is stored."""
+"""A user owns a machine if the user may write the key that consists of this prefix and the machine's portable name.
+
+Only the right matters: no such key is stored.
+"""
 
 _ROOT = ROOT.encode()
 
@@ -37,7 +40,7 @@ SERVICE_PATTERN = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 ID_PATTERN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,127}")
 ID_SIZE_MAX = 128
 LABEL_PATTERN = re.compile(r"[A-Za-z0-9._-]{1,128}")
-"""For portable tags, zones, versions, protocols, and names of ports and checks."""
+"""The pattern for portable tags, zones, versions, protocols, and the names of ports and checks."""
 FULL_SERVICE_SIZE_MAX = 255
 FULL_ID_SIZE_MAX = 512
 
@@ -54,13 +57,13 @@ def portable_service(name: str) -> str:
 
 
 def registered_name(service: str, claimed: Any) -> str:
-    """Returns the name that a value claims for a service, if that is a spelling of its portable name; else this one."""
+    """Returns `claimed` if it is a valid name whose portable form is `service`; otherwise returns `service`."""
     valid = not service_fault(claimed) and portable_service(claimed) == service
     return claimed if valid else service
 
 
 def portable_prefix(prefix: str) -> str:
-    """Returns what the portable names begin with of the services whose names begin with `prefix`."""
+    """Converts a prefix of service names to the prefix that the portable names of these services have."""
     return re.sub(r"[^a-z0-9]", "-", prefix.lower()).lstrip("-")
 
 
@@ -72,7 +75,7 @@ def prefix_fault(prefix: str) -> str | None:
 
 
 class Rated(Protocol):
-    """An instance, of the server or of the library."""
+    """An instance that says whether it should get calls. The server's and the library's `Instance` both fit."""
 
     @property
     def healthy(self) -> bool: ...
@@ -87,8 +90,8 @@ RatedT = TypeVar("RatedT", bound=Rated)
 def usable(instances: Iterable[RatedT]) -> tuple[RatedT, ...]:
     """Returns the instances that should get calls: the healthy ones, or the spare ones if none is healthy.
 
-    Spare instances were lost together with most of their service, and the cluster keeps them for a while. They probably
-    work, because it is more likely that the network failed.
+    A spare instance lost its session together with most instances of its service, and the cluster keeps it for a while.
+    It probably still works, because a network failure is more likely than so many crashes.
     """
     listed = tuple(instances)
     return tuple([each for each in listed if each.healthy] or [e for e in listed if e.spare])
@@ -133,7 +136,10 @@ def split_check_key(key: bytes) -> tuple[str, str, str] | None:
 
 
 def service_of_foreign_key(key: bytes) -> str | None:
-    """Returns the service below whose prefix a key is, if it is none of the catalog's keys; None for any other key."""
+    """Returns the service below whose prefix a foreign key lies; None if the key is not foreign.
+
+    A key is foreign if it is below `/services/<service>/`, but is no definition, state, check result or settings key.
+    """
     if not key.startswith(_ROOT):
         return None
     name, slash, _ = key[len(_ROOT) :].decode("latin-1").partition("/")
@@ -158,7 +164,7 @@ def _name_fault(value: object, size_max: int) -> str | None:
         return f"{shown(value)} is not 1 to {size_max} printable characters"
     if value != value.strip():
         return f"{shown(value)} begins or ends with a space"
-    # Such a name could not be a part of a URL.
+    # A name that consists only of dots could not be a segment of a URL's path.
     return None if value.strip(".") else f"{shown(value)} consists of dots"
 
 
@@ -220,12 +226,12 @@ def definition_fault(fields: Mapping[str, object]) -> tuple[str, str] | None:
 
 
 def registration_fault(fields: Mapping[str, object]) -> tuple[str, str] | None:
-    """Like `definition_fault`, for fields that `portable_fields` is yet to convert."""
+    """Like `definition_fault`, for the fields of a registration before `portable_fields` has converted them."""
     return _first_fault(fields, _FULL_FIELDS)
 
 
 def portable_fields(service: str, id: str, fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the definition of an instance as it is stored; `registration_fault` has accepted the fields."""
+    """Returns the definition of an instance as it is stored. `registration_fault` must have accepted the fields."""
     given = {"id": id, "service": service, **fields}
     stored = given | {"id": portable_id(id), "service": portable_service(service)}
     if fields.get("tags"):
@@ -242,7 +248,7 @@ def portable_fields(service: str, id: str, fields: Mapping[str, Any]) -> dict[st
 
 
 def interface_of(fields: Mapping[str, object]) -> str:
-    """Returns the interface that registered an instance, such as `consul`; empty: one of Coordinator's own."""
+    """Returns the interface that registered an instance, such as `consul`; empty for Coordinator's own interfaces."""
     interface = fields.get("interface")
     return interface if isinstance(interface, str) and is_label(interface) else ""
 
@@ -254,7 +260,8 @@ def _first_fault(
         value = fields.get(name)
         if value is None and name not in _REQUIRED:
             continue
-        # In Consul and Eureka, an instance needs no port. In our own interfaces, 0 is a port that was forgotten.
+        # In Consul and Eureka, an instance needs no port. In Coordinator's own interfaces, port 0 is an error: it means
+        # that the program forgot to set the port.
         if name == "port" and value == 0 and type(value) is int and interface_of(fields):
             continue
         fault = fault_of(value)
@@ -408,7 +415,7 @@ _REQUIRED = ("address", "port")
 
 
 def proxy_id(address: object, port: object) -> str:
-    """Returns the id of a proxy without one, which is the same for every reader."""
+    """Returns the default id of a proxy, derived from its address and port so that every reader gets the same id."""
     plain = re.sub(r"[^A-Za-z0-9._-]", "-", f"proxy-{address}")
     return f"{plain[: ID_SIZE_MAX - 6]}-{port}"
 
@@ -431,5 +438,5 @@ OPERATORS_STATUSES = ("maintenance", "draining")
 RESULTS = ("passing", "warning", "critical")
 """The possible results of a check."""
 RANKS = {"passing": 0, "warning": 1, "starting": 2, "critical": 3}
-"""The states that can result from checks, from good to bad."""
+"""The statuses that a check can have, each with its severity: a higher number is worse."""
 NOTE_SIZE_MAX = 4096

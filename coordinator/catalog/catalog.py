@@ -37,15 +37,15 @@ from coordinator_common.printing import spell_key
 RETRY_S = 0.1
 """The pause after a linearizable read that found no quorum in time."""
 RECALLED_REVISIONS = 64
-"""Revisions that are taken from history at a time."""
+"""How many revisions the catalog reads from history at a time after it has loaded a snapshot."""
 FOREIGN_SERVICES_MAX = 10
-"""Services whose foreign keys are reported."""
+"""The largest number of services that `Catalog.foreign_keys` reports."""
 
 
 class Catalog:
     """All services with their instances. Readers see each revision of the store completely or not at all.
 
-    Names of services and ids are the portable ones.
+    All methods take and return service names and instance ids in their portable form, which is the form in keys.
     """
 
     def __init__(self, node: Node) -> None:
@@ -58,9 +58,9 @@ class Catalog:
         self._followers = EndpointFollowers(self._index, node.limits.watches_max)
         self._follower: Follower | None = None
         self._busy = False
-        """Whether it is applying events that it has already taken from its watch."""
+        """True while the catalog is applying events that it has already taken from its watch."""
         self._updated = asyncio.Event()
-        """Set, and replaced by a new one, after each update."""
+        """After each update of the catalog, this event is set and then replaced by a new event."""
 
     @property
     def ready(self) -> bool:
@@ -73,15 +73,17 @@ class Catalog:
 
     @property
     def revision(self) -> int:
-        """The revision of the last change of a service; see `horizon`."""
+        """The revision of the last change of any service. `horizon` says when members agree on this number."""
         return self._revision
 
     @property
     def horizon(self) -> int:
-        """The revision up to which history is gone, and so a member that starts can't tell when a service changed.
+        """The revision up to which history is gone, through compaction or a restore.
 
-        The revision of a change is the same on all members if it is later, and at most this one otherwise. So the
-        higher of the two is an index that means the same on all of them.
+        A member that starts can't tell when exactly a service changed before the horizon. If a change is after the
+        horizon, all members report the same revision for it. Otherwise, each member reports a revision that is at most
+        the horizon. So the maximum of the reported revision and the horizon is the same on all members, and clients can
+        use it as an index.
         """
         state = self._node.state
         return min(max(state.compacted_revision, state.restored_revision), self.seen)
@@ -108,7 +110,10 @@ class Catalog:
             ) from None
 
     def shows(self, service: str) -> bool:
-        """Returns whether a service, or EVERY, can be seen here. Only the catalog of a user hides any."""
+        """Returns whether this catalog shows a service, or all services if `service` is EVERY.
+
+        This class shows everything. Only a catalog that is filtered by a user's rights hides services.
+        """
         return True
 
     def services(self) -> tuple[str, ...]:
@@ -116,16 +121,17 @@ class Catalog:
         return self._index.services()
 
     def emptied(self) -> list[str]:
-        """Returns the services that ceased to exist since compaction, ascending."""
+        """Returns the services that lost their last instance or proxy since the last compaction, ascending."""
         compacted = self._node.state.compacted_revision
         return sorted(name for name, at in self._index.emptied.items() if at > compacted)
 
     async def foreign_keys(
         self, shows: Callable[[str], bool] | None = None, user: str = SYSTEM
     ) -> tuple[ForeignKeys, ...]:
-        """Returns some services that have keys of other programs below their prefix; those that exist come first.
+        """Returns some of the services that have foreign keys. Services that exist come first.
 
-        `shows`: whether `user` may read all keys of a service.
+        A foreign key is below the prefix of a service, but is none of the catalog's keys: another program has written
+        it. `shows` returns whether `user` may read all keys of a service.
         """
         index, slicer = self._index, TimeSlicer(user)
         existing: list[str] = []
@@ -157,7 +163,10 @@ class Catalog:
         return sorted({*self.emptied(), *self.dead().all()})
 
     def display_name(self, name: str) -> str:
-        """Returns the name of a service for people: as its oldest instance was registered with it, or its last one.
+        """Returns the name of a service as it is shown to people.
+
+        That is the spelling with which the oldest instance was registered or, if no instance is left, the spelling of
+        the last instance that was removed.
 
         Returns the portable name if no other is known.
         """
@@ -172,14 +181,16 @@ class Catalog:
         return sorted(self._index.down)
 
     def service(self, name: str) -> tuple[Instance, ...]:
-        """Returns all instances of a service, healthy or not, in order of registration; empty: no such service.
+        """Returns all instances of a service, healthy or not, in order of registration.
+
+        The result is empty if there is no such service.
 
         Returns the same tuple until something changes.
         """
         return self._index.service(name)
 
     def endpoints(self, name: str) -> tuple[Instance, ...]:
-        """Returns what a service publishes: its proxies, or else its instances. `endpoints.choose` picks from them."""
+        """Returns the proxies of a service, or its instances if it has no proxy. `endpoints.choose` picks from them."""
         return self._index.endpoints(name)
 
     def settings(self, name: str) -> ServiceSettings:
@@ -191,7 +202,10 @@ class Catalog:
         return self._index.instance(name, id)
 
     def result(self, name: str, id: str, check: str) -> CheckResult | None:
-        """Returns the stored result of a check, or None. It may be about an earlier instance (`health.is_current`)."""
+        """Returns the stored result of a health check, or None.
+
+        The result may be about an earlier instance with the same id; `health.is_current` tells.
+        """
         return self._index.result(name, id, check)
 
     def checked(self) -> list[tuple[str, str]]:
@@ -201,12 +215,15 @@ class Catalog:
     def revision_of(self, name: str) -> int:
         """Returns a number that rises whenever the service changes; 0 if there is no such service.
 
-        It is the revision of the last change of a key of the service; see `horizon`.
+        The number is the revision of the last change of a key of the service. `horizon` says when members agree on it.
         """
         return self._index.revision_of(name)
 
     def changed_at(self, name: str) -> int:
-        """Like `revision_of`, but it does not fall when the service is gone: for clients that wait for a higher one."""
+        """Like `revision_of`, but the number does not fall to 0 when the service is gone.
+
+        This is for clients that wait until the number is higher than the last one that they saw.
+        """
         return self._index.changed_at(name)
 
     def absent(self) -> list[str]:
@@ -215,7 +232,7 @@ class Catalog:
 
     @property
     def defined_at(self) -> int:
-        """Like `revision`, without the changes of states and of the results of checks."""
+        """Like `revision`, but counts only changes of definitions and settings, not of states and check results."""
         return max(self._index.defined_at, self._index.forgotten)
 
     def at(self, packed: bytes) -> tuple[Instance, ...]:
@@ -231,12 +248,16 @@ class Catalog:
         return self._index.on_node(node)
 
     def record(self, node: str, services: Iterable[str]) -> Instance | None:
-        """Returns the record of a machine, if it counts for all these services (ownership.py)."""
+        """Returns the record of a machine, if it applies to all these services; otherwise None.
+
+        The record is an instance of the service NODES, with the machine's checks and metadata. The rights of the
+        record's author decide to which services it applies (ownership.py).
+        """
         record = self._index.instance(NODES, portable_id(node))
         return record if record and self.counts_for(record, services) else None
 
     def counts_for(self, record: Instance, services: Iterable[str]) -> bool:
-        """Returns whether the record of a machine counts for all these services."""
+        """Returns whether the author of a machine's record had the rights to speak for all these services."""
         return counts_for(self._node.state, record, services)
 
     def subscribe(self, service: str) -> Subscription:
@@ -250,7 +271,10 @@ class Catalog:
     def follow(
         self, wanted: Wanted, interface: str, peer: str
     ) -> AbstractContextManager[EndpointFollower]:
-        """Encloses the following of endpoints. The catalog of a user lists `interface` and `peer` as a subscriber."""
+        """Returns a context manager with a follower, which gets the wanted endpoints after each change.
+
+        `interface` and `peer` are ignored here. The catalog of a user takes them to list the client as a subscriber.
+        """
         return self._followers.follow(wanted)
 
     async def run(self) -> None:
@@ -295,7 +319,11 @@ class Catalog:
                 await slicer.pause()
 
     async def _recall(self, index: Index, until: int) -> int:
-        """Reads history up to the revision of a snapshot, which does not show deletes. Returns the last change."""
+        """Replays history up to the revision of a snapshot, because the snapshot does not show deletes.
+
+        Returns the revision of the last change below /services/, or the revision up to which history is gone if no
+        change came later.
+        """
         slicer, read, last = TimeSlicer(SYSTEM), 0, 0
         while read < until:
             state = self._node.state

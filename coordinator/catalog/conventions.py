@@ -1,6 +1,7 @@
-"""The fields of an instance that clients of Consul, Eureka and ZooKeeper put into its metadata, and look for there.
+"""Conventions by which clients of Consul, Eureka and ZooKeeper keep fields of an instance in its metadata.
 
-The names are those of Spring Cloud. docs/reference/keys.md has a table of all fields in all interfaces.
+These clients write the zone, version, weight and use of HTTPS into the metadata, and look for them there. The names of
+the entries are those that Spring Cloud uses. docs/reference/keys.md has a table of all fields in all interfaces.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ _WEIGHT = re.compile(r"[0-9]{1,5}")
 
 
 def word_in(metadata: Mapping[str, str], name: str) -> str:
-    """Returns the `zone` or `version` in metadata; empty if there is none, or it is no valid one."""
+    """Returns the metadata entry `name`, which is `zone` or `version`; empty if it is missing or invalid."""
     return metadata[name] if is_label(metadata.get(name)) else ""
 
 
@@ -29,20 +30,23 @@ def weight_in(metadata: Mapping[str, str]) -> int | None:
 
 
 def marked_secure(metadata: Mapping[str, str], tags: Sequence[str]) -> bool:
-    """Returns whether the main port is said to serve HTTPS. Spring Cloud Consul said so by a tag until version 3."""
+    """Returns whether the metadata or the tags say that the main port serves HTTPS.
+
+    Until version 3, Spring Cloud Consul used the tag `secure=true` for this.
+    """
     if "secure" in metadata:
         return metadata["secure"].lower() == "true"
     return "secure=true" in tags
 
 
 def https_port(instance: Instance) -> int:
-    """Returns the port at which an instance serves HTTPS; 0: none."""
+    """Returns the port at which an instance serves HTTPS; 0 if there is none."""
     marked = marked_secure(instance.metadata, instance.tags)
     return instance.ports.get(HTTPS, instance.port if marked else 0)
 
 
 def full_metadata(instance: Instance) -> dict[str, str]:
-    """Returns the metadata of an instance, with those of its fields that clients look for there."""
+    """Returns the metadata of an instance, plus entries for the fields that clients look for in the metadata."""
     secure = instance.port != 0 and https_port(instance) == instance.port
     fields = {
         "zone": instance.zone,

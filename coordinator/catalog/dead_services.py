@@ -1,10 +1,13 @@
-"""Keeps the deaths of services in keys, so that they outlast history.
+"""Records in keys which services are dead, so that this is still known after history is compacted.
 
-Every member sees a death when it applies the removal (`departures.py`), and reports it from then on. Soon afterwards,
-whichever member comes first writes its record, and moves the cursor past it in the same transaction. Up to the cursor
-only the records count, so a death that was dismissed does not come back when a member reads history again.
+A service is dead if it has lost all its instances through failures. Every member notices a death when it applies the
+removal of the last instance (`departures.py`), and reports the death from then on. Soon afterwards, whichever member
+comes first writes a record of the death. The same transaction moves the *cursor*, a key that names the last recorded
+death. For deaths up to the cursor, only the records count. So if a user dismisses a death, which deletes its record,
+the death does not come back when a member reads history again.
 
-These are plain keys and transactions: members of older releases store them, and may even lead.
+The records and the cursor need only plain keys and transactions. So members of older releases can store them, and such
+a member may even be the leader.
 """
 
 from __future__ import annotations
@@ -25,12 +28,12 @@ from coordinator_common.service_rules import SERVICE_PATTERN, registered_name
 
 RECORDS = b"/system/dead/services/"
 CURSOR = b"/system/dead/cursor"
-"""Revision and service of the last death that was recorded."""
+"""The key that holds the revision and the service of the last death that was recorded."""
 RECORDS_MAX = 1_000
 VALUE_SIZE_BYTES_MAX = 512
-"""Members of every release delete a record that is larger."""
+"""The size limit of a record. Members of every release treat a larger record as invalid, and delete it."""
 TOGETHER = 32
-"""Records that one transaction writes, or clears."""
+"""How many deaths one transaction records, or how many obsolete records it deletes."""
 
 
 def record_key(service: str) -> bytes:
@@ -44,7 +47,7 @@ def _parse(kv: KeyValue) -> tuple[str, Death] | None:
         death = msgspec.json.decode(kv.value[:VALUE_SIZE_BYTES_MAX], type=Death)
     except ValueError:
         return None
-    # A revision in the future was imported from another cluster.
+    # If the death is not older than its own record, the record was imported from another cluster.
     valid = SERVICE_PATTERN.fullmatch(name) and death.revision < kv.mod_revision
     return (name, death) if valid else None
 
@@ -57,14 +60,17 @@ def _encode(death: Death) -> bytes:
 
 
 def recorded_name(state: State, service: str) -> str:
-    """Returns the name with which a dead service was registered, from its record; else the portable one."""
+    """Returns the name with which a dead service was registered, or the portable name if no record has it."""
     kv = state.get(record_key(service))
     name = record[1].name if kv is not None and (record := _parse(kv)) else ""
     return registered_name(service, name)
 
 
 def _cursor(state: State) -> tuple[int, str]:
-    """Returns the cursor. If somebody has deleted or spoilt it, all deaths before that count as recorded."""
+    """Returns the revision and the service of the last recorded death.
+
+    If somebody has deleted the cursor key or written an invalid value, all deaths before that change count as recorded.
+    """
     kv, changed = state.get(CURSOR), (state.last_change_of(CURSOR), "")
     value = b"" if kv is None else kv.value[:VALUE_SIZE_BYTES_MAX]
     try:
@@ -77,7 +83,7 @@ class DeadServices:
     """The dead services at one moment."""
 
     def __init__(self, state: State, departures: Departures, seen: int) -> None:
-        """`seen`: the revision that the departures reflect, which may be behind the state."""
+        """`seen` is the revision that `departures` reflects. It may be lower than the revision of `state`."""
         self._cursor_unchanged = as_found(CURSOR, state.get(CURSOR))
         cursor, deaths = _cursor(state), departures.deaths
         for name in list(takewhile(lambda name: (deaths[name].revision, name) <= cursor, deaths)):
@@ -105,7 +111,7 @@ class DeadServices:
         return service in self._new
 
     def next_write(self) -> Txn | None:
-        """Returns the next transaction that brings the records up to date; None: they are."""
+        """Returns the next transaction that brings the records up to date; None if they are up to date."""
         puts, deleted = [], self._obsolete[:TOGETHER]
         if self._new and not deleted:
             new = dict(islice(self._new.items(), TOGETHER))
@@ -121,7 +127,10 @@ class DeadServices:
 
 
 def _surplus(deaths: dict[str, Death]) -> list[str]:
-    """Returns the services beyond the limit: the oldest of the users with the most, so that teams share it."""
+    """Returns the services whose records must be dropped to stay within RECORDS_MAX.
+
+    The users with the most dead services lose their oldest records first, so that one team can't use up the limit.
+    """
     counts, ranked = Counter[int](), []
     for name, death in sorted(deaths.items(), key=lambda item: -item[1].revision):
         counts[death.owner] += 1

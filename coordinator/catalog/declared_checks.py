@@ -79,7 +79,7 @@ def kind_of(name: str, kind: object) -> str:
 
 
 def stored_check(name: str, fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns a check from JSON as a definition stores it: fields in a fixed order, without the empty ones.
+    """Converts a check from JSON to its stored form, which has the fields in a fixed order and no empty fields.
 
     Raises FieldError for a field that the check can't have.
     """
@@ -91,7 +91,7 @@ def stored_check(name: str, fields: Mapping[str, Any]) -> dict[str, Any]:
     stored: dict[str, Any] = {"kind": kind}
     for field in known:
         value = fields.get(field)
-        # It is the one field whose default is not empty.
+        # `tls_verify` is the only field that is true by default, so its value False must be stored.
         if value or (field == "tls_verify" and value is False):
             stored[field] = value
     return stored
@@ -100,9 +100,9 @@ def stored_check(name: str, fields: Mapping[str, Any]) -> dict[str, Any]:
 def validate_checks(
     checks: Mapping[str, Mapping[str, Any]], address: str, port: int, limits: Limits
 ) -> None:
-    """Raises FieldError if a check is invalid. `address` and `port`: those of the instance."""
+    """Raises FieldError if a check is invalid. `address` and `port` are the instance's address and port."""
     for name, fields in checks.items():
-        # Only Consul's clients declare aliases, so our own APIs have no form for them.
+        # Only Consul's clients declare alias checks. Coordinator's own APIs can't, so KINDS has no entry for them.
         kind = ALIAS if fields.get("kind") == ALIAS else kind_of(name, fields.get("kind"))
         if kind == TTL and (other := min(fields.keys() - _TTL_FIELDS, default="")):
             raise FieldError(_path(name, other), "is not for checks of the kind ttl")

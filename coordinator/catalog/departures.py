@@ -1,6 +1,7 @@
-"""Tells a service that has died from one that was shut down, by how its last instances left.
+"""Decides whether a service has died or was shut down on purpose, from the way its last instances left.
 
-docs/reference/services.md has the rule. It depends only on the changes of keys, so all members come to the same result.
+A *departure* is the removal of an instance, and counts either as a failure or as orderly. docs/reference/services.md
+("Dead services") has the rule. The rule depends only on the changes of keys, so all members come to the same result.
 """
 
 from __future__ import annotations
@@ -24,9 +25,12 @@ from coordinator.state.model import Cause, Event, KeyValue, Stamp, author_and_ti
 from coordinator_common.service_rules import OPERATORS_STATUSES
 
 GAP_MS = 120_000
-"""Departures are counted together while each follows the previous one within this time: more than the guard's."""
+"""Departures are counted together as one series while each follows the previous one within this time.
+
+The time is longer than the default window for which the guard (self-preservation, `guard.py`) keeps lost instances.
+"""
 SERVICES_MAX = 10_000
-"""Services whose last departures are remembered."""
+"""The largest number of services whose last series of departures is remembered."""
 
 Fault = Literal["session_expired", "connection_lost", "check_failed", "program_failed"]
 _FAULTS: dict[Cause, Fault] = {
@@ -42,17 +46,17 @@ class Death(Struct, frozen=True, gc=False):
     revision: int
     time_ms: Annotated[int, Meta(ge=0, lt=1 << 47)]
     cause: Fault
-    """Of the last instance that failed."""
+    """The way in which the last failed instance failed."""
     failed: Annotated[int, Meta(ge=1, lt=1 << 47)]
     """The number of instances that failed."""
     owner: int = 0
     """A hash of the user who wrote the last instance."""
     name: str = ""
-    """The name of the service, as that instance was registered with it; empty: not known."""
+    """The name of the service as the last instance was registered with it; empty if unknown."""
 
 
 class _Series(NamedTuple):
-    """The departures from a service that are counted together; revision and time are those of the last one."""
+    """The departures from a service that are counted together. The revision and time are the last departure's."""
 
     revision: int = 0
     time_ms: int = 0
@@ -60,28 +64,29 @@ class _Series(NamedTuple):
     orderly: int = 0
     cause: Fault | None = None
     name: str = ""
-    """As in `Death`, once no instance is left."""
+    """The name of the service as its last instance was registered with it; empty while an instance is left."""
 
 
 def _fault_of(cause: Cause, state: KeyValue | None) -> Fault | None:
-    """Returns how an instance failed that was removed in this state; None: it left in order."""
+    """Returns how a removed instance failed; None if it left in an orderly way. `state` is its last state key."""
     status = "passing" if state is None else parse_state(state.value).status
     if status in OPERATORS_STATUSES:
         return None
-    # Not for other causes: Eureka's clients report DOWN in every orderly stop, and then deregister.
+    # The status `critical` makes a removal a failure only if the session was closed. It must not do so for other
+    # causes: Eureka's clients report DOWN in every orderly stop, and then deregister.
     if cause is Cause.SESSION_CLOSED and status == "critical":
         return "program_failed"
     return _FAULTS.get(cause)
 
 
 class Departures:
-    """What this member has seen of removed instances, as it happened or in history."""
+    """The removals of instances that this member has seen, either as they happened or by reading history."""
 
     def __init__(self, has_instances: Callable[[str], bool]) -> None:
         self._has_instances = has_instances
         self._series: dict[str, _Series] = {}
         self.deaths: dict[str, Death] = {}
-        """By service, ascending by revision and then by name. `DeadServices` takes out those that are recorded."""
+        """The deaths by service, ordered by revision and then by name. `DeadServices` removes the recorded deaths."""
 
     def has_returned(self, name: str, revision: int) -> bool:
         """Returns whether a service that had no instance at a revision is known to have had one since."""
@@ -89,11 +94,11 @@ class Departures:
         return self._has_instances(name) or (last is not None and last.revision > revision)
 
     def last_name(self, name: str) -> str:
-        """Returns the name with which the last instance of a service was registered; empty: not known."""
+        """Returns the service name with which the last instance of a service was registered; empty if unknown."""
         return self._series.get(name, _Series()).name
 
     def note(self, revision: int, stamp: Stamp | None, events: Sequence[Event]) -> None:
-        """Takes the changes of one revision, after the index has them."""
+        """Processes the events of one revision. The index must have applied them already."""
         removed: dict[str, list[tuple[str, KeyValue, Cause]]] = {}
         states: dict[tuple[str, str], KeyValue] = {}
         for event in events:

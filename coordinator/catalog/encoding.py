@@ -1,4 +1,4 @@
-"""Encodes the keys and values of instances, checked by the same rules by which they are parsed."""
+"""Encodes the keys and values of instances, and validates them by the same rules that readers apply."""
 
 from __future__ import annotations
 
@@ -67,8 +67,9 @@ def encode_state(
 ) -> bytes:
     """Returns the value of a state key. Raises FieldError.
 
-    A `guarded` instance has lost its session, so a healthy status only takes effect when its run returns.
-    `by_program`: see `runs.BY_PROGRAM`.
+    A `guarded` instance has lost its session, and the cluster keeps it for a while (`guard.py`). If `status` is
+    healthy, such an instance is stored as `critical`, and `status` only takes effect when the same run of its program
+    registers again. `by_program` marks the state as written by the program, not by an operator; see `runs.BY_PROGRAM`.
     """
     fields: dict[str, object] = {"state": status}
     fields |= {"note": note} if note else {}
@@ -86,7 +87,11 @@ def encode_state(
 def state_kept(
     found: bytes | None, own: bytes, run: runs.Memory | None = None, *, uncertain: bool = False
 ) -> bytes:
-    """Returns the value of the state key for a run that registers again with the value `own`; see `runs.state_kept`."""
+    """Returns the value of the state key for a run of a program that registers again.
+
+    `own` is the value that the registration asks for. It is returned unless `runs.state_kept`, which explains the other
+    arguments, finds an earlier state to keep.
+    """
     if (state := runs.state_kept(found, run, uncertain=uncertain)) is None:
         return own
     if found is not None and state == parse_state(found):
@@ -125,7 +130,7 @@ def field_errors(prefix: str = "") -> Iterator[None]:
 
 
 def check_service_field(service: str) -> str:
-    """Returns the portable name of a service, which may be empty. Raises RequestError if the name is invalid."""
+    """Returns the portable name of a service; an empty name is allowed. Raises RequestError for an invalid name."""
     with field_errors():
         return check_service(service) if service else ""
 

@@ -1,12 +1,12 @@
-"""Which endpoints a caller should use, for all interfaces; and followers, who get that list after each change.
+"""Chooses the endpoints that a caller should use, for all interfaces. A follower gets them after each change.
 
     with catalog.follow(Wanted("payments"), "xds", peer) as follower:
         while True:
             match await follower.next(user):
                 case EndpointList() as found: ...
 
-A follower has no queue, only the names of the services that have changed. So a slow one gets only the newest list. All
-followers with the same filter get the same `EndpointList`, which keeps its encodings.
+A follower has no queue, only the names of the services that have changed. So a slow follower gets only the newest list.
+All followers with the same filter get the same `EndpointList`, which caches its encodings.
 """
 
 from __future__ import annotations
@@ -31,26 +31,31 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import usable as usable
 
 HEARTBEAT_S = 1.5
-"""The longest silence of a stream. Callers are promised 2 s."""
+"""A stream sends a heartbeat after it has been silent for this long. Callers are promised a message every 2 s."""
 
 Encoder = Callable[[Instance], bytes]
 
 
 def choose(published: Iterable[Instance], tag: str = "", zone: str = "") -> tuple[Instance, ...]:
-    """Returns the endpoints that a caller should use, of those that a service publishes (`Audience.published`).
+    """Returns the endpoints that a caller should use, out of a service's proxies or instances (`Audience.published`).
 
-    The filter comes first: a caller who needs a zone gets its last resort even if another zone is healthy.
+    These are the healthy endpoints. If there are none, they are the *spare* instances, which have lost their sessions
+    and which the guard keeps as a last resort (`guard.py`). The filter by tag and zone is applied first: a caller who
+    needs a zone gets the spare instances of that zone even if another zone is healthy.
     """
     return usable(_within(published, tag, zone))
 
 
 def is_last_resort(published: Iterable[Instance], tag: str = "", zone: str = "") -> bool:
-    """Returns whether `choose` takes the spare instances instead of the healthy ones. It is usually much quicker."""
+    """Returns whether `choose` falls back to the spare instances. This is usually much quicker than `choose`."""
     return not any(each.healthy for each in _within(published, tag, zone))
 
 
 def last_resort(published: Sequence[Instance]) -> tuple[Instance, ...]:
-    """Returns the spare instances that `choose` takes, for a protocol with its own idea of which are healthy."""
+    """Returns the spare instances if no instance is healthy, and otherwise nothing.
+
+    This is for protocols that select the healthy instances by their own rules.
+    """
     return choose(published) if is_last_resort(published) else ()
 
 
@@ -61,31 +66,34 @@ def _within(instances: Iterable[Instance], tag: str, zone: str) -> Iterable[Inst
 
 
 class Wanted(NamedTuple):
-    """What a caller follows. Names are portable ones."""
+    """The services that a caller follows, and its filters. Service names are in their portable form."""
 
     service: str = ""
     prefix: str = ""
-    """Without `service`: all services whose names begin with this."""
+    """If `service` is empty, the caller follows all services whose names begin with this prefix."""
     tag: str = ""
     zone: str = ""
     audience: Audience = CALLERS
 
     @property
     def key_prefix(self) -> bytes:
-        """That of all keys of these services."""
+        """The prefix that all keys of the wanted services have."""
         return ROOT + (f"{self.service}/" if self.service else self.prefix).encode()
 
 
 class Signal(enum.Enum):
-    """What a follower gets beside lists."""
+    """A message to a follower that is not a list of endpoints."""
 
     HEARTBEAT = enum.auto()
     COMPLETE = enum.auto()
-    """Once, and only with a prefix: every service that exists has been reported."""
+    """Says that every existing service has been reported. It is sent once, and only to followers of a prefix."""
 
 
 class EndpointList:
-    """The endpoints of one service that callers should use, in order of registration. They never change."""
+    """The endpoints of one service that callers should use, in order of registration.
+
+    The endpoints in a list never change: a change of the service makes a new list.
+    """
 
     __slots__ = ("__weakref__", "_lock", "_pieces", "endpoints", "rendered", "service", "source")
 
@@ -95,17 +103,23 @@ class EndpointList:
         self.service = service
         self.endpoints = endpoints
         self.source: tuple[Instance, ...] = ()
-        """What the service published when the endpoints were last chosen."""
+        """The proxies or instances from which the endpoints were last chosen."""
         self.rendered: dict[Hashable, object] = {}
-        """A cache for interfaces, shared by all followers of this list."""
+        """A cache in which interfaces keep their encodings of this list. All followers of the list share it."""
         self._lock = TurnLock()
         self._pieces: dict[Encoder, dict[str, tuple[Instance, bytes]]] = (
             {} if former is None else former._pieces
         )
-        """Shared with earlier and later lists, so that a change encodes only the endpoints that it changes."""
+        """The encoding of each endpoint, by encoder and id.
+
+        Earlier and later lists of the service share this cache, so that only changed endpoints are encoded again.
+        """
 
     async def encoded(self, encode: Encoder, user: str, separator: bytes = b"") -> bytes:
-        """Returns all endpoints, each encoded by a function. The first caller does the work, in slices."""
+        """Returns the endpoints, each encoded by `encode`, joined by `separator`.
+
+        The first caller does the work, and yields to the event loop in between. Later callers get the cached result.
+        """
         if isinstance(known := self.rendered.get(encode), bytes):
             return known
         async with self._lock.held(user):
@@ -131,13 +145,13 @@ class EndpointFollower:
         self._reported: dict[str, EndpointList] = {}
         self._changed: dict[str, None] = {}
         self._first: list[str] | None = followers.names(wanted)[::-1]
-        """The services that existed at the start and are not reported yet, the next one last."""
+        """The services that existed at the start and are not reported yet, in reverse order; None once `complete`."""
         self._revoked = False
         self._wake = asyncio.Event()
 
     @property
     def complete(self) -> bool:
-        """Whether `next` has returned all first lists, and with a prefix also `Signal.COMPLETE`."""
+        """Whether `next` has returned the initial list of every service and, for a prefix, `Signal.COMPLETE`."""
         return self._first is None
 
     def note(self, service: str) -> None:
@@ -146,7 +160,8 @@ class EndpointFollower:
             self._changed[service] = None
             self._wake.set()
         else:
-            # Otherwise, services that come and go would pile up for a caller who does not read.
+            # The service is gone, and the caller never heard of it. It is dropped, or services that come and go would
+            # pile up for a caller who does not read.
             self._changed.pop(service, None)
 
     def note_all(self) -> None:
@@ -165,9 +180,10 @@ class EndpointFollower:
         self._wake.set()
 
     async def next(self, user: str, *, heartbeats: bool = True) -> EndpointList | Signal:
-        """Returns the present list of a service that is new to the caller, or else a signal. Raises RequestError.
+        """Waits for a list of endpoints that the caller has not had yet, or for a signal. Raises RequestError.
 
-        The list is that of `Services.seen` at the moment of the return. Nothing is lost if the call is cancelled.
+        The list reflects the revision that `Services.seen` has when this method returns. Nothing is lost if the call is
+        cancelled.
         """
         scheduler, loop = current_scheduler(), asyncio.get_running_loop()
         silent_until = loop.time() + HEARTBEAT_S if heartbeats else None
@@ -214,10 +230,13 @@ class EndpointFollower:
 
 
 class EndpointFollowers:
-    """All followers. Services without one cost nothing."""
+    """All followers of endpoints on this member. A service that nobody follows costs nothing."""
 
     def __init__(self, index: Index, services_max: int) -> None:
-        """`services_max`: of all followers of prefixes together, as each takes memory for each of its services."""
+        """`services_max` limits the number of services that all followers of prefixes may follow together.
+
+        The limit is needed because each follower takes memory for each of its services.
+        """
         self._index = index
         self._room = services_max
         self._by_service: dict[str, dict[EndpointFollower, None]] = {}
@@ -227,7 +246,7 @@ class EndpointFollowers:
 
     @contextmanager
     def follow(self, wanted: Wanted) -> Iterator[EndpointFollower]:
-        """Encloses the life of a follower."""
+        """Yields a new follower, and removes it when the block is left."""
         groups = self._by_service if wanted.service else self._by_prefix
         follower, name = EndpointFollower(self, wanted), wanted.service or wanted.prefix
         groups.setdefault(name, {})[follower] = None
@@ -256,7 +275,10 @@ class EndpointFollowers:
                 follower.note_all()
 
     def count(self, more: int) -> None:
-        """Notes that a follower of a prefix has more services, or fewer. Raises RequestError beyond the limit."""
+        """Counts `more` further services for a follower of a prefix, or fewer if `more` is negative.
+
+        Raises RequestError if the limit on followed services would be exceeded.
+        """
         if more > self._room:
             raise RequestError(
                 Status.RESOURCE_EXHAUSTED,

@@ -1,4 +1,6 @@
-"""Tells whether an instance served callers until it lost contact with the cluster. The guard keeps only those that did.
+"""Decides whether an instance served callers until it lost contact with the cluster.
+
+The guard (self-preservation, `guard.py`) keeps an instance as a last resort for callers only if it did.
 
 The fault that cuts an instance off may also make its health checks fail. So a failed check counts against the instance
 only if it failed before the last contact.
@@ -29,20 +31,23 @@ from coordinator_common.service_reader import TTL, check_states, parse_result
 from coordinator_common.service_rules import definition_fault
 
 BYTES_PER_WORK = 1_000
-"""Parsing so much of a definition takes as long as looking at a session."""
+"""Parsing this many bytes of a definition is one unit of a job's work, the cost of looking at one session."""
 CHECK_WORK = 3
 """Judging one check costs as much work as looking at this many sessions."""
 VERSIONS_MAX = 5
-"""How many versions of a key are searched for the beginning of a failure, or of a run."""
+"""How many versions of a key are searched to find when a check began to fail, or when a program registered."""
 
 
 class Fitness(enum.IntEnum):
-    """What is known of an instance, from the worst to the best."""
+    """Whether an instance served callers until its last contact with the cluster, from worst to best."""
 
     UNFIT = 0
-    """It did not serve."""
+    """The instance did not serve callers."""
     UNCERTAIN = 1
-    """A check failed less than a TTL before the last contact. A network may fail in one direction first."""
+    """A check failed less than a TTL before the last contact, or the time of the failure is unknown.
+
+    The network fault may have caused this failure, because a network may fail in one direction first.
+    """
     SERVED = 2
 
 
@@ -53,7 +58,7 @@ def status_of(state: StateMachine, service: str, id: str) -> str:
 
 
 def fitness_of(state: StateMachine, service: str, id: str, silence: Silence) -> tuple[Fitness, int]:
-    """Judges an instance whose session is silent. Also returns how much work that was, as a job counts it."""
+    """Returns the fitness of an instance whose session is silent, and the units of a job's work that this took."""
     definition = state.get(ROOT + f"{service}/{DEFINITIONS}/{id}".encode())
     if definition is None or status_of(state, service, id) not in HEALTHY:
         return Fitness.UNFIT, 1
@@ -74,7 +79,7 @@ def _by_probes(
     check: Mapping[str, Any],
     silence: Silence,
 ) -> Fitness:
-    """Judges by a check that the nodes run."""
+    """Returns the fitness according to a check that the nodes run, such as an HTTP probe."""
 
     def status(result: KeyValue | None) -> str:
         results = {} if result is None else {"": parse_result(result)}
@@ -100,7 +105,10 @@ def _by_probes(
 def _by_reports(
     state: StateMachine, key: bytes, definition: KeyValue, _: object, silence: Silence
 ) -> Fitness:
-    """Judges by a TTL check. The program writes its result, which is deleted when the reports stop."""
+    """Returns the fitness according to a TTL check.
+
+    The program itself writes the result of such a check, and the result is deleted when the program stops reporting.
+    """
     if (result := state.get(key)) is not None:
         return Fitness.SERVED if parse_result(result).state.status in HEALTHY else Fitness.UNFIT
     last = _versions(state, key, 2)
@@ -108,7 +116,8 @@ def _by_reports(
         forgotten = state.compacted_revision > definition.create_revision
         return Fitness.UNCERTAIN if forgotten else Fitness.UNFIT
     deletion, report = last
-    # A run that replaces another one deletes its reports in the write of the definition.
+    # When a new run of a program replaces an earlier run, the transaction that writes the new definition also deletes
+    # the earlier run's reports.
     registrations = (kv.mod_revision for kv in _versions(state, definition.key, VERSIONS_MAX))
     if deletion.mod_revision < definition.create_revision or deletion.mod_revision in registrations:
         return Fitness.UNFIT  # The reports were those of an earlier run.
@@ -123,7 +132,7 @@ def _versions(state: StateMachine, key: bytes, count: int) -> list[KeyValue]:
 
 
 def _by_time_of(failure: KeyValue, silence: Silence) -> Fitness:
-    """Judges by the change with which a check began to fail."""
+    """Returns the fitness according to the time of `failure`, the write or delete with which a check began to fail."""
     if failure.stamp is None:
         return Fitness.UNCERTAIN
     earlier_ms = silence.contact_ms - failure.stamp.time_ms

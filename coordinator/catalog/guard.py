@@ -1,14 +1,20 @@
 """The guard keeps the instances of a service for a while when most of them would vanish at once.
 
-If most instances of a service stop sending keep-alives, the likely reason is the network, or a cluster that is cut off.
-So before a leader lets sessions expire, it counts for each service that they registered how many instances the service
-lost within the window because keep-alives stopped, relative to the most that it had in that time. It adds those that
-are overdue, and so acts before the first removal. If the share is above the limit, the instances that served
-(`fitness`) are kept for another window, under a session of the cluster's own, and their states become `critical` and
-`guarded`. When that session ends, they are deleted. A program that registers again takes its instance back.
+Eureka calls this self-preservation.
 
-A session that is closed on purpose does not count, and neither does an instance that was replaced. Keys that are no
-instances are never kept.
+If most instances of a service stop sending keep-alives, the likely reason is the network, or a cluster that is cut off.
+So before a leader lets sessions expire, it looks at each service in which these sessions have instances. It counts the
+instances that the service has lost within a time window because their keep-alives stopped. It adds the *overdue*
+instances, whose sessions are likely to expire soon, so that it can act before the first removal. Then it compares the
+sum with the highest number of instances that the service had within the window.
+
+If the lost share is above the limit, the guard keeps the expiring instances that served callers until they lost contact
+(`fitness.py`). They move to a *successor session*, which the cluster owns and which lasts for another window, and their
+states become `critical` and `guarded`. When the successor session ends, the instances are deleted. A program that
+registers again takes its instance back.
+
+An instance does not count as lost if its session was closed on purpose, or if another registration replaced it. The
+guard keeps only instances, never other keys of a session.
 """
 
 from __future__ import annotations
@@ -47,25 +53,37 @@ from coordinator.work.jobs import PART_SESSIONS, Job, parts
 from coordinator_common.service_rules import OPERATORS_STATUSES
 
 KEPT_SIZE_BYTES_MAX = 4 * 1024 * 1024
-"""The size of the instances that one command keeps, about 10,000: it must fit into a message between members."""
+"""The size limit for the instances that one command keeps, which is enough for about 10,000 instances.
+
+The command must fit into a message between members.
+"""
 
 KEEP_OVERHEAD_BYTES = 40
 """The largest size of the numbers in a `Keep`, besides its keys and value."""
 
 RECOUNT_S = 1.0
-"""How old the count of kept instances may be."""
+"""The instances that the guard keeps for a service are counted again if the last count is older than this."""
 
 SERVICE_WORK = 10
-"""Judging a service takes as long as looking at this many sessions, and at one for each instance that it loses."""
+"""The units of a job's work for judging a service, plus one for each lost instance.
+
+One unit is the cost of looking at one session.
+"""
 
 SAMPLE_LENGTH_MAX = 500
-"""Of a larger service, the guard estimates the overdue instances from so many. Otherwise it would delay each expiry."""
+"""The guard reads at most this many instances of a service, and estimates the overdue ones from this sample.
+
+Reading all instances of a large service would delay each expiry.
+"""
 
 OUTLOOK_S_PER_INSTANCE = 0.001
-"""How long the result of looking ahead is used, so that not each expiry in a series reads the whole service."""
+"""An estimate of overdue instances (`_Outlook`) is reused for this long per instance that was read for it.
+
+Otherwise, each expiry in a series would read the whole service again.
+"""
 
 _SUCCESSOR_OF = f"{SYSTEM_PREFIX}guard"
-"""In the metadata of a session of the guard: the name of the service."""
+"""The metadata key that marks a successor session of the guard. Its value is the name of the service."""
 _CAUSES = {
     Cause.CONNECTION_LOST: "its connection was lost",
     Cause.SESSION_EXPIRED: "its session expired",
@@ -85,7 +103,7 @@ class _Settings(msgspec.Struct):
 
 
 class Rule(msgspec.Struct, frozen=True):
-    """When the instances of a service are kept, and for how long."""
+    """The rule that says when the guard keeps the instances of a service, and for how long."""
 
     share_percent: int
     """The guard acts if more than this share of the instances is lost."""
@@ -95,7 +113,7 @@ class Rule(msgspec.Struct, frozen=True):
     """Services with fewer instances are not guarded."""
 
     def is_exceeded(self, lost: float, of: float) -> bool:
-        """Returns whether a loss is more than the share."""
+        """Returns whether losing `lost` out of `of` instances is more than `share_percent`."""
         return lost * 100 > self.share_percent * of
 
 
@@ -106,15 +124,18 @@ class _Outlook:
     until_s: float = -math.inf
     """The estimate is reused until this time, because making one reads many instances."""
     lost: int = 0
-    """The number of losses in the window when the estimate was made. Later losses were counted in `missing`."""
+    """The number of losses in the window when the estimate was made.
+
+    Instances that were lost later were overdue at that time, so `missing` includes them.
+    """
     missing: float = 0
-    """Instances that are overdue, or that an earlier leader has kept."""
+    """The number of instances that are overdue, or that an earlier leader has kept."""
     draining: float = 0
-    """Those of the overdue ones that are draining."""
+    """The number of overdue instances that are draining."""
     successors: float = 0
-    """Instances that are in contact, and were created after the first of the others had become overdue."""
+    """The number of instances that are in contact, and were created after the first instance became overdue."""
     any_served: bool = False
-    """Whether an overdue instance served."""
+    """Whether any overdue instance served callers until it lost contact."""
 
 
 @dataclass
@@ -124,12 +145,15 @@ class _Service:
     losses: dict[str, float] = field(default_factory=dict)
     """The time at which the session of each lost instance expired, the oldest first."""
     peaks: deque[tuple[float, int]] = field(default_factory=deque)
-    """(time, number of instances), with falling numbers: the first is the highest number within the window."""
+    """Pairs of a time and the number of instances at that time, from which the window's maximum is taken.
+
+    The numbers fall from each pair to the next, so the first pair has the highest number within the window.
+    """
     guarded: bool = False
     kept: set[str] = field(default_factory=set)
-    """Instances that the guard keeps at present."""
+    """The ids of the instances that the guard keeps at present."""
     ending: int = 0
-    """Instances that still exist, but whose sessions are about to end."""
+    """The number of instances that still exist, but whose sessions are about to end."""
     counted_at: float = float("-inf")
     window_ms: int = 0
     outlook: _Outlook = field(default_factory=_Outlook)
@@ -137,7 +161,7 @@ class _Service:
     """When the guard last decided to keep an instance that is known to have served."""
 
     def recount(self, is_kept: Callable[[str], bool], now_s: float) -> Job:
-        """Finds the kept instances again. Those that are added to `kept` while it pauses stay there."""
+        """Rebuilds `kept` from the lost instances. Ids that are added to `kept` while this job pauses stay there."""
         self.kept, self.counted_at = set(), float("-inf")
         for part in parts(list(self.losses)):
             self.kept.update(filter(is_kept, part))
@@ -145,7 +169,7 @@ class _Service:
         self.counted_at = now_s
 
     def drop_old_losses(self, now_s: float) -> Job:
-        """Drops the losses before the window."""
+        """Drops the losses that are older than the window."""
         since, losses = now_s - self.window_ms / 1000, self.losses
         while losses and next(iter(losses.values())) < since:
             old = [id for id, at in islice(losses.items(), PART_SESSIONS) if at < since]
@@ -177,12 +201,12 @@ class _Loss:
     service: _Service
     rule: Rule
     instances: list[tuple[int, str]]
-    """Their sessions and ids."""
+    """The session id and the instance id of each lost instance."""
     at_s: float
     lost: int
-    """How many the service has lost within the window, with these."""
+    """How many instances the service has lost within the window, including these."""
     peak: int
-    """The most that it had within the window."""
+    """The highest number of instances that the service had within the window."""
 
 
 @dataclass(frozen=True)
@@ -192,7 +216,7 @@ class _Decision:
     kept: set[tuple[str, str]] = field(default_factory=set)
     """Service and id of the instances that are kept."""
     open: dict[str, dict[tuple[int, str], None]] = field(default_factory=dict)
-    """For each service that is not judged yet, this has the session and the id of its expiring instances.
+    """For each service that is not judged yet, the session id and the instance id of its expiring instances.
 
     The session is part of the entry, because an instance may move to another session before the decision.
     """
@@ -207,7 +231,10 @@ class _ExpiringSession(msgspec.Struct, frozen=True, gc=False):
 
 
 class Guard:
-    """Implements `node.expiry.ExpiryPolicy`. Its records are not replicated, and only matter while this node leads."""
+    """Decides which instances outlast their expiring sessions; implements `node.sessions.expiry.ExpiryPolicy`.
+
+    The guard's records of losses are not replicated, and only matter while this node leads.
+    """
 
     def __init__(
         self, limits: Limits, timing: Timing, draw: Callable[[], int] | None = None
@@ -219,7 +246,7 @@ class Guard:
         self._draw = draw or (lambda: secrets.randbits(63) | 1)
         self._services: dict[str, _Service] = {}
         self._expiring: dict[int, _ExpiringSession] = {}
-        """By the id of the session."""
+        """The expiring sessions that have instances, by session id."""
         self._cleaned_at = float("-inf")
 
     def judge(self, state: StateMachine, ids: Iterable[int], now_s: float, overdue: Overdue) -> Job:
@@ -251,7 +278,7 @@ class Guard:
                 yield from self._judge_loss(state, loss, overdue, decision.kept)
 
     def settled(self, state: StateMachine, id: int) -> None:
-        """Takes note that the session has ended, or does not end now."""
+        """Notes that a session is no longer expiring: either it has ended, or it stays alive after all."""
         session = self._expiring.pop(id, None)
         if session is None:
             return
@@ -297,12 +324,12 @@ class Guard:
     def _judge_loss(
         self, state: StateMachine, loss: _Loss, overdue: Overdue, kept: set[tuple[str, str]]
     ) -> Job:
-        """Decides whether a service is guarded, and adds the instances that it keeps to `kept`."""
+        """Decides whether the guard acts for a service. If so, adds the instances that are to be kept to `kept`."""
         service, rule, lost, peak = loss.service, loss.rule, loss.lost, loss.peak
         if loss.at_s >= service.outlook.until_s:
             service.outlook = yield from self._look_ahead(state, loss, overdue)
         outlook = service.outlook
-        # Each successor makes up for one loss, as in a rolling deployment.
+        # Each newly created instance (`successors`) makes up for one loss, as in a rolling deployment.
         expected, of = (
             outlook.lost + outlook.missing - outlook.successors,
             peak - outlook.successors,
@@ -320,14 +347,15 @@ class Guard:
             )
         service.guarded = guarded
         if guarded:
-            # Draining instances are expected to go, so they are no reason to keep each other.
+            # Draining instances are expected to go. So they are kept only if the share is exceeded even without
+            # counting the overdue instances that are draining.
             drains = exceeded or rule.is_exceeded(expected - outlook.draining, of)
             yield from _choose(state, loss, drains, overdue, kept)
 
     def _look_ahead(
         self, state: StateMachine, loss: _Loss, overdue: Overdue
     ) -> Generator[int, None, _Outlook]:
-        """A job that looks at the instances of a service, or at a sample of them."""
+        """A job that estimates the coming losses of a service from its instances, or from a sample of them."""
         name, kept, outlook = loss.name, loss.service.kept, _Outlook(lost=loss.lost)
         definitions = _definitions(name)
         sample = state.sample(definitions, SAMPLE_LENGTH_MAX)
@@ -355,7 +383,7 @@ class Guard:
         return outlook
 
     def keep(self, state: StateMachine, ids: Sequence[int], cause: Cause) -> Inheritance:
-        """Returns the instances of guarded services, to be kept under new sessions."""
+        """Returns the instances of these sessions that the guard keeps, with a new successor session per service."""
         successor_sessions: dict[str, SuccessorSession] = {}
         kept: list[Keep] = []
         size = 0
@@ -396,7 +424,7 @@ class Guard:
 def _choose(
     state: StateMachine, loss: _Loss, drains: bool, overdue: Overdue, kept: set[tuple[str, str]]
 ) -> Job:
-    """Adds the instances that a guarded service keeps to `kept`. `drains`: whether it keeps draining ones."""
+    """Adds to `kept` the lost instances that are worth keeping. `drains` says whether to keep draining ones."""
     name, service, uncertain = loss.name, loss.service, []
     for session_id, id in loss.instances:
         work = 0
@@ -411,13 +439,14 @@ def _choose(
             elif fitness is Fitness.UNCERTAIN:
                 uncertain.append((name, id))
         yield 2 + work
-    # If the checks of all instances failed just before, that was probably the same fault.
+    # If no instance is known to have served, the checks of all instances failed shortly before their last contact. The
+    # fault that cut them off probably caused that too, so the uncertain instances are kept.
     if not service.outlook.any_served and service.served_at < loss.at_s - service.window_ms / 1000:
         kept.update(uncertain)
 
 
 def guarded_state(before: KeyValue | None, cause: Cause) -> bytes:
-    """Returns the state of an instance that is kept; `before`: its present state key."""
+    """Returns the new value of the state key for an instance that is kept. `before` is its present state key."""
     reason = _CAUSES.get(cause, "its session ended")
     note = f"{reason}, as for most instances of the service; the guard keeps it for a while"
     status = "critical"
@@ -454,7 +483,7 @@ def read_rule(settings: KeyValue | None, default: Rule) -> Rule:
 def _registered(state: StateMachine, session_id: int) -> Iterator[tuple[str, str]]:
     """Yields service and id of a session's instances.
 
-    Sessions of the guard have none: nothing is kept a second time.
+    Yields nothing for a session that the cluster owns, so that no instance is kept a second time.
     """
     session = state.session(session_id)
     if session is None or is_system(session):
@@ -481,7 +510,10 @@ def _definitions(service: str) -> Selector:
 
 
 def is_guards(session: Session | None) -> bool:
-    """Whether a session is one of the guard's. Those that a restore has made belong to the cluster, too."""
+    """Returns whether a session is a successor session of the guard.
+
+    It is not enough that the cluster owns the session, because it also owns the sessions that a restore has made.
+    """
     return session is not None and is_system(session) and _SUCCESSOR_OF in dict(session.metadata)
 
 

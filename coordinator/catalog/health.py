@@ -17,7 +17,7 @@ from coordinator_common.service_reader import parse_result as parse_result
 from coordinator_common.service_reader import worst as worst
 
 HOST_CHECK = "serfHealth"
-"""The TTL check in the record of a machine that its agent keeps passing."""
+"""The name of the TTL check in a machine's record. The machine's agent keeps this check passing."""
 
 
 def has_agent(record: Instance) -> bool:
@@ -33,7 +33,7 @@ def is_lost(record: Instance) -> bool:
 def with_health(
     instance: Instance, own: InstanceState, results: Mapping[str, CheckResult]
 ) -> Instance:
-    """Returns the instance with the state that follows from its state key, `own`, and the results of its checks."""
+    """Returns a copy of the instance whose state combines its state key, `own`, with the results of its checks."""
     if not instance.check_definitions:
         return msgspec.structs.replace(instance, state=own, own_state=own)
     checks = check_states(instance.check_definitions, instance, results)

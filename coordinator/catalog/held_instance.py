@@ -1,8 +1,12 @@
-"""The keys and the session of an instance that calls hold (docs/reference/services.md, "Held registrations").
+"""Manages the keys and the session of a held registration (docs/reference/services.md, "Held registrations").
 
-All calls of one run of a program share a session, on whichever member they arrive. They find it by its metadata, and
-its id is derived from that, so no client has to remember anything. A call that continues a run writes nothing. After
-the session has ended, that id shows which versions in history are the run's.
+In a held registration, a program keeps a streaming call open, and its instance is registered for as long as the call
+lasts. A *run* is the life of a program from its start to its end, and may make many such calls.
+
+All calls of one run share a session, on whichever member they arrive. A call recognises the session by its metadata,
+and the session's id is derived from that metadata, so no client has to remember anything. A call that merely continues
+a run writes nothing. After the session has ended, the derived id still shows which versions of the keys in history the
+run wrote.
 """
 
 from __future__ import annotations
@@ -34,32 +38,32 @@ from coordinator.state.results import Failure
 from coordinator_common import runs
 
 TTL_MS = 10_000
-"""The default."""
+"""The TTL of the session if the request sets none."""
 RUN_LENGTH_MAX = 256
 
 
 class Listing(enum.Enum):
-    """What the catalog has under the id of an instance."""
+    """Whether the catalog lists this run's instance under its id and, if not, why."""
 
     REGISTERED = "registered"
     REPLACED = "replaced"
-    """Another program's instance. This one is registered again when that is gone."""
+    """Another program's instance has the id. This run's instance is registered again when the other one is gone."""
     REMOVED = "removed"
-    """Nothing, as it was removed on purpose."""
+    """No instance of this run is listed, because it was removed on purpose."""
 
 
 class Standing(NamedTuple):
-    """What a program is told about its instance."""
+    """The status report that a program gets about its instance."""
 
     listing: Listing
     session: int
     status: str = ""
-    """While it is registered: its state, without the results of checks."""
+    """The status in the instance's state key, without the results of checks; empty unless it is registered."""
     note: str = ""
 
 
 class HeldInstance:
-    """An instance as one call sees it. The methods raise RequestError."""
+    """The instance of a held registration, as one call sees it. The methods raise RequestError."""
 
     def __init__(
         self,
@@ -70,9 +74,11 @@ class HeldInstance:
         run: str,
         grace_ms: int | None,
     ) -> None:
-        """`node`: that of the caller. `system`: only to look at sessions, as a user sees no metadata of others'.
+        """`node` acts with the caller's rights, and `system` with all rights.
 
-        `run`: tells runs of a program apart; empty: the definition does. `grace_ms`: None for the default.
+        `system` is only used to read, mainly sessions, because a user can't see the metadata of other users' sessions.
+        `run` is a text that tells the runs of a program apart; if it is empty, the definition is used for that.
+        `grace_ms` is the session's disconnect grace; None means the default.
         """
         if len(run) > RUN_LENGTH_MAX:
             raise invalid("run", f"has {len(run)} characters, the limit is {RUN_LENGTH_MAX}")
@@ -86,17 +92,17 @@ class HeldInstance:
         self._results = checks_prefix(instance.service, instance.id)
         self._definition = definition.value
         self._state = state.value
-        """With which it is registered: at first that of the request, and later the one that it had last."""
+        """The value of the state key to register with: at first the request's, and later the instance's last state."""
         self._metadata = {
             **metadata_of(instance.service, instance.id, held=True),
             "run": hashlib.sha256(run.encode() or definition.value).hexdigest()[:32],
         }
         self._run_is_named = bool(run)
         self._rank = 0
-        """See `runs.rank_of`; 0: it is not known to have registered."""
+        """The revision at which this run first registered (`runs.rank_of`); 0 if it is not known to have registered."""
         self._begun = False
         self._listing: Listing | None = None
-        """None: it was not looked at under this session."""
+        """The listing that `settle` found last; None if `settle` has not looked yet under this session."""
 
     async def open(self) -> None:
         """Finds the session of this run, or opens it."""
@@ -107,7 +113,8 @@ class HeldInstance:
         found = node.state.get(self.keys[0])
         if found is not None and (owner := self._own(found.session)) is not None:
             if owner.author != node.user:
-                # As after the rotation of a token. This checks that the new user may have the session.
+                # The run now calls as another user, as after the rotation of a token. The keep-alive checks that the
+                # new user may use the session.
                 await node.keep_alive([owner.id], deadline)
             self.session = owner.id
             return
@@ -118,7 +125,8 @@ class HeldInstance:
             except RequestError as error:
                 if error.status is not Status.ALREADY_EXISTS:
                     raise
-        # Anybody can open a session with this id.
+        # Anybody can open a session with the derived id. If the session is not this run's, open another one under a new
+        # id.
         own = self._own(id)
         self.session = id if own and own.author == node.user else await self._open(0, deadline)
 
@@ -145,7 +153,7 @@ class HeldInstance:
         return found if times == (self.ttl_ms, self.grace_ms) else None
 
     async def settle(self) -> Standing | None:
-        """Registers the instance if that is due, and returns its standing. None: the session has ended."""
+        """Registers the instance if necessary, and returns its standing. Returns None if the session has ended."""
         for _ in range(writes.ATTEMPTS_MAX):
             if (session := self._own(self.session)) is None:
                 return None
@@ -169,32 +177,36 @@ class HeldInstance:
         raise writes.changed_meanwhile()
 
     def _follow(self, own: KeyValue) -> Listing | None:
-        """Takes note of a definition under the run's session. Returns None if this call has to update it."""
+        """Adopts a definition that the run's session owns. Returns None if this call has to update the definition."""
         self._rank, value = runs.rank_of(own), runs.without_rank(own.value)
         if not self._begun and value != self._definition:
             return None
         if author_and_time(own.stamp)[0] == self._node.user:
-            self._definition = value  # A later call may have updated it.
+            # A later call of the same run may have updated the definition.
+            self._definition = value
         return Listing.REGISTERED
 
     def _recall(self) -> runs.Memory | None:
-        """Returns what history has of this run, and takes its rank from there."""
+        """Returns this run as history records it, or None. If it is certainly this run, also takes the rank from it."""
         node = self._node
         if (run := past.run_of(node, self.keys, self._has_written)) is None:
             return None
         if self._is_certain:
             self._rank = self._rank or runs.rank_of(run.definition.kv)
             return run
-        # This may as well be the program after a restart.
+        # The run has no name, so the caller may just as well be the same program after a restart.
         return run if run.is_presumed_for(node.user, node.state.time.time_ms) else None
 
     @property
     def _is_certain(self) -> bool:
-        """Whether what history has under the run's sessions is this run's, and can't be a predecessor's."""
+        """Whether the versions that this run's sessions wrote in history are certainly this run's.
+
+        Otherwise, they may come from an earlier run of the program that had an equal definition.
+        """
         return self._run_is_named or self._begun
 
     def _has_written(self, version: runs.Version) -> bool:
-        # By its author, as the run may have other credentials by now.
+        # The session id is also derived from the version's author, because the run may use other credentials by now.
         ids = self.session, self._session_id(version.author)
         return version.kv.session in ids or self._is_of_this_run(version.kv.session)
 
@@ -204,12 +216,15 @@ class HeldInstance:
     def _listing_of(
         self, session: Session, found: KeyValue | None, run: runs.Memory | None
     ) -> Listing | None:
-        """Returns what it means that the definition is missing or another session's; None: it has to be written."""
+        """Returns the listing if the definition is missing or belongs to another session.
+
+        Returns None if this run has to write its own definition.
+        """
         if self._listing is Listing.REMOVED or (run is not None and self._was_deregistered(run)):
             return Listing.REMOVED
         if found is None:
             return None if self._listing is None or self._successor_left(run) else Listing.REMOVED
-        # Only a newer run takes the id from another program. Otherwise, two programs would take turns.
+        # Only a newer run takes the id from another program. Otherwise, two programs would keep replacing each other.
         other, guarded = runs.rank_of(found), self._is_orphan(found)
         if self._rank in (0, other) and not self._begun and other <= session.open_revision:
             return None
@@ -221,14 +236,15 @@ class HeldInstance:
             return False
         if run.removal != Cause.DELETED.name:
             return run.removal == Cause.DEREGISTERED.name
-        # A plain delete of keys has the same cause as the program's request, which deletes exactly one instance.
+        # A plain delete of keys has the same cause as the program's own deregistration. The deregistration is
+        # recognised by the fact that it deleted the keys of exactly this instance, and no others.
         batches = self._system.state.batches(run.later[0].kv.mod_revision, 1)
         events = () if isinstance(batches, Failure) else batches[0].events
         others = (event.key for event in events if not event.key.startswith(self._results))
         return tuple(islice(others, 3)) == self.keys
 
     def _successor_left(self, run: runs.Memory | None) -> bool:
-        """Returns whether the instance is missing because one that had replaced it has ended."""
+        """Returns whether the instance is missing because a newer run had replaced it, and that run has ended."""
         deletions = self._node.state.deletions(Selector(self.keys[0]), 1)
         cause = deletions[0][1] if deletions else Cause.DELETED
         if cause in (Cause.DELETED, Cause.CHECK_FAILED, Cause.DEREGISTERED):
@@ -247,13 +263,13 @@ class HeldInstance:
         last = past.run_of(self._node, self.keys, lambda each: each.kv.session != found.session)
         if last is not None:
             return self._has_written(last.definition)
-        # Without history, only the definition tells.
+        # If history is gone, the run can only be recognised by an equal definition.
         return runs.without_rank(found.value) == self._definition
 
     async def _write(
         self, found: KeyValue | None, state: KeyValue | None, run: runs.Memory | None
     ) -> None:
-        """Writes both keys, unless they have changed."""
+        """Writes the definition and the state, unless these keys have changed since `found` and `state` were read."""
         node, session = self._node, self.session
         present = state.value if found and state and self._owns(found) else None
         value = state_kept(present, self._state, run, uncertain=not self._is_certain)
@@ -273,7 +289,7 @@ class HeldInstance:
             if error.status is Status.NOT_FOUND:
                 return  # The session has ended.
             if not isinstance(error, OutcomeUnknown):
-                # A program that keeps asking would keep it alive.
+                # Close the session if it has no keys. Otherwise, a program that keeps retrying would keep it alive.
                 with contextlib.suppress(RequestError):
                     await close_if_unused(node, self._metadata, session, node.timing.deadline())
             raise

@@ -1,11 +1,14 @@
-"""Keeps instances registered while their calls are open: renews the sessions, and tells the programs what changes.
+"""Serves held registrations: streaming calls that keep an instance registered for as long as they are open.
 
-A call gets a line after each renewal, so a program that hears nothing knows that it must call another member.
+The member renews the session of each open call, and tells the program when its instance changes. It also sends the
+program a ping after each renewal, so a program that hears nothing knows that it must call another member.
 
-The calls of one run may overlap: a program leaves a member that hangs, and that member learns of it much later. So a
-call takes the attachment of its session once, and renews without taking it back (`node/sessions/attachments.py`). When
-a call ends, all members are told, and those with another call of the run take the attachment again. That ends a
-disconnect grace which has just begun. So an instance is listed as long as any call of its run is open.
+The calls of one run of a program may overlap: the program leaves a member that hangs, and that member notices only much
+later. The leader *attaches* a session to one call, and starts the session's disconnect grace when that call breaks
+(`node/sessions/attachments.py`). A call therefore takes the attachment only once, at its start, and its later renewals
+don't take the attachment back from a newer call. When a call ends, all members are told, and each member that has
+another call of the same run takes the attachment again. That cancels a disconnect grace which has just begun. So an
+instance is listed as long as any call of its run is open.
 """
 
 from __future__ import annotations
@@ -30,25 +33,31 @@ KeyT = TypeVar("KeyT")
 PINGS_PER_TTL = 5
 PING_S_MAX = 2.0
 RENEWAL_S = 2.5
-"""How long a renewal may wait for a leader. So a call fails before a read timeout of 5 s."""
+"""How long a renewal may wait for a leader. The call then fails before a client's read timeout of 5 s ends."""
 ROUNDS_PER_PING = 8
-"""The renewals of all calls are gathered in this many rounds."""
+"""Each interval between two pings has this many rounds. The calls of a round are renewed together."""
 ROUND_LENGTH_MAX = 1_000
 WAKES_MAX = 100
-"""Calls that are woken in one turn of the event loop."""
+"""The largest number of calls that are woken in one turn of the event loop."""
 
 
 class Hold:
-    """One call. It decides what a renewal means for it, and how its end is reported."""
+    """One open call of a held registration.
+
+    It processes the renewals of its session, and decides how the end of the call is reported to the leader.
+    """
 
     def __init__(self, node: Node, rounds: Rounds, instance: HeldInstance) -> None:
         self.instance = instance
         self.ping_s = min(instance.ttl_ms / 1000 / PINGS_PER_TTL, PING_S_MAX)
         """The time between two results of `next`, unless the cluster has no leader."""
         self.sessions: list[int] = []
-        """Its session, once it has one."""
+        """The id of the call's session as the only item; empty until the call has a session."""
         self.unanswered_s: Callable[[], float] | None = None
-        """Returns for how long the program's machine has not acknowledged what was sent; None: that is not known."""
+        """A function that returns for how long the program's machine has not acknowledged the data sent to it.
+
+        It is None if the connection can't tell.
+        """
         self._node = node
         self._rounds = rounds
         self._loop = asyncio.get_running_loop()
@@ -59,25 +68,30 @@ class Hold:
         self._error: RequestError | None = None
         self._pinged = False
         self._attachment = 0
-        """The number of this call at the leader; 0: it has none, or the session has ended."""
+        """The number that the leader gave this call's attachment; 0 if there is none, or the session has ended."""
         self._attaching = False
         self._renewals = 0
-        """How many renewals of its session are under way."""
+        """How many renewals of the call's session are under way."""
         self._open = True
         self._broken = False
 
     @property
     def unacknowledged_s_max(self) -> float:
-        """After this time without an acknowledgement of what was sent, the connection must count as broken.
+        """The connection must count as broken when sent data has stayed unacknowledged for this long.
 
-        Then the instance of a dead machine is gone within its TTL: the next ping is sent, this time passes, and
-        the grace. Half a ping is left for the kernel, which counts from the first retransmission.
+        With this limit, the instance of a dead machine is gone within its TTL. The TTL must cover the wait for the next
+        ping, this limit, and the disconnect grace. Half a ping interval more is left for the kernel, which only starts
+        counting at the first retransmission.
         """
         left_ms = self.instance.ttl_ms - self.instance.grace_ms
         return max(left_ms / 1000 - 1.5 * self.ping_s, self.ping_s)
 
     async def next(self) -> Standing | None:
-        """Returns the standing of the instance, at first and when it changes; None for a ping. Raises RequestError."""
+        """Waits for the next message to the program. Raises RequestError.
+
+        Returns the standing of the instance at the first call, and whenever the standing changes. Returns None when a
+        ping is to be sent.
+        """
         while True:
             if self._error is not None:
                 raise self._error
@@ -98,7 +112,7 @@ class Hold:
         if self._attachment and (standing := await self.instance.settle()) is not None:
             return standing
         await self.instance.open()
-        # Before the instance is listed, so that the end of this call removes it.
+        # Attach the session before the instance is listed, so that the end of this call removes the instance.
         self._rounds.leave(self)
         self.sessions[:] = (self.instance.session,)
         self._attachment, self._attaching = 0, True
@@ -116,31 +130,38 @@ class Hold:
         return self._waiter
 
     def wake(self) -> None:
-        """Lets `next` look at what has happened. The other methods leave that to their callers, who pace it."""
+        """Wakes `next`, so that it looks at what has happened.
+
+        The other methods don't wake `next` themselves. Their callers do that, and yield to the event loop when they
+        wake many calls.
+        """
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 
     def note_change(self) -> None:
-        """Called when a key of its instance may have changed."""
+        """Notes that a key of the call's instance may have changed."""
         self._changed = True
 
     def skip_renewal(self) -> bool:
-        """Returns whether the program has missed the last ping. Its session then becomes overdue, as the guard expects.
+        """Returns whether to skip a renewal, because the program's machine has not acknowledged the last ping.
 
-        Otherwise the leader would learn nothing of a silent cut until the connections break, one after another.
+        The session then becomes overdue at the leader, and the guard (self-preservation, `guard.py`) relies on that. If
+        the member kept renewing, the leader would learn nothing of a silent network partition until the connections
+        break, one after another.
         """
         if not (self._open and self.unanswered_s and self.unanswered_s() >= self.ping_s):
             return False
-        self._told_at = self._loop.time()  # It is not this member that leaves the program waiting.
+        # The program still counts as served (see `_report`), because the silence is not this member's fault.
+        self._told_at = self._loop.time()
         return True
 
     def begin_renewal(self) -> bool:
-        """Returns whether it is still open. If so, `renewed` or `fail_renewal` must follow."""
+        """Returns whether the call is still open. If so, the caller must later call `renewed` or `fail_renewal`."""
         self._renewals += self._open
         return self._open
 
     def renewed(self, session: int, renewal: Renewal, *, attach: bool) -> None:
-        """Takes the leader's answer, which may be about a former session."""
+        """Processes the leader's answer to a renewal, which may be about a session that the call no longer uses."""
         self._pinged |= not attach
         if session == self.sessions[0]:
             if attach:
@@ -152,7 +173,7 @@ class Hold:
 
     def fail_renewal(self, error: RequestError) -> None:
         """Makes `next` raise the error."""
-        # A copy, as each `raise` adds to the traceback.
+        # Each call gets its own copy of the error, because each `raise` adds to the error's traceback.
         self._error = RequestError(error.status, error.reason, error.message)
         self._end_renewal()
 
@@ -161,29 +182,34 @@ class Hold:
         self._report()
 
     def close(self, *, broken: bool) -> None:
-        """`broken`: the client has ended the call, not this member."""
+        """Ends the call. `broken` is true if the client ended it, and false if this member did."""
         self._open, self._broken = False, broken
         self._rounds.leave(self)
         self._report()
 
     def _report(self) -> None:
-        """Reports the end of a call, unless a renewal is under way: that would end the grace."""
+        """Reports to the leader that the call has ended.
+
+        The report is put off while a renewal is under way, because that renewal would cancel the disconnect grace.
+        """
         if self._open or self._renewals or not self.sessions:
             return
-        # A program that was left waiting has given up on this member, and may take a while to find another.
+        # If this member left the program without pings, the program has given up on it, and may take a while to find
+        # another member. The disconnect grace must not begin in that case.
         was_served = self._loop.time() - self._told_at <= 2 * self.ping_s
         (session,) = self.sessions
         if self._attachment and self._broken and was_served and self._error is None:
             self._node.connection_lost({session: self._attachment})
-        # Also without a number: the leader may have given it one, in an answer that was lost.
+        # The end is reported even if the call has no attachment number: the leader may have assigned one in an answer
+        # that was lost.
         self._node.call_ended(session)
 
 
 class Holds:
-    """The calls of one interface on this member. It has no tasks while there are none."""
+    """The held registrations of one interface on this member. No task runs while there are no calls."""
 
     def __init__(self, node: Node) -> None:
-        """`node`: one that may read all instances and renew all sessions."""
+        """`node` must have the rights to read all instances and to renew all sessions."""
         self._node = node
         self._by_key: dict[bytes, set[Hold]] = {}
         self._rounds = Rounds(node)
@@ -193,7 +219,10 @@ class Holds:
     def hold(
         self, node: Node, wanted: Registration, ttl_ms: int, run: str, grace_ms: int | None = None
     ) -> Iterator[Hold]:
-        """Encloses a call. If the client ends it, which cancels the block or fails a write, the grace begins.
+        """Yields the `Hold` of a call, and ends the call when the block is left.
+
+        If the client ends the call, the block is cancelled or a write in it fails. The session's disconnect grace then
+        begins.
 
         See `HeldInstance` for the arguments. Raises RequestError.
         """
@@ -238,13 +267,13 @@ class Rounds:
         self._node = node
         self._by_session: dict[int, set[Hold]] = {}
         self._planned: dict[float, list[Hold]] = {}
-        """The next rounds, by their time."""
+        """The calls to renew in each coming round, by the time of the round."""
         self._unattached: list[Hold] = []
         self._tasks: set[asyncio.Task[None]] = set()
         node.on_call_ended(self._take_over)
 
     def join(self, hold: Hold) -> None:
-        """Gets a call the attachment of its session: now, and when another call of that session ends."""
+        """Attaches a call's session to the call: now, and again when another call of that session ends."""
         self._by_session.setdefault(hold.sessions[0], set()).add(hold)
         self._attach(hold)
 
@@ -254,7 +283,8 @@ class Rounds:
             _discard(self._by_session, session, hold)
 
     def _take_over(self, session: int) -> None:
-        # One call is enough, as its own end is reported too.
+        # Attaching one of the calls is enough: when that call ends, its end is reported too, and the next call takes
+        # over.
         if holds := self._by_session.get(session):
             self._attach(next(iter(holds)))
 
@@ -272,7 +302,7 @@ class Rounds:
     def plan(self, hold: Hold, renewed_at: float) -> None:
         """Renews the session of a call regularly, until the call ends or a renewal fails."""
         step_s = hold.ping_s / ROUNDS_PER_PING
-        # A timer may fire a little early.
+        # A tenth of a step is added, because a timer may fire a little early.
         at = (renewed_at // step_s + ROUNDS_PER_PING) * step_s + step_s / 10
         holds = self._planned.get(at)
         if holds is None or len(holds) >= ROUND_LENGTH_MAX:

@@ -26,15 +26,15 @@ from coordinator.state.model import Event, KeyValue
 from coordinator_common.service_rules import service_of_foreign_key
 
 EMPTIED_MAX = 1_000
-"""Services that are remembered after they have lost their last instance."""
+"""The largest number of services that are remembered after they have lost their last instance."""
 ABSENT_MAX = 10_000
-"""Services that don't exist, and whose last change is remembered."""
+"""The largest number of nonexistent services for which the revision of the last change is remembered."""
 _PLACE = attrgetter("create_revision", "id")
-"""`Instance.place`, without a call in Python."""
+"""Returns the same sort key as `Instance.place`, but faster, because no Python function is called."""
 
 
 class _Service:
-    """The keys of one service. There may be only states, results or settings; then the service does not exist."""
+    """The parsed keys of one service. The service exists only if it has an instance or a proxy."""
 
     __slots__ = (
         "critical",
@@ -57,7 +57,7 @@ class _Service:
         self.order: list[Instance] = []
         """The instances, sorted by `place`."""
         self.listed: tuple[Instance, ...] | None = None
-        """A copy of that; None: not made since the last change."""
+        """A cached copy of `order`; None if no copy was made since the last change."""
         self.spares = 0
         """How many instances are `spare`."""
         self.healthy = 0
@@ -66,7 +66,7 @@ class _Service:
         self.revision = 0
 
     def count(self, instance: Instance, step: int) -> None:
-        """Adds an instance to the counts (1), or takes it out (-1)."""
+        """Adds an instance to the counts if `step` is 1, or removes it from them if `step` is -1."""
         self.spares += step * instance.spare
         self.healthy += step * instance.healthy
         self.critical += step * (instance.state.status == "critical")
@@ -90,24 +90,25 @@ class Index:
         """Services with an instance or a proxy."""
         self._names_listed: tuple[str, ...] | None = None
         self.emptied: dict[str, int] = {}
-        """The services that ceased to exist last, each with the revision of that; the oldest first."""
+        """The services that most recently ceased to exist, each with the revision of its end; the oldest first."""
         self._addresses: dict[bytes, dict[tuple[str, str], None]] = {}
         self._nodes: dict[str, dict[tuple[str, str], None]] = {}
         self._checked: dict[tuple[str, str], None] = {}
         """Service and id of the instances that declare health checks."""
         self.absent: dict[str, int] = {}
-        """The last change of a key of each service that does not exist; the oldest first."""
+        """For each service that does not exist, the revision of the last change of its keys; the oldest first."""
         self._evicted = 0
-        """The last revision that was dropped from these."""
+        """The highest revision that was dropped from `absent` to keep it within its limit."""
         self.forgotten = 0
-        """The revision up to which any service may have changed unnoticed."""
+        """History was gone up to this revision when the index was built, so any service may have changed until then."""
         self.defined_at = 0
         """The revision at which a definition or settings were last written or deleted."""
         self.down: set[str] = set()
         """Services with a critical instance and no healthy one."""
         self.foreign: dict[str, dict[bytes, None]] = {}
-        """The keys of other programs below the prefix of a service, by that service, which need not exist."""
-        services = self._services  # A reference to the index would be a cycle.
+        """By service, the keys below its prefix that are none of the catalog's keys. The service need not exist."""
+        # The lambda must not refer to `self`, because that would make a reference cycle.
+        services = self._services
         self.departures = Departures(lambda name: name in services and bool(services[name].order))
 
     # --- queries ------------------------------------------------------------------------------------
@@ -128,7 +129,7 @@ class Index:
         return service.listed
 
     def registered_name(self, name: str) -> str:
-        """Returns the `Instance.name` of the oldest instance of a service, or else of a proxy; empty: it has none."""
+        """Returns the `Instance.name` of a service's oldest instance, or else of a proxy; empty if it has neither."""
         service = self._services.get(name)
         present = () if service is None else service.order or service.settings.proxies
         return present[0].name if present else ""
@@ -139,7 +140,7 @@ class Index:
         return NO_SETTINGS if service is None else service.settings
 
     def endpoints(self, name: str) -> tuple[Instance, ...]:
-        """Returns what a service publishes: its proxies, or else its instances."""
+        """Returns the proxies of a service, or its instances if it has no proxy."""
         return CALLERS.published(self, name)
 
     def has_spares(self, name: str) -> bool:
@@ -149,7 +150,7 @@ class Index:
     def revision_of(self, name: str) -> int:
         """Returns the revision of the last change of a key of the service; 0 if there is no such service.
 
-        While it is the same, the instances are the same.
+        As long as this revision stays the same, the instances of the service stay the same.
         """
         service = self._services.get(name)
         return (
@@ -179,7 +180,10 @@ class Index:
         return None if service is None else service.instances.get(id)
 
     def result(self, name: str, id: str, check: str) -> CheckResult | None:
-        """Returns the stored result of a check, or None. It may be about an earlier instance (`health.is_current`)."""
+        """Returns the stored result of a health check, or None.
+
+        The result may be about an earlier instance with the same id; `health.is_current` tells.
+        """
         service = self._services.get(name)
         return None if service is None else service.results.get(id, {}).get(check)
 
@@ -190,9 +194,10 @@ class Index:
     # --- changes ------------------------------------------------------------------------------------
 
     def recall(self, event: Event, revision: int) -> None:
-        """Notes a change that a snapshot already contains; in the order of history, after all keys were `put`.
+        """Notes an event from history whose effect the loaded snapshot already contains.
 
-        So the index gets the revisions of one that has seen the changes happen.
+        Call this for the events in the order of history, after all keys of the snapshot were `put`. The index then has
+        the same revisions as an index that applied the events as they happened.
         """
         parts = split_key(event.key)
         if (names := parts or split_check_key(event.key)) is None:
@@ -312,7 +317,7 @@ class Index:
         service.listed = None
 
     def _update_names(self, name: str, service: _Service) -> None:
-        """Updates the list of names if the service began or ceased to exist, and drops its record if no key is left."""
+        """Updates the lists of services after a change of this service, and drops its record if it has no key left."""
         if service.critical and not service.healthy and name != NODES:
             self.down.add(name)
         else:

@@ -1,6 +1,9 @@
-"""Sessions that exist for one instance or one result of a check: opened with it, and closed when it is gone.
+"""Manages sessions that exist only for one instance, or for one result of a check.
 
-Their `metadata` says what they are for. A session with other metadata is neither renewed nor closed here.
+Such a session is opened together with the instance or the result, and is closed when that is gone.
+
+The metadata of a session says what the session is for. The functions here neither renew nor close a session whose
+metadata differs from their argument `metadata`.
 """
 
 from __future__ import annotations
@@ -19,10 +22,10 @@ from coordinator.state.model import Session, session_id, signed_id
 DISCONNECT_GRACE_MS = 1_000
 
 CLOSINGS_MAX = 1_000
-"""Sessions that are closed in parallel; further ones end by their TTL."""
+"""How many sessions may be closed in the background at a time. Further sessions are left to expire."""
 
 CLOSE_PAUSE_S = 1.0
-"""Between two attempts to close a session."""
+"""The pause between two attempts to close a session."""
 
 _closings: set[asyncio.Task[None]] = set()
 
@@ -38,8 +41,9 @@ def default_grace_ms(ttl_ms: int) -> int:
 def metadata_of(service: str, id: str, *, held: bool = False) -> Metadata:
     """Returns the metadata of an instance's session.
 
-    `held`: the program keeps the session alive by its id and closes it, as the client library does. Requests about the
-    instance leave such a session alone: a program that loses it would register again.
+    `held` means that the program keeps the session alive by the session's id, and closes the session itself, as the
+    client library does. Requests that name only the instance neither renew nor close such a session, because a program
+    that loses its session would register again.
     """
     names = {"service": portable_service(service), "instance": portable_id(id)}
     return names if held else {**names, "keep_alive": "by instance"}
@@ -54,14 +58,14 @@ async def kept_alive(
     deadline: float,
     grace_ms: int | None = None,
 ) -> AsyncIterator[int]:
-    """Yields a session whose TTL has just begun: the `known` one, if `renew` takes it, or else a new one.
+    """Yields the id of a session whose TTL has just begun: `known` if `renew` can renew it, or else a new session.
 
-    A new one is closed if the block raises or is cancelled.
+    A new session is closed if the block raises or is cancelled.
     """
     if session := await renew(node, metadata, known, ttl_ms, deadline):
         yield session
         return
-    # Chosen here, so that the session can be closed even if the reply to opening it is lost.
+    # The id is chosen here, so that the session can be closed even if the reply to opening it is lost.
     session = new_session_id()
     if grace_ms is None:
         grace_ms = default_grace_ms(ttl_ms)
@@ -88,9 +92,9 @@ async def renew(
     *,
     periodic: bool = False,
 ) -> int:
-    """Keeps a session alive if it has this metadata and TTL. Returns its id, or else 0. Raises RequestError.
+    """Renews a session if it has this metadata and TTL. Returns its id if it was renewed, or else 0.
 
-    `periodic`: see `Node.keep_alive`.
+    `periodic` is passed on to `Node.keep_alive`. Raises RequestError.
     """
     found = session_with(node, metadata, session)
     if found is None or found.ttl_ms != ttl_ms:

@@ -5,7 +5,8 @@
     /services/<service>/settings              settings of the whole service (service_settings.py)
     /services/<service>/checks/<id>/<check>   the result of a health check that the definition declares (health.py)
 
-The client library's `service_reader` reads the values; this adds what only the server needs. Nothing here raises.
+`coordinator_common.service_reader` parses the values for both the client library and the server. This module adds the
+fields that only the server needs. Nothing here raises.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ ROOT_END = b"/services0"
 """The end of the range of keys that begin with ROOT."""
 
 OWN_SIZE_BYTES_MAX = 128 * 1024
-"""The size of the fields that an interface stores for itself."""
+"""The size limit for `Instance.own`, the fields that an interface such as Consul's API stores for itself."""
 
 _NONE: Mapping[str, Any] = MappingProxyType({})
 
@@ -80,10 +81,13 @@ CHECK_FIELDS = frozenset(
 """The fields of all kinds of checks (docs/reference/keys.md). All others are ignored."""
 
 TEXT_SIZE_KEPT = 2_049
-"""One character more than the longest valid text, so that a longer one is still found to be invalid."""
+"""Texts in a check are cut to this length.
+
+It is one character more than the longest valid text, so that a text that was too long is still invalid.
+"""
 
 ITEMS_KEPT = 33
-"""One more than the largest valid object."""
+"""Objects in a check are cut to this many items, which is one more than a valid object may have."""
 
 
 PASSING = InstanceState()
@@ -94,27 +98,27 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
     """One endpoint of a service (docs/reference/keys.md)."""
 
     service: str
-    """The portable name, as in keys; see `name`."""
+    """The portable name of the service, which is the form in keys. `name` has the registered spelling."""
     id: str
-    """The portable id, as in keys; see `full_id`."""
+    """The portable id, which is the form in keys. `full_id` has the id as it was registered."""
     address: str
     """An IP address, IPv6 without brackets, or a host name."""
     port: int
-    """0: it has none."""
+    """The main port; 0 if the instance has none."""
     metadata: Mapping[str, str]
     ports: Mapping[str, int]
     """Further ports by name."""
     tags: tuple[str, ...]
     weight: int | None
-    """The share of the load, relative to the other instances; None: the client decides."""
+    """The share of the load, relative to the other instances; None means that the client decides."""
     zone: str | None
     version: str | None
     state: InstanceState
     create_revision: int
-    """That of the definition; instances are ordered by it, and then by id."""
+    """The revision at which the definition's key was created. Instances are ordered by it, and then by id."""
     mod_revision: int
     session: int
-    """The session that owns the definition; 0: none."""
+    """The session that owns the definition; 0 if no session does."""
     packed: bytes = b""
     """The address as 4 or 16 bytes; empty for a host name."""
     protocols: Mapping[str, str] = {}
@@ -122,42 +126,54 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
     proxy: bool = False
     """Whether this is a proxy, which clients use in place of the service's instances."""
     check_definitions: Mapping[str, Mapping[str, Any]] = _NONE
-    """The health checks in the definition, by name; `checks.definitions` validates them."""
+    """The health checks in the definition, by name. They are not validated yet; `parse_check` does that."""
     checks: Mapping[str, InstanceState] = _NONE
-    """The state of each of them."""
+    """The state of each health check, by name."""
     own_state: InstanceState = PASSING
-    """The state in its state key, without the results of the checks."""
+    """The state in the instance's state key, without the results of the checks."""
     name: str = ""
     """The name of the service, as this instance was registered with it."""
     full_id: str = ""
-    """The id that it was registered with."""
+    """The id with which the instance was registered."""
     node: str = ""
-    """The name of the machine that it runs on, in lower case; by default, `node_name` of its address."""
+    """The name of the instance's machine, in lower case. By default, `node_name` derives it from the address."""
     interface: str = ""
-    """The interface that registered it, such as `consul`; empty: one of our own."""
+    """The interface that registered the instance, such as `consul`; empty for Coordinator's own interfaces."""
     own: bytes = b""
-    """The JSON that this interface stores for itself. Whoever may write the definition may have written it."""
+    """The JSON that the registering interface stores for itself.
+
+    It can't be trusted, because anybody who may write the definition may have written it.
+    """
 
     def is_called(self, name: str, interface: str) -> bool:
-        """Whether the clients of an interface find it under a name whose portable form is that of its service.
+        """Returns whether the clients of `interface` find this instance when they ask for the service `name`.
 
-        They tell `a_b` from `a-b` among their own instances, as they did before they moved here.
+        `name` must have the same portable form as the instance's service. `a_b` and `a-b` have the same portable form,
+        but are different services in Consul and Eureka. So an instance that was registered through `interface` is only
+        found under its own spelling, ignoring case. An instance of another interface is found under every spelling.
         """
         return self.interface != interface or self.name.lower() == name.lower()
 
     def spelled(self, case: Callable[[str], str]) -> str:
-        """Returns its name in upper or lower case. Outside of ASCII, that could be the name of another service."""
+        """Returns the service's registered name, converted to upper or lower case by `case`.
+
+        Outside of ASCII, changing the case could give the name of another service. The portable name is then converted
+        instead.
+        """
         name = case(self.name)
         return name if portable_service(name) == self.service else case(self.service)
 
     @property
     def healthy(self) -> bool:
-        """Whether clients should use it: its state is passing or warning."""
+        """Whether clients should use the instance, which means that its status is passing or warning."""
         return self.state.status in HEALTHY
 
     @property
     def spare(self) -> bool:
-        """Whether clients should use it if no instance is healthy: it may be alive, only its session has ended."""
+        """Whether clients should use the instance as a last resort, if no instance is healthy.
+
+        The session of a spare instance has ended, but the guard keeps the instance because it may still be alive.
+        """
         return self.state.guarded and self.state.status == "critical"
 
     @property
@@ -167,14 +183,17 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def claim(self) -> tuple[bool, int]:
-        """The sort key where services use the same id: first an instance named after its service, then the oldest."""
+        """The sort key that decides which instance an id means if instances of several services have that id.
+
+        An instance whose id is the name of its service, up to any `@`, comes first. After that, the oldest comes first.
+        """
         return portable_service(
             self.full_id.partition("@")[0]
         ) != self.service, self.create_revision
 
 
 def parse_instance(service: str, id: str, kv: KeyValue, state: InstanceState) -> Instance | None:
-    """Returns the instance that a key defines; `service` and `id`: those in the key. None: the value is invalid."""
+    """Returns the instance that a key defines; None if the value is invalid. `service` and `id` come from the key."""
     fields = parse_object(kv.value)
     return None if fields is None else parse_fields(service, id, fields, kv, state)
 
@@ -188,7 +207,7 @@ def parse_fields(
     *,
     proxy: bool = False,
 ) -> Instance | None:
-    """Returns the instance with these fields, which come from the value of `kv`. None: they are invalid."""
+    """Returns the instance with these fields, which come from the value of `kv`; None if the fields are invalid."""
     if rules.definition_fault(fields) is not None:
         return None
     name, full_id, details = read_definition(service, id, fields, kv)
@@ -205,7 +224,8 @@ def parse_fields(
         own_state=state,
         name=name,
         full_id=full_id,
-        # The right to one record is no right to another machine.
+        # The record of a machine (an instance of NODES) may only name the machine in its own key. Otherwise, the right
+        # to write one record would let a user speak for another machine.
         node=id if service == NODES and portable_id(node) != id else node,
         own=_own(fields.get("own")),
     )
@@ -230,7 +250,7 @@ def pack_address(address: str) -> bytes:
 
 
 def node_name(address: str) -> str:
-    """Returns the name of the machine at an address. That of an IP address is a label of DNS, such as `ip-10-0-0-7`."""
+    """Returns the name of the machine at an address. An IP address becomes a DNS label, such as `ip-10-0-0-7`."""
     packed = pack_address(address)
     if len(packed) == 16:
         return "ip-" + ipaddress.IPv6Address(packed).exploded.replace(":", "-")
@@ -238,15 +258,15 @@ def node_name(address: str) -> str:
 
 
 def _checks(checks: dict[str, Any] | None) -> Mapping[str, Mapping[str, Any]]:
-    """Returns the declared checks, reduced to what is needed."""
+    """Returns the declared checks by name, each reduced by `reduce_check`."""
     return {name: reduce_check(check) for name, check in checks.items()} if checks else _NONE
 
 
 def reduce_check(check: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the known fields of a check, with values cut to a bounded size.
 
-    Clients may write anything, and lists and objects take many times their encoded size in memory. Enough is kept of a
-    value that is too large that its validation still fails.
+    Clients may write anything, and lists and objects take many times their encoded size in memory. A value that is too
+    large is cut so that it is still too large, and so still fails validation.
     """
     return {name: _bounded(value) for name, value in check.items() if name in CHECK_FIELDS}
 

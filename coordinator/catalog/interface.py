@@ -1,4 +1,4 @@
-"""What APIs and gateways read of the catalog: all of it, or what one user may see."""
+"""The interface through which APIs and gateways read the catalog, either whole or filtered by a user's rights."""
 
 from __future__ import annotations
 
@@ -16,11 +16,14 @@ from coordinator_common.diagnosis.facts import ForeignKeys
 PARTIAL_VIEW = "X-Coordinator-Partial-View"
 """In the APIs of Consul and Eureka, this header is `true` in the lists of a user who may not see every service."""
 CLUSTER_ID = "X-Coordinator-Cluster-Id"
-"""These APIs have no id of the cluster, so `status/peers` and Eureka's lists send it in this header."""
+"""The header with the cluster's id, for which the APIs of Consul and Eureka have no field.
+
+It is sent with Consul's `status/peers` and with Eureka's lists.
+"""
 
 
 class Services(Protocol):
-    """Services and their instances. See `Catalog` for each member."""
+    """Services and their instances. `Catalog` documents each method and property."""
 
     @property
     def ready(self) -> bool: ...

@@ -1,6 +1,9 @@
-"""How a stream of endpoints begins and ends for a caller who accepts the last lists of a member that is cut off.
+"""Begins and ends a stream of endpoints for a caller that accepts stale lists.
 
-Such a stream is short. The member can't tell whether the others have a majority, so the caller must go on looking.
+A member that is cut off from the majority can still send such a caller the last lists that it knows.
+
+The member then ends the stream soon. It can't tell whether the other members have a majority, so the caller must go on
+looking for a member that is current.
 """
 
 from __future__ import annotations
@@ -19,7 +22,10 @@ LINGER_S = 1.0
 
 
 async def catch_up(node: Node, catalog: Services, deadline: float) -> bool:
-    """Reads linearizably, unless this member is cut off; returns whether the lists are stale. Raises RequestError."""
+    """Brings the catalog up to date with a linearizable read, unless this member is cut off.
+
+    Returns whether the lists are stale. Raises RequestError.
+    """
     try:
         with node.freshness.required():
             await listing.catch_up(node, catalog, deadline, local=False)
@@ -32,7 +38,7 @@ async def catch_up(node: Node, catalog: Services, deadline: float) -> bool:
 
 
 async def end_if_sent(node: Node, follower: EndpointFollower) -> None:
-    """Raises NotCurrent, after a pause, if the follower of a stale stream has had all its lists."""
+    """Ends a stale stream by raising NotCurrent, after a pause, if its follower has returned all initial lists."""
     if follower.complete:
         with suppress(TimeoutError):
             async with asyncio.timeout(LINGER_S):

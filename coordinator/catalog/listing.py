@@ -20,10 +20,10 @@ from coordinator.state.model import Cause
 from coordinator.work.steps import TimeSlicer
 
 PAGE_LENGTH_MAX = 1_000
-"""Services or instances in one reply."""
+"""The largest number of services or instances in one reply."""
 
 SLICE_INSTANCES = 256
-"""Instances that are processed in one step: at most about a millisecond."""
+"""How many instances are processed in one step. A step takes at most about a millisecond."""
 
 ItemT = TypeVar("ItemT")
 
@@ -33,22 +33,26 @@ class InstanceFilter:
     """Selects instances; empty fields select all."""
 
     healthy: bool = False
-    """Only those that a caller should use, as by `endpoints.choose`."""
+    """If true, selects only the instances that a caller should use, by the rule of `endpoints.choose`."""
     tag: str = ""
     zone: str = ""
     status: str = ""
     text: str = ""
-    """A part of the id or the address, in lower case."""
+    """A lower-case text that the id or the address of an instance must contain."""
     audience: Audience = BALANCERS
     last_resort: bool = False
-    """Set by `among`."""
+    """If true, `healthy` selects the spare instances, because no instance is healthy. `among` sets this field."""
 
     def source(self, catalog: Services, service: str) -> tuple[Instance, ...]:
-        """Returns the instances from which it selects."""
+        """Returns the proxies or instances of a service from which this filter selects."""
         return self.audience.published(catalog, service)
 
     def widened(self, step: Step) -> InstanceFilter:
-        """Returns a filter that sees the same in a step, and is equal for as many clients as possible."""
+        """Returns a filter that selects the same changes of `step`, but is equal for as many clients as possible.
+
+        The client's address is dropped unless a proxy has it, so that clients can share the cached encoding of the
+        step.
+        """
         if not self.audience.address:
             return self
         services = step.surroundings.values()
@@ -56,7 +60,10 @@ class InstanceFilter:
         return replace(self, audience=self.audience.widened(proxies))
 
     def among(self, instances: Sequence[Instance]) -> InstanceFilter:
-        """Returns the filter for the instances of one service, as each counts for whether the others are used."""
+        """Returns this filter, adjusted to all instances of one service.
+
+        Whether a spare instance is selected depends on the other instances: it is selected only if none is healthy.
+        """
         spares = self.healthy and is_last_resort(instances, self.tag, self.zone)
         return replace(self, last_resort=True) if spares else self
 
@@ -77,7 +84,10 @@ Seen = tuple[Change, bool, bool]
 
 
 def seen_changes(step: Step, matches: InstanceFilter) -> Iterator[Seen]:
-    """Yields the changes of a step as a filter sees them, by service. An instance may come or go without changing."""
+    """Yields the changes of one revision as a client with this filter sees them, grouped by service.
+
+    An instance may enter or leave the client's list although it has not changed itself, as when a proxy is added.
+    """
     around = dict(step.surroundings) if matches.healthy or matches.audience.proxies else {}
     for service, changes in groupby(step.changes, lambda change: change.instance.service):
         if service in around:
@@ -114,7 +124,8 @@ def _seen_within(
     for new in after:
         former = left.get(new.id)
         listed = was(former), now(new)
-        # What is neither listed before nor after lets the caller pause.
+        # An instance that stays listed and has not changed is yielded as not selected, before and after. The caller
+        # ignores such an item, but gets a chance to yield to the event loop.
         yield (
             Change(former, new, Cause.NONE),
             *((False, False) if all(listed) and former == new else listed),
@@ -122,7 +133,7 @@ def _seen_within(
 
 
 class Summary(NamedTuple):
-    """A service, with the numbers of its instances."""
+    """A service, with counts of all its instances, of the healthy ones, and of those with a warning."""
 
     name: str
     instances: int
@@ -137,26 +148,30 @@ class Page(Generic[ItemT]):
     revision: int
     items: list[ItemT]
     next: str
-    """The token of the next page; empty: this is the last one."""
+    """The token of the next page; empty if this is the last page."""
 
 
 async def catch_up(
     node: Node, catalog: Services, deadline: float, *, local: bool, min_revision: int = 0
 ) -> None:
-    """Waits until the catalog shows all that a read at this moment must see. Raises RequestError."""
+    """Waits until the catalog reflects every write that a read at this moment must see. Raises RequestError."""
     await node.read(local=local, min_revision=min_revision, deadline=deadline)
-    # For a local read, too: a client then sees what it wrote through this member.
+    # A local read also waits for the catalog, so that a client sees what it wrote through this member.
     await catalog.reach(node.state.revision, deadline)
 
 
 async def list_services(catalog: Services, node: Node, token: str, limit: int) -> Page[Summary]:
-    """Returns services in ascending order of name. `token`: see `Page.next`. `limit` 0: the largest page."""
+    """Returns a page of services, in ascending order of name.
+
+    `token` is the `Page.next` of the previous page, or empty for the first page. A `limit` of 0 means the largest page.
+    """
     names, revision = catalog.services(), catalog.seen
     start = bisect_right(names, token) if token else 0
     wanted = names[start : start + _page_length(limit)]
     sizes = (len(name) + ITEM_OVERHEAD_BYTES for name in wanted)
     wanted = wanted[: fit(sizes, node.limits.range_reply_size_bytes_max)]
-    # Collected without yielding to other tasks, so that all is of one revision. Counting may take longer.
+    # The instances are collected without yielding to other tasks, so that they are all of one revision. Counting them
+    # takes longer, and may yield.
     found = [(name, catalog.service(name)) for name in wanted]
     summaries, slicer = [], TimeSlicer(node.user)
     for name, instances in found:
@@ -170,7 +185,7 @@ async def list_services(catalog: Services, node: Node, token: str, limit: int) -
 
 
 async def display_names(catalog: Services, user: str, names: Iterable[str]) -> dict[str, str]:
-    """Returns the names for people by the portable ones, for those services where the two differ."""
+    """Returns the display names of services by their portable names, for the services where the two differ."""
     found, slicer = {}, TimeSlicer(user)
     for name in names:
         if (registered := catalog.display_name(name)) != name:
@@ -191,9 +206,11 @@ async def list_instances(
     convert: Callable[[Instance], ItemT],
     size_of: Callable[[ItemT], int],
 ) -> Page[ItemT]:
-    """Returns the instances of a service in order of registration. `after`: see `place_of`.
+    """Returns a page of a service's instances, in order of registration.
 
-    `convert`: to the form of the interface. `size_of`: returns the bytes that the result takes in a reply.
+    The page begins after the position `after`, which `place_of` reads from a page token. `convert` turns an instance
+    into an item in the form of the calling interface. `size_of` returns the number of bytes that an item takes in a
+    reply.
     """
     instances, revision = matches.source(catalog, service), catalog.seen
     matches = matches.among(instances)
@@ -227,6 +244,6 @@ def _page_length(limit: int) -> int:
 
 
 def slices(instances: Sequence[Instance], start: int = 0) -> Iterator[Sequence[Instance]]:
-    """Yields the instances for each step."""
+    """Yields the instances from position `start` on, in slices that are small enough for one step."""
     for position in range(start, len(instances), SLICE_INSTANCES):
         yield instances[position : position + SLICE_INSTANCES]

@@ -1,7 +1,8 @@
-"""What runs on each machine, and draining all of it (docs/reference/machines.md).
+"""Lists the instances on each machine, and drains all instances of a machine (docs/reference/machines.md).
 
-A machine is known by its address. Nothing is stored for it: each instance says itself where it runs, so no user can
-move the instances of another, and a drain only writes the states of instances, with the rights of its caller.
+A machine is identified by its address, and this module stores nothing for it. Each instance says itself where it runs,
+so no user can move another user's instances to a different machine. A drain only writes the states of instances, with
+the rights of its caller.
 """
 
 from __future__ import annotations
@@ -37,22 +38,25 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common import service_rules as rules
 
 INSTANCES_MAX = 10_000
-"""On a machine that is shown or drained."""
+"""The largest number of instances that a machine may have in order to be shown or drained."""
 NAMES_MAX = 8
-"""Of one machine, in replies."""
+"""The largest number of names that a reply lists for one machine."""
 REASON_LENGTH_MAX = 1_000
 TOGETHER = 64
-"""Writes that are proposed at a time."""
+"""How many writes a drain proposes at a time."""
 
 _DRAINED = re.compile(r"machine drained(?: \(was (starting|warning|critical|unknown)\))?(?::|$)")
-"""The note by which the end of a drain recognises its instances, and the states to which they return."""
+"""Matches the note that the drain of a machine puts into the states of its instances.
+
+When the drain is ended, the note shows which instances it had drained, and to which status each of them returns.
+"""
 
 
 # --- what runs where --------------------------------------------------------------------------------
 
 
 class _ReportedMachine(msgspec.Struct, gc=False):
-    """What the clients of Consul and Eureka have said of their machine, in `Instance.own`."""
+    """The fields of `Instance.own` in which the clients of Consul and Eureka describe their machine."""
 
     node_address: str = ""
     host_name: str = ""
@@ -62,20 +66,21 @@ _decode_host = msgspec.json.Decoder(_ReportedMachine).decode
 
 
 def _normal(address: str) -> str:
-    """Returns the one spelling of an address or a name."""
+    """Returns the canonical spelling of an IP address or a host name."""
     packed = pack_address(address) if ":" in address else b""
     return str(ipaddress.IPv6Address(packed)) if packed else address.lower()
 
 
 def place_of(instance: Instance) -> tuple[str, str]:
-    """Returns the address of an instance's machine, and its name; empty: it has none."""
+    """Returns the address and the name of an instance's machine. The name is empty if the machine has none."""
     address, name = instance.address, instance.node
     try:
         host = _decode_host(instance.own) if instance.own else _ReportedMachine()
     except (msgspec.DecodeError, ValueError, RecursionError):
         host = _ReportedMachine()
     if name == node_name(host.node_address or address):
-        # Without an agent, Consul's node is only where the registration came from.
+        # The node's name was only derived from an address. For a Consul instance without an agent, that is merely the
+        # address from which the registration came, so it does not identify the machine.
         name = "" if rules.address_fault(host.host_name) else _normal(host.host_name)
     elif host.node_address and not rules.address_fault(host.node_address):
         address = host.node_address
@@ -85,14 +90,14 @@ def place_of(instance: Instance) -> tuple[str, str]:
 
 @dataclass(slots=True)
 class Machine:
-    """A machine with those of its instances that the user may see, by service and in order of registration."""
+    """A machine and the instances on it that the user may see, sorted by service and then by registration."""
 
     address: str
     names: list[str] = field(default_factory=list)
     instances: list[Instance] = field(default_factory=list)
 
     def add(self, instance: Instance, name: str) -> None:
-        """Adds an instance, which calls the machine by this name."""
+        """Adds an instance. `name` is the name that the instance gives for the machine, and may be empty."""
         self.instances.append(instance)
         if name and name not in self.names and len(self.names) < NAMES_MAX:
             self.names.append(name)
@@ -124,7 +129,7 @@ async def list_machines(catalog: Services, user: str) -> list[Machine]:
 
 
 async def find_machine(catalog: Services, user: str, wanted: str) -> Machine:
-    """Returns the machine with an address, or else the only one with this name. Raises RequestError."""
+    """Returns the machine with the address `wanted`, or else the only machine with that name. Raises RequestError."""
     if (fault := rules.id_fault(wanted)) is not None:
         raise invalid("machine", fault)
     wanted = _normal(wanted)
@@ -142,10 +147,11 @@ async def find_machine(catalog: Services, user: str, wanted: str) -> Machine:
 
 
 async def _gather(catalog: Services, user: str, wanted: str) -> tuple[Machine, set[str]]:
-    """Returns the instances that give this address or name, and the addresses of their machines."""
+    """Returns the instances that have `wanted` as an address or machine name, and their machines' addresses."""
     machine, addresses = Machine(wanted), set[str]()
     async for instance, address, name in _placed(catalog, user):
-        # The own address of a container, or of an external service, does not stand for all on its node.
+        # A container or an external service has an address of its own, which differs from its machine's address. Asking
+        # for that address selects only the instances that have it, not everything on their machine.
         by_address = wanted in (address, _normal(instance.address))
         if by_address or name == wanted:
             machine.add(instance, "" if name == wanted else name)
@@ -163,21 +169,21 @@ Outcome = Literal["changed", "unchanged", "gone", "failed"]
 
 
 class Result(NamedTuple):
-    """What became of an instance."""
+    """The outcome of a drain, or of the end of a drain, for one instance."""
 
     instance: Instance
     outcome: Outcome
     status: str
-    """Its state afterwards, without its health checks; after a failure, the one before."""
+    """The instance's status afterwards, without its health checks. If the write failed, it is the former status."""
     error: str = ""
 
 
 class Report(NamedTuple):
-    """The result of a drain, or of its end."""
+    """The outcome of a drain, or of the end of a drain, for a whole machine."""
 
     results: Sequence[Result]
     error: str
-    """Why it is not complete; empty: it is."""
+    """Why the operation is not complete; empty if it is complete."""
 
 
 def is_drained(state: InstanceState) -> bool:
@@ -188,7 +194,8 @@ def is_drained(state: InstanceState) -> bool:
 def _drained(reason: str, instance: Instance, state: InstanceState) -> InstanceState:
     if state.status in rules.OPERATORS_STATUSES:
         return state
-    # The state of a guarded instance is the cluster's, and ends when its program returns.
+    # The former status of a guarded instance is not noted: the cluster set that status when the session ended, and it
+    # only lasts until the program returns.
     was = "" if state.status == "passing" or state.guarded else f" (was {state.status})"
     return InstanceState("draining", f"machine drained{was}{reason and ': '}{reason}")
 
@@ -200,7 +207,8 @@ def _returned(instance: Instance, state: InstanceState) -> InstanceState:
     if state.guarded:
         return InstanceState("critical", "its session has ended")
     if found[1] and instance.interface == "eureka":
-        # The drain has hidden what it reported meanwhile. This state makes it report again.
+        # The drain has hidden the statuses that the Eureka client reported meanwhile. The status `unknown` makes the
+        # client report its status again.
         return InstanceState("unknown")
     return InstanceState(found[1] or "passing")
 
@@ -215,9 +223,10 @@ async def drain(
     reason: str = "",
     visible_only: bool = False,
 ) -> Report:
-    """Drains the instances of a machine; `off`: returns those that this has drained to their former states.
+    """Drains the instances of a machine. With `off`, returns the instances so drained to their former states.
 
-    `visible_only`: it is complete although there may be instances that the user can't see. Raises RequestError.
+    If the user may not see all services, the report normally calls the operation incomplete. With `visible_only`, it is
+    enough that the visible instances were changed. Raises RequestError.
     """
     if len(reason) > REASON_LENGTH_MAX:
         raise invalid("reason", f"is longer than {REASON_LENGTH_MAX} characters")
@@ -259,7 +268,8 @@ async def _change(
         if definition is None:
             raise _NoWrite(gone)
         if definition.mod_revision != instance.mod_revision:
-            # Another program may have taken its id, on another machine.
+            # The definition has changed since it was listed. Another program, on another machine, may have taken the
+            # instance's id.
             new = parse_instance(service, id, definition, PASSING)
             if new is None or place_of(new) != place_of(instance):
                 raise _NoWrite(gone)

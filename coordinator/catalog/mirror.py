@@ -1,8 +1,8 @@
 """Lists in the catalog the instances that other registries keep as keys, such as Curator's znodes or go-zero's keys.
 
-The client library reads the catalog's keys itself, so the leader keeps a definition there for each such key, its
-*source*. The definition is derived data: written as the source's author, under the source's session, and only while the
-source is unchanged.
+The client library reads the catalog's keys directly. So for each key of such a registry (a *source*), the leader keeps
+an ordinary instance definition below /services/ (its *copy*). The copy is derived data. The leader writes it as the
+source's author and under the source's session, in a transaction that fails if the source has changed.
 """
 
 from __future__ import annotations
@@ -38,14 +38,17 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common import runs
 
 TOGETHER = 64
-"""Writes that are proposed at a time."""
+"""How many sources are updated at a time."""
 RETRY_S = 0.2
 REFUSED_RETRY_S = 2.0
-"""The pause before refused writes are tried again, as an author may have got the right to them."""
+"""The pause before refused writes are tried again. Their authors may have got the missing rights by then."""
 REFUSED_RETRIES_PER_S = 100
 
 _DEREGISTERED = b'{"state":"passing","deregistered":true}'
-"""The value of the state key while an operator has removed the instance of a source. It outlasts compaction."""
+"""The value of the state key after an operator has deregistered an instance whose source still exists.
+
+This marker stops the source from being copied again. Unlike the delete in history, it outlasts compaction.
+"""
 
 _Keys = tuple[bytes, bytes]
 """The keys of an instance's definition and state."""
@@ -58,9 +61,16 @@ class Layout(NamedTuple):
 
     prefix: bytes
     read: Callable[[str, bytes], Registration | None]
-    """Takes a key without the prefix, and its value. None: it is not meant as an instance. Raises ValueError."""
+    """Parses a source, given its key without the prefix and its value.
+
+    Returns None if the key is not meant as an instance, and raises ValueError if it is an invalid instance.
+    """
     start_of: Callable[[bytes], object] | None = None
-    """Returns what tells the runs of a program apart in a value. None: a restart looks like a return after a break."""
+    """Extracts from a source's value something that differs for each run of a program, such as its start time.
+
+    It is None if the registry stores nothing of the kind. A restarted program then looks like a program that comes back
+    after it lost its session.
+    """
 
 
 class Mirror:
@@ -73,23 +83,29 @@ class Mirror:
         catalog: Services,
         root: bytes = b"",
     ) -> None:
-        """`node_of`: returns the node of a user. The field `own` of a copy is the key of its source, without `root`."""
+        """`node_of` returns a node that acts with the rights of a given user.
+
+        Each copy stores the key of its source in its field `own`, without the prefix `root`.
+        """
         self._interface, self._root = interface, root
         self._node_of, self._node, self._catalog = node_of, node_of(SYSTEM), catalog
         self._layouts: Sequence[Layout] = ()
         self._last_refusal = ""
         self.skipped: dict[bytes, str] = {}
-        """The sources that have no copy, each with the reason. It is empty while the task does not run."""
+        """The sources that could not be copied, each with the reason. It is empty while the task does not run."""
         self._refused: dict[bytes, None] = {}
-        """Those of them that are tried again."""
+        """The skipped sources whose writes were refused. They are tried again regularly."""
         self._sources: dict[bytes, dict[bytes, None]] = {}
-        """By the key of a definition: the sources that have it or wait for it."""
+        """For each definition key, the sources that are copied to that key, or that wait until it is free."""
         self._copies: dict[bytes, dict[_Keys, None]] = {}
-        """The reverse. A source has several until the copies of its former values are removed."""
+        """For each source, the keys of its copies. It has several until the copies of its former values are removed."""
         self._has_sources, self._has_refused = asyncio.Event(), asyncio.Event()
 
     async def run(self, layouts: Sequence[Layout]) -> None:
-        """Copies the sources below prefixes that don't overlap, for ever. Removes the copies of all other keys."""
+        """Keeps copying the sources of these layouts until it is cancelled. Their prefixes must not overlap.
+
+        Copies whose sources are below none of the prefixes are removed.
+        """
         self._layouts = layouts
         try:
             await self._find_copies()
@@ -109,7 +125,7 @@ class Mirror:
     # --- which sources to look at -----------------------------------------------------------------
 
     async def _find_copies(self) -> None:
-        """Takes note of the copies in the catalog, whose sources may be gone."""
+        """Finds the copies that are already in the catalog, because their sources may have been deleted meanwhile."""
         catalog, slicer = self._catalog, TimeSlicer(self._node.user)
         while True:
             try:
@@ -141,7 +157,10 @@ class Mirror:
                 await self._update_all(keys)
 
     async def _follow_definitions(self) -> None:
-        """Looks at a source again when its definition changes, as when another program with its id ends."""
+        """Updates a source again when the definition key of its copy changes.
+
+        For example, another program may have had the instance's id, and has now ended.
+        """
         await self._has_sources.wait()
         with follow_prefix(self._node, with_prefix(ROOT)) as follower:
             while True:
@@ -184,7 +203,7 @@ class Mirror:
                 await asyncio.sleep(RETRY_S)
 
     async def _update(self, key: bytes) -> bool:
-        """Makes the catalog show what a source says now; returns False if that has to be tried again at once."""
+        """Brings the copy of the source `key` up to date. Returns False if the update has to be retried soon."""
         await TimeSlicer(self._node.user).pause()
         try:
             while write := self._next_write(key):
@@ -210,7 +229,10 @@ class Mirror:
                 log.warning("the instance of a key is not in the catalog", key=key, reason=why)
 
     def _next_write(self, key: bytes) -> tuple[Node, Txn] | None:
-        """Returns who writes what next: the removal of an outdated copy of a source, or else its present copy."""
+        """Returns the next transaction for the source `key`, and the node to run it with; None if nothing is to do.
+
+        Outdated copies of the source are removed first. After that, its present copy is written.
+        """
         state = self._node.state
         self.skipped.pop(key, None)
         self._refused.pop(key, None)
@@ -225,7 +247,8 @@ class Mirror:
             node = self._node_of(author)
             if changes := self._changes(node.user, layout, source, wanted, present):
                 write = node, self._if_unchanged(key, present, changes)
-            # The node would refuse it, too, but would also record each attempt in the audit log.
+            # The rights are checked here first. The node would refuse the write, too, but it would record each attempt
+            # in the audit log.
             if write and state.accounts.rights(author).missing(write[1]):
                 why = (
                     f"its author may not read it, or may not register the service {wanted.service}"
@@ -244,7 +267,7 @@ class Mirror:
         return Txn(tuple(found), changes)
 
     def _read(self, layout: Layout, source: KeyValue) -> Registration | None:
-        """Returns the valid instance in a source; None, with an entry in `skipped` if it was meant as one."""
+        """Returns the instance in a source, or None. An invalid instance is also entered in `skipped`."""
         try:
             if found := layout.read(source.key[len(layout.prefix) :].decode(), source.value):
                 own = source.key[len(self._root) :].decode()
@@ -260,18 +283,19 @@ class Mirror:
         return None
 
     def _source_of(self, definition: bytes) -> bytes | None:
-        """Returns the key of which a definition is the copy; None: it has come another way."""
+        """Returns the key of a definition's source; None if the definition is not a copy that this mirror made."""
         fields = parse_object(definition) or {}
         if fields.get("interface") != self._interface or type(own := fields.get("own")) is not str:
             return None
         return self._root + own.encode(errors="replace")
 
     def _has_left_behind(self, key: bytes, keys: _Keys, *, mirrored: bool) -> bool:
-        """Returns whether an instance's keys must be deleted, as a source no longer stands for that instance."""
+        """Returns whether the source `key` has left keys of a former copy behind, which must now be deleted."""
         old, state = map(self._node.state.get, keys)
         if old is None:
             return bool(state and state.value == _DEREGISTERED) and len(self._sources[keys[0]]) == 1
-        # The guard removes what it keeps.
+        # A copy that the guard (self-preservation, `guard.py`) keeps is not deleted here. It is deleted when the
+        # guard's session ends.
         kept = mirrored and is_guards(self._node.state.session(old.session))
         return not kept and self._source_of(old.value) == key
 
@@ -280,22 +304,25 @@ class Mirror:
     def _changes(
         self, user: str, layout: Layout, source: KeyValue, wanted: Registration, keys: _Keys
     ) -> tuple[Put, ...]:
-        """Returns the writes that make the catalog show a source. `user`: its author."""
+        """Returns the writes that bring the copy of a source up to date. `user` is the author of the source."""
         old, state = map(self._node.state.get, keys)
         if old is not None and not is_guards(self._node.state.session(old.session)):
             if (holder := self._source_of(old.value)) != source.key:
-                # Of two sources with one id, the newer is listed. An instance of another interface keeps its id.
+                # If two sources have the same id, the newer source is listed. An instance that was registered through
+                # another interface is never replaced.
                 other = self._node.state.get(holder) if holder else None
                 if other is None or other.create_revision >= source.create_revision:
                     return ()
             elif old.session == source.session and old.mod_revision > source.mod_revision:
-                return ()  # It is current, and an operator may have set its state.
+                # The copy is current. It must not be written again, because an operator may have set its state.
+                return ()
         deregistered = state if old is None and state and state.value == _DEREGISTERED else None
         if deregistered is not None and deregistered.mod_revision > source.mod_revision:
             return ()
         run = past.run_of(self._node, keys, lambda v: self._source_of(v.kv.value) == source.key)
         if run is None and layout.start_of is None:
-            # Such a program may come back under another key, as go-zero does with each new lease.
+            # In a registry that does not tell runs apart, a program may come back under another key, as go-zero does
+            # with each new lease. So a copy of any source may be this run's.
             run = past.run_of(self._node, keys, lambda v: self._source_of(v.kv.value) is not None)
         removal = run.later[0] if run and run.removal == Cause.DEREGISTERED.name else None
         if removal is not None and removal.kv.mod_revision > source.mod_revision:
@@ -306,10 +333,12 @@ class Mirror:
         same = False
         if run and then and (certain or self._is_presumed(run, layout, then, source, user)):
             same = _is_unchanged(layout, then, wanted, run)
-        # A deregistration ends the run's state. What history has after it is only `_DEREGISTERED`.
+        # A deregistered run does not get its former state back. After the deregistration, history has no state for it,
+        # only the marker `_DEREGISTERED`.
         kept = run if same and removal is None else None
         value = state_kept(None, own.value, kept, uncertain=not (certain or layout.start_of))
-        # A run that was listed before keeps its place, so that a newer program can take the id back.
+        # A run that was listed before keeps its rank (`runs.rank_of`), so that a program that started later can take
+        # the id back.
         listed_before = run and (same or run.definition.kv.mod_revision > source.create_revision)
         rank = runs.rank_of(run.definition.kv) if run and listed_before else 0
         ranked = runs.with_rank(definition.value, rank)
@@ -323,7 +352,10 @@ class Mirror:
     def _is_presumed(
         self, run: runs.Memory, layout: Layout, then: KeyValue, source: KeyValue, user: str
     ) -> bool:
-        """Returns whether a source that was created again, or has a new session, counts as the run that history has."""
+        """Returns whether a source that was created again, or has a new session, counts as the same run as `run`.
+
+        `then` is the version of the source from which the last definition of `run` was made.
+        """
         now_ms = self._node.state.time.time_ms
         if layout.start_of is None:
             return run.is_presumed_for(user, now_ms)
@@ -337,12 +369,12 @@ def _keys_of(service: str, id: str) -> _Keys:
 
 
 def _life_of(source: KeyValue) -> tuple[bytes, int, int]:
-    """Returns what all versions of a source have in common until it is deleted, or gets another session."""
+    """Returns the identity of a source, which stays the same until it is deleted or gets another session."""
     return source.key, source.create_revision, source.session
 
 
 def _is_unchanged(layout: Layout, then: KeyValue, wanted: Registration, run: runs.Memory) -> bool:
-    """Returns whether a program has neither moved nor set another state since it wrote the source `then`."""
+    """Returns whether a program has the same address, port, version and status as when it wrote the source `then`."""
     try:
         before = layout.read(then.key[len(layout.prefix) :].decode(), then.value)
     except ValueError:

@@ -1,9 +1,12 @@
-"""Who may speak for a service or a machine.
+"""Decides whose writes count for a service or a machine.
 
-Rights protect the keys of a service. But two things in the catalog reach beyond their own keys: the further names of an
-instance, and the record of a machine, which concerns all that runs there. They count by the rights of their authors,
-however they were written: by all that an author has had since the write. So taking rights away, or deleting a user,
-changes nothing that is stored. Without authentication, everybody has all rights.
+Rights protect the keys of a service. But two things in the catalog have effects beyond their own keys. One is the
+further names of an instance, such as Eureka's VIP addresses. The other is the *record* of a machine: an instance of the
+service NODES with the machine's checks and metadata, which concern every instance on that machine.
+
+Whether these two take effect depends on the rights of the user who wrote them (their *author*), through whichever
+interface. All rights count that the author has had at any time since the write. So taking rights away, or deleting a
+user, does not change the effect of anything that is stored. Without authentication, everybody has all rights.
 """
 
 from __future__ import annotations
@@ -34,9 +37,14 @@ def _write(key: bytes) -> Need:
 
 
 def author_of(state: State, instance: Instance) -> str:
-    """Returns the user who wrote a definition. SYSTEM: it is older than authentication; DELETED: unknown, or gone."""
+    """Returns the user who wrote an instance's definition.
+
+    Returns SYSTEM if the definition was written without authentication, and DELETED if the author is unknown or was
+    deleted.
+    """
     if instance.proxy:
-        # Whoever changes another of the service's settings writes it again.
+        # The author of a proxy is unknown. Proxies are stored in the service's settings key, so whoever changes any
+        # other setting writes them again.
         return DELETED
     return author_at(state, _definition(instance.service, instance.id), instance.mod_revision)
 
@@ -48,7 +56,7 @@ def author_at(state: State, key: bytes, revision: int) -> str:
 
 
 def authority_of(state: State, instance: Instance) -> Rights:
-    """Returns the rights by which a definition counts. Its author may have lost them since."""
+    """Returns all rights that the author of a definition has had since writing it, including rights lost since."""
     if instance.proxy:
         return state.accounts.rights(DELETED)
     return _authority_at(state, _definition(instance.service, instance.id), instance.mod_revision)
@@ -62,7 +70,7 @@ def _authority_at(state: State, key: bytes, revision: int) -> Rights:
 
 
 def _last_write(state: State, key: bytes, revision: int) -> tuple[str, int]:
-    """Returns the name under which a user last wrote a key, up to a revision, and the revision of that."""
+    """Returns the author and the revision of the last write of a key by a user, at or before `revision`."""
     if not state.accounts.enabled:
         return SYSTEM, revision
     changes = state.changes(Selector(key), revision + 1)
@@ -77,13 +85,16 @@ def _last_write(state: State, key: bytes, revision: int) -> tuple[str, int]:
 
 
 def _only_moved(kv: KeyValue, before: KeyValue) -> bool:
-    """Whether a version may come from the end of one of Consul's sessions, or from a new ACL."""
+    """Returns whether a version may be a mere side effect, which kept the value that `before` had.
+
+    The end of a Consul session makes such a version, and so does a new ACL of a znode.
+    """
     acls = [each.znode.aversion if each.znode else 0 for each in (kv, before)]
     return kv.value == before.value and (kv.session == 0 != before.session or acls[0] != acls[1])
 
 
 def registering(service: str) -> Need:
-    """Returns the access by which a user may register a service. The name is portable."""
+    """Returns the access that a user needs to register instances of a service. `service` is the portable name."""
     prefix = _definition(service, "")
     return Need(Access.WRITE, prefix, prefix_end(prefix))
 
@@ -94,8 +105,9 @@ def may_change(rights: Rights, instance: Instance) -> bool:
 
 
 def owns(rights: Rights, machine: str) -> bool:
-    """Returns whether these rights are those of a machine's owner. `machine`: a portable id."""
-    # Who may register every service has no other team to harm.
+    """Returns whether these rights make a user an owner of a machine. `machine` is the machine's portable id."""
+    # A user who may write all services owns every machine, because there is no other team whose services the user could
+    # harm.
     everything = Need(Access.WRITE, ROOT, ROOT_END)
     return rights.allow(_write(_MACHINES + machine.encode())) or rights.allow(everything)
 
@@ -106,14 +118,21 @@ def is_owned(state: State, record: Instance) -> bool:
 
 
 def counts_for(state: State, record: Instance, services: Iterable[str]) -> bool:
-    """Returns whether a machine's record was written by an owner, or with the right to register all these services."""
+    """Returns whether a machine's record applies to all these services.
+
+    It does if its author owned the machine, or had the right to register each of the services.
+    """
     rights = authority_of(state, record)
     others = (registering(service) for service in services if service != NODES)
     return owns(rights, record.id) or all(map(rights.allow, others))
 
 
 def includes(rights: Rights, others: Rights, machine: str) -> bool:
-    """Returns whether rights speak for all services on a machine for which others do. `machine`: a portable id."""
+    """Returns whether `rights` cover every service on a machine that `others` cover.
+
+    The rights of the machine's owner cover all services on it. Other rights cover the service keys that they may write.
+    `machine` is the machine's portable id.
+    """
     if owns(rights, machine) or owns(others, machine):
         return owns(rights, machine)
     parts = others.within(Access.WRITE, with_prefix(ROOT))
@@ -121,9 +140,11 @@ def includes(rights: Rights, others: Rights, machine: str) -> bool:
 
 
 def must_restate(state: State, user: str, record: KeyValue, machine: str) -> bool:
-    """Returns whether a user has lost rights by which its own record counts, which were not those of an owner.
+    """Returns whether a user must write its own record of a machine again before changing the record's other keys.
 
-    It may write the definition again, which then counts for less, and only after that the record's other keys.
+    That is so if the record still counts with rights that the user has lost since, unless those were the rights of the
+    machine's owner. The user may write the record's definition again, which then counts only with the present rights.
+    Only after that may the user change the record's other keys.
     """
     if author_at(state, record.key, record.mod_revision) != user:
         return False
@@ -136,9 +157,12 @@ def must_restate(state: State, user: str, record: KeyValue, machine: str) -> boo
 def missing_ownership(
     state: State, user: str, op: Op | None, sessions: Iterable[int] = ()
 ) -> Need | None:
-    """Returns what a user lacks to change the records that an operation, or the end of sessions, would change.
+    """Returns the right that a user lacks to change the records of machines; None if no right is missing.
 
-    An author is of no use once its key is deleted or replaced, so this is checked for every write of every interface.
+    The records in question are those that `op` would change, or that would be deleted if `sessions` ended.
+
+    This is checked for every write of every interface. Judging a record by its author would be no protection if a user
+    with fewer rights could delete or replace the record.
     """
     rights = state.accounts.rights(user)
     if rights.root or not rights.within(Access.WRITE, Selector(_RECORDS, _RECORDS_END)):

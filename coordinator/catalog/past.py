@@ -1,4 +1,4 @@
-"""What became of instances, as far as history reaches: removals, changes, and runs that return."""
+"""Reads from history the removals and changes of instances, and the earlier registrations of a program."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common import runs
 
 VERSIONS_MAX = 1_000
-"""Versions of an instance's keys in which changes are looked for. A write may have changed nothing."""
+"""How many versions of an instance's keys `changes_of` searches at most.
+
+The limit on the number of changes is not enough, because a write may have changed nothing.
+"""
 
 _FIELDS = {
     "address": "address",
@@ -56,32 +59,36 @@ class InstanceChange(NamedTuple):
 
     kind: Kind
     kv: KeyValue
-    """The version of a key that shows it."""
+    """The write or delete of a key that made this change."""
     cause: Cause = Cause.NONE
-    """Why it was removed."""
+    """Why the instance was removed, if the kind is `removed`."""
     fields: tuple[str, ...] = ()
-    """Those of the definition that were changed."""
+    """The names of the definition's fields that were changed, if the kind is `changed`."""
     check: str = ""
     state: InstanceState | None = None
     """The new state, or the new result of the check."""
 
 
 def _versions(node: Node, key: bytes, before: int = 0) -> Iterator[Change]:
-    """Yields the versions of a key, the newest first. Must be consumed before the state changes."""
+    """Yields the versions of a key, the newest first. The caller must consume them before the state changes."""
     found = node.state.changes(Selector(key), before)
     assert not isinstance(found, Failure), "that is only for many keys"
     return found
 
 
 def version_before(node: Node, key: bytes, revision: int) -> KeyValue | None:
-    """Returns the last write or delete of a key before a revision; None: history has none."""
+    """Returns the last write or delete of a key before a revision; None if history has none."""
     return next((kv for kv, _ in _versions(node, key, revision)), None)
 
 
 def run_of(
     node: Node, keys: tuple[bytes, bytes], is_own: Callable[[runs.Version], bool]
 ) -> runs.Memory | None:
-    """Returns what history has of a run; see `runs.recall`. `keys`: those of the definition and the state."""
+    """Finds a run of a program in history, by `runs.recall`; returns None if history has no trace of the run.
+
+    `keys` are the keys of the instance's definition and state. `is_own` returns whether the run wrote a version of the
+    definition.
+    """
     definitions, states = (
         [
             runs.Version(kv, "" if kv.version else cause.name, *author_and_time(kv.stamp))
@@ -93,7 +100,11 @@ def run_of(
 
 
 def presumed_run(node: Node, keys: tuple[bytes, bytes], definition: bytes) -> runs.Memory | None:
-    """Like `run_of`, for a program that is only known by its address, port and version."""
+    """Like `run_of`, for a program that does not name its run.
+
+    Returns the last run in history if it had the address, port and version that `definition` has, and if
+    `Memory.is_presumed_for` accepts it for this user.
+    """
     run = run_of(node, keys, lambda _: True)
     if run is None or is_successor(run.definition.kv.value, definition):
         return None
@@ -101,7 +112,7 @@ def presumed_run(node: Node, keys: tuple[bytes, bytes], definition: bytes) -> ru
 
 
 def last_definition(node: Node, service: str, id: str) -> Instance | None:
-    """Returns an instance as it registered last, without its state; None: history has no valid definition."""
+    """Returns an instance as it was last registered, without its state; None if history has no valid definition."""
     key = definitions_prefix(service) + id.encode()
     kv = next((kv for kv, _ in _versions(node, key) if kv.version), None)
     return None if kv is None else parse_instance(service, id, kv, PASSING)
@@ -110,7 +121,10 @@ def last_definition(node: Node, service: str, id: str) -> Instance | None:
 async def removals(
     node: Node, service: str, limit: int, user: str
 ) -> AsyncIterator[tuple[str, Instance | None, Change]]:
-    """Yields the instances that were removed and have not come back, the newest first: id, definition and delete."""
+    """Yields the instances that were removed and have not come back, the newest first.
+
+    Each item has the instance's id, its last definition (None if unknown), and the delete of its key.
+    """
     prefix, slicer = definitions_prefix(service), TimeSlicer(user)
     for change in node.state.deletions(with_prefix(prefix), limit) if limit else ():
         id = change[0].key[len(prefix) :].decode(errors="replace")
@@ -124,13 +138,14 @@ async def changes_of(node: Node, instance: Instance, limit: int, user: str) -> l
     names = instance.service, instance.id
     checks = {checks_prefix(*names) + name.encode(): name for name in instance.check_definitions}
     definition = definition_key(*names)
-    # Within a revision, the definition comes last.
+    # The definition's key is listed last, so that its change comes last among the changes of one revision.
     steps = (
         _with_previous(_versions(node, key)) for key in (*checks, state_key(*names), definition)
     )
     newest = merge(*steps, key=lambda step: step[0][0].mod_revision, reverse=True)
     found, slicer = list[InstanceChange](), TimeSlicer(user)
-    # The next change of the definition tells whether the instance existed before it.
+    # The loop goes back in time. Each version of the definition tells whether the instance existed before that version.
+    # Changes of states and results are left out for the times when it did not exist.
     exists = node.state.get(definition) is not None
     for (kv, cause), before in list(islice(newest, VERSIONS_MAX)):
         if kv.key == definition:
@@ -149,7 +164,7 @@ async def changes_of(node: Node, instance: Instance, limit: int, user: str) -> l
 
 
 def _with_previous(versions: Iterable[Change]) -> Iterator[tuple[Change, KeyValue | None]]:
-    """Yields each version with the one before it; None: the key did not exist, or that version is gone."""
+    """Yields each version with its predecessor, which is None if the key did not exist or history is gone."""
     for version, before in pairwise(chain(versions, (None,))):
         assert version is not None
         yield version, before[0] if before is not None and before[0].version else None

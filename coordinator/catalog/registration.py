@@ -1,7 +1,10 @@
-"""Registers instances, changes their states and removes them, for every interface.
+"""Registers instances, changes their states and removes them, for clients that let a node write the keys.
 
-The functions take the node of the caller, which checks its rights. They raise RequestError. `request` numbers a write,
-so that it is applied only once.
+This is not the only code that writes instances. The Python client writes the keys itself, and held registrations,
+Eureka's API and `mirror.py` build their own transactions. DESIGN.md in this folder lists all writers.
+
+The functions take a node that acts for the caller, and so checks the caller's rights. They raise RequestError. The
+argument `request` gives a write a number, so that it is applied only once even if it is sent again.
 """
 
 from __future__ import annotations
@@ -44,7 +47,7 @@ class Port(NamedTuple):
 
     number: int
     protocol: str = ""
-    """Empty: TCP."""
+    """The protocol of the port; empty means TCP."""
 
 
 class Registration(msgspec.Struct, frozen=True, kw_only=True):
@@ -61,17 +64,20 @@ class Registration(msgspec.Struct, frozen=True, kw_only=True):
     zone: str = ""
     version: str = ""
     checks: Mapping[str, Mapping[str, Any]] = {}
-    """By name; see `declared_checks.stored_check`."""
+    """The health checks by name, in the form that `declared_checks.stored_check` returns."""
     status: str = "passing"
     note: str = ""
     interface: str = ""
-    """The interface that registers it, unless that is one of our own. Then the port may be 0."""
+    """The interface that registers the instance, such as `consul`; empty for Coordinator's own interfaces.
+
+    The port may be 0 only if this field is set.
+    """
     own: object = None
-    """What that interface stores for itself, to give its clients back what they sent; see `Instance.own`."""
+    """Data that the registering interface stores in `Instance.own`, to give its clients back what they sent."""
     node: str = ""
 
     def definition(self) -> bytes:
-        """Returns the value of the instance's key: the same for equal registrations. Raises FieldError."""
+        """Returns the value of the definition key. Equal registrations give equal bytes. Raises FieldError."""
         ports = {
             name: number if protocol in ("", PROTOCOL) else {"port": number, "protocol": protocol}
             for name, (number, protocol) in sorted(self.ports.items())
@@ -114,7 +120,7 @@ class Written(NamedTuple):
 
     revision: int
     session: int
-    """The one that owns the instance, or owned it; 0: none."""
+    """The session that owns the instance, or owned it until the removal; 0 if there is none."""
 
 
 async def register(
@@ -128,8 +134,9 @@ async def register(
 ) -> Written:
     """Writes the definition and the state of an instance.
 
-    `session`: the one that will own it; 0: it stays until it is removed. `keep_state`: the request is of the same run
-    as the last registration with this id, unless address, port or version differ.
+    `session` will own the instance; with 0, the instance stays until it is removed. `keep_state` says that the request
+    comes from the same run of the program as the last registration with this id, so the instance keeps its state. If
+    the address, port or version differ, the request counts as a new run all the same.
     """
     _check_session(session)
     return await _write(
@@ -148,9 +155,10 @@ async def register_with_ttl(
     may_be_new: bool = False,
     held: bool = False,
 ) -> Written:
-    """Like `register`, under a new session, which the caller has to keep alive.
+    """Like `register`, but opens a new session for the instance. The caller has to keep that session alive.
 
-    `may_be_new`: the program sends the same request when it starts. `held`: see `metadata_of`.
+    `may_be_new` says that the program sends the same request when it starts, so the request may come from a new run
+    despite `keep_state`. `held` says that the program renews and closes the session by its id; see `metadata_of`.
     """
     both = puts(node, instance)
     metadata = metadata_of(instance.service, instance.id, held=held)
@@ -159,7 +167,7 @@ async def register_with_ttl(
 
 
 def puts(node: Node, instance: Registration) -> tuple[Put, Put]:
-    """Returns the writes of the definition and the state of a valid instance."""
+    """Validates an instance, and returns the puts of its definition and its state."""
     service, id = instance.service, instance.id
     with field_errors("instance."):
         definition = Put(definition_key(service, id), instance.definition())
@@ -227,7 +235,7 @@ async def deregister(
 ) -> Written:
     """Deletes an instance: its definition, its state and the results of its checks.
 
-    `session`: the one that must own the instance; 0: any.
+    If `session` is not 0, the request fails unless that session owns the instance.
     """
     _check_session(session)
     with field_errors():
@@ -257,12 +265,14 @@ async def set_state(
 ) -> int:
     """Writes the state of an instance, under the session that owns its definition; returns the revision.
 
-    `session`: as for `deregister`.
+    If `session` is not 0, the request fails unless that session owns the instance.
     """
     _check_session(session)
     with field_errors():
         definition, state = definition_key(service, id), state_key(service, id)
-        encode_state(status, note)  # Only to validate them: the value depends on the present one.
+        # This call only validates the status and the note. The value to write depends on the present state, and is
+        # encoded later.
+        encode_state(status, note)
     check_key(node.limits, "key", state)
     write = writes.change_of_state(definition, state, status, note, session)
     written = await writes.run_optimistic(node, write, request, deadline)

@@ -1,4 +1,4 @@
-"""What a registration through a node does with the stored results of the instance's health checks."""
+"""Moves or deletes the stored results of an instance's health checks when a node registers the instance."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from coordinator_common.service_reader import StoredValue
 
 
 class Results:
-    """The part of a registration's transaction that concerns results, as `runs.result_changes` decides it."""
+    """The comparisons and operations on check results in a registration's transaction (`runs.result_changes`)."""
 
     def __init__(self, node: Node, definition: Put, previous: StoredValue | None) -> None:
-        """`previous`: the last definition with this id, if it is of the same run."""
+        """`previous` is the last definition with this id if the same run of the program wrote it, or else None."""
         self._node = node
         checks = runs.checks_of(definition.value)
         found = _stored(node, definition.key, list(checks))
@@ -36,11 +36,12 @@ class Results:
     async def close_sessions(self, deadline: float) -> None:
         """After the transaction, closes the sessions that only existed for the deleted results.
 
-        A program that repeats a report only by keep-alives then learns that it must write its result again.
+        A program may repeat its report for a TTL check just by renewing the result's session. When that session is
+        closed, the program learns that it must write its result again.
         """
         state = self._node.state
         for id, ttl_ms in self._reporters.items():
-            # The session of another user's result ends by its TTL.
+            # If the session belongs to another user, closing it fails, and it is left to expire.
             with contextlib.suppress(RequestError):
                 session = state.session(id)
                 if session and session.ttl_ms == ttl_ms and not state.session_key_count(id):
@@ -48,7 +49,7 @@ class Results:
 
 
 def may(node: Node, access: Access, keys: Collection[bytes]) -> bool:
-    """Returns whether the user has this access to all keys. Unlike a refusal, this leaves no line in the audit log."""
+    """Returns whether the user has this access to all keys. Unlike a refused request, this is not audit-logged."""
     rights = node.state.accounts.rights(node.user)
     kinds = (Access.READ, Access.WRITE) if access is Access.READ_WRITE else (access,)
     return all(rights.allow(Need(kind, key, key + b"\0")) for kind in kinds for key in keys)
@@ -60,13 +61,14 @@ def _stored(node: Node, definition: bytes, checks: list[str]) -> dict[str, KeyVa
     assert names is not None
     prefix = ROOT + f"{names[0]}/{CHECKS}/{names[2]}/".encode()
     keys = {name: prefix + name.encode() for name in checks}
-    # A user needs no right to the results in order to register.
+    # A user may register without any right to the results. They are then left as they are.
     if not (keys and may(node, Access.READ_WRITE, keys.values())):
         return {}
     state = node.state
     found = {name: kv for name, key in keys.items() if (kv := state.get(key)) is not None}
     if state.get(definition) is not None:
         return found
-    # A result that was written while no instance had the id is for the program that registers now.
+    # A result that was written while no instance had the id is meant for the program that registers now, so it is left
+    # out.
     removed_revision = state.last_change_of(definition) or state.compacted_revision
     return {name: kv for name, kv in found.items() if kv.mod_revision <= removed_revision}

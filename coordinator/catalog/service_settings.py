@@ -10,17 +10,17 @@ from coordinator_common.service_reader import parse_object, read_proxies
 
 
 class ServiceSettings(msgspec.Struct, frozen=True, gc=False):
-    """The settings of a whole service. Those for the guard are read by guard.py."""
+    """The settings of a whole service, except for the setting `guard`, which guard.py parses itself."""
 
     proxies: tuple[Instance, ...] = ()
-    """The endpoints that clients use in place of the instances, in order of registration; empty: there are none."""
+    """The endpoints that clients use in place of the instances, sorted by id; empty if there are none."""
 
 
 NO_SETTINGS = ServiceSettings()
 
 
 def parse_settings(service: str, kv: KeyValue) -> ServiceSettings:
-    """Returns the settings in the value of a settings key. Invalid ones are ignored."""
+    """Returns the settings in the value of a settings key. Invalid settings are ignored."""
     settings = parse_object(kv.value)
     if not settings:
         return NO_SETTINGS

@@ -1,6 +1,7 @@
-"""Which clients of this member follow which services. It is only kept in memory, and reported when somebody asks.
+"""Tracks which clients of this member follow which services. The data is kept in memory, and reported on request.
 
-Watches of keys cost nothing here, as they are looked through for each report. Interfaces note their other requests.
+Watches of keys need no bookkeeping here, because each report looks through the node's watches. For all other requests,
+the interfaces call `Subscribers.begin` or `Subscribers.note`.
 """
 
 from __future__ import annotations
@@ -31,42 +32,45 @@ from coordinator_common.service_rules import SERVICE_PATTERN
 RECENT_S = 600
 """How long a lookup is remembered."""
 RECENT_MAX = 50_000
-"""Lookups that are remembered. Those of one client for one service count once."""
+"""The largest number of lookups that are remembered. Repeated lookups of a service by one client count once."""
 REPORT_SIZE_BYTES_MAX = 2 << 20
-"""A report shares the connection with Raft's messages."""
+"""The size limit of a report. It is small, because a report shares the connection with Raft's messages."""
 PART_ROWS = 256
-"""Rows that are encoded, and decoded, in one step."""
+"""How many rows of a report are encoded, and later decoded, in one step."""
 SESSIONS_MAX = 16
-"""Of one connection."""
+"""The largest number of sessions that a report lists for one connection."""
 QUESTIONS_MAX = 8
-"""Of one user at a time."""
+"""How many requests for reports one user may have under way at a time."""
 TIMEOUT_S = 3.0
-"""For the reports of other members."""
+"""How long this member waits for the reports of other members."""
 
 _DEFINITIONS = f"/{DEFINITIONS}/".encode()
 
 
 class Use(NamedTuple):
-    """A client, and what it asks for."""
+    """A client, and the service that it asks for."""
 
     service: str
-    """EVERY: several services, or all."""
+    """The name of the service; EVERY if the client asks for several services, or for all."""
     user: str
     peer: str | bytes
-    """As in `Call.peer`, or a packed IP address."""
+    """The client's address, either as text in the form of `Call.peer` or as a packed IP address."""
     interface: str
 
 
 def followed(selector: Selector, wanted: str = EVERY) -> str | None:
-    """Returns the service whose instances are among some keys; EVERY: they are those of several; None: of none.
+    """Returns the service that a client follows by watching the keys of `selector`.
 
-    `wanted`: only this service counts. A watch of a single instance follows no service.
+    Returns EVERY if the range spans several services, and None if it follows no service. A range follows a service only
+    if it has all its definitions, so a watch of a single instance follows none. If `wanted` names a service, returns
+    None unless the range follows that service.
     """
     low, high = bounds(selector)
     if low >= ROOT_END or (high is not None and high <= ROOT):
         return None
     name = low[len(ROOT) :].partition(b"/")[0] if low.startswith(ROOT) else b""
-    # Without the last slash, a prefix also has the services whose names begin with this one.
+    # A prefix without the last slash, such as `/services/pay`, also covers the services whose names begin with that
+    # name. It still counts as following the one service.
     narrow = name and high is not None and high <= (prefix_end(ROOT + name) or b"")
     service = name.decode("latin-1") if narrow else EVERY
     if needed := wanted or service:
@@ -87,14 +91,14 @@ class Subscribers:
         self._now = asyncio.get_running_loop().time
         self._open = Counter[Use]()
         self._recent = OrderedDict[Use, int]()
-        """The place of each lookup in the two lists, the oldest first."""
+        """The index of each lookup in `_lookups` and `_seen_at`. The least recently seen lookup comes first."""
         self._lookups: list[Use] = []
-        """A lookup keeps its place until another replaces it. So a report can read the list in steps."""
+        """The remembered lookups. Each keeps its index until it is replaced, so a report can read the list in steps."""
         self._seen_at: list[float] = []
         self._complete_at = 0.0
-        """Until then, lookups are missing for which there was no room."""
+        """Reports are incomplete until this time, because a recent lookup was dropped for lack of room."""
         self._sessions: dict[str, dict[object, Collection[int]]] = {}
-        """Those that each connection keeps alive, by its streams."""
+        """The ids of the sessions that each connection keeps alive, by the peer's address and then by stream."""
         self._asking = Counter[str]()
         node.report_subscribers_with(self._report)
 
@@ -104,7 +108,10 @@ class Subscribers:
         return self._node.state
 
     async def ask(self, service: str, user: str) -> Mapping[int, SubscriberReport | None]:
-        """Asks all members; see `UncheckedNode.subscribers`. Raises RequestError if a user asks too much at once."""
+        """Asks all members for their subscribers of a service; see `UncheckedNode.subscribers`.
+
+        Raises RequestError if the user already has too many such requests under way.
+        """
         if self._asking[user] >= QUESTIONS_MAX:
             raise overloaded(1_000)
         self._asking[user] += 1
@@ -124,7 +131,7 @@ class Subscribers:
             del self._open[use]
 
     def note(self, use: Use) -> None:
-        """Notes a lookup, unless there is no such service: then clients could fill the table with names."""
+        """Notes a lookup. Unknown services are ignored, or clients could fill the table with arbitrary names."""
         if use.service != EVERY and not self._catalog.revision_of(use.service):
             return
         recent, now = self._recent, self._now()
@@ -144,7 +151,10 @@ class Subscribers:
 
     @contextmanager
     def renewing(self, peer: str, sessions: Collection[int]) -> Iterator[None]:
-        """Encloses a stream of keep-alives. Its sessions, which may change, tell what the client has registered."""
+        """Records, while the block runs, the sessions that a client renews on one stream of keep-alives.
+
+        `sessions` may change meanwhile. The sessions show which instances the client has registered itself.
+        """
         stream = object()
         streams = self._sessions.setdefault(peer, {})
         streams[stream] = sessions
@@ -160,7 +170,8 @@ class Subscribers:
         room = min(REPORT_SIZE_BYTES_MAX, self._node.limits.peer_frame_size_bytes_max // 2)
         rows = self._rows(question.service)
         await slicer.pause()
-        # A step that finds no row counts, too.
+        # `_rows` yields None for a step that finds no row. Those steps count, too, so that the loop still yields to the
+        # event loop regularly.
         while steps := list(islice(rows, PART_ROWS)):
             if found := list(filter(None, steps)):
                 part = msgspec.msgpack.encode(found)
@@ -171,7 +182,10 @@ class Subscribers:
         return SubscriberReport(tuple(parts), more=self._now() < self._complete_at)
 
     def _rows(self, wanted: str) -> Iterator[SubscriberRow | None]:
-        """Yields the uses of a service, or of EVERY, and None for other steps. The tables may change meanwhile."""
+        """Yields a row for each use of the service `wanted`, which may be EVERY, and None for each step without a row.
+
+        The tables may change between two steps.
+        """
         for filter_, watchers in self._node.watch_groups():
             service = followed(filter_.selector, wanted)
             yield None
@@ -198,7 +212,7 @@ class Subscribers:
         )
 
     def _address(self, peer: str | bytes) -> str:
-        """Returns a client's IP address. For one on this machine, it is the host by which members reach it."""
+        """Returns a client's IP address. A loopback address is replaced by this member's own host address."""
         if not peer:
             return ""
         host = str(ipaddress.ip_address(peer)) if isinstance(peer, bytes) else host_of(peer)

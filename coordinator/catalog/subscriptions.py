@@ -1,7 +1,7 @@
 """Subscriptions to changes of instances: every change, in order, one revision at a time.
 
-Each subscription has a queue of its own. One that falls too far behind loses its queue and starts again from the
-present instances, so a slow subscriber takes a bounded amount of memory, and does not affect others.
+Each subscription has a queue of its own. A subscription that falls too far behind loses its queue and starts again from
+the present instances, so a slow subscriber takes a bounded amount of memory, and does not affect others.
 """
 
 from __future__ import annotations
@@ -21,11 +21,14 @@ from coordinator.state.model import Cause, Event
 from coordinator_common.purposes import READ, Keys
 
 EVERY = ""
-"""In place of the name of a service: subscribes to all services."""
+"""Stands for all services where the name of a service is expected."""
 
 
 def revoked(service: str, prefix: str = "") -> RequestError:
-    """Returns the error for a user who has lost the right to a service, or to EVERY with a prefix."""
+    """Returns the error for a user who has lost the right to discover a service.
+
+    If `service` is EVERY, the error is about all services whose names begin with `prefix`.
+    """
     several = f"the services that begin with {prefix!r}" if prefix else "all services"
     which = several if service == EVERY else f"the service {service!r}"
     keys = ROOT + (prefix if service == EVERY else f"{service}/").encode()
@@ -42,21 +45,25 @@ class Change(msgspec.Struct, frozen=True, gc=False):
     before: Instance | None
     after: Instance | None
     cause: Cause
-    """Why the definition was deleted; NONE if it was not, or was replaced by an invalid one."""
+    """Why the definition was deleted; NONE if it was not deleted, or was only overwritten with an invalid value."""
 
     @property
     def instance(self) -> Instance:
-        """The instance after the change; if it was removed, before it."""
+        """The instance after the change or, if the change removed it, before the change."""
         found = self.after or self.before
         assert found is not None
         return found
 
 
 class Surroundings(NamedTuple):
-    """A service in which one change can decide whether callers use other endpoints: it has proxies or spares."""
+    """All instances and proxies of a service, for a revision in which the changed instances alone are not enough.
+
+    If a service has proxies, or spare instances that callers use as a last resort, then a change of one instance can
+    decide whether callers use other endpoints that have not changed.
+    """
 
     instances: tuple[Instance, ...]
-    """After the revision."""
+    """All instances of the service after the revision."""
     proxies_before: tuple[Instance, ...]
     proxies: tuple[Instance, ...]
 
@@ -114,7 +121,9 @@ class Subscription:
         await self._wake.wait()
 
     def take(self) -> Step | None:
-        """Returns the next step. None: the subscriber has to read the present instances, and to do so before it awaits.
+        """Returns the next step, or None if the subscriber has to start from the present instances.
+
+        After None, the subscriber must read the present instances before it awaits anything.
 
         May only be called after `wait`. Raises RequestError if the subscription was revoked.
         """
@@ -139,11 +148,11 @@ class InstancesBefore:
         self.instances: dict[tuple[str, str], Instance | None] = {}
         self.causes: dict[tuple[str, str], Cause] = {}
         self.proxies: dict[str, tuple[Instance, ...]] = {}
-        """Of each service that it may change."""
+        """The proxies, before the revision, of each service that the revision may change."""
 
 
 class Subscriptions:
-    """All subscriptions. Services without one cost nothing."""
+    """All subscriptions on this member. A service without a subscription costs nothing."""
 
     def __init__(self) -> None:
         self._subscriptions: dict[str, dict[Subscription, None]] = {}
@@ -151,7 +160,7 @@ class Subscriptions:
     def subscribe(self, service: str, backlog_max: int) -> Subscription:
         """Subscribes to a service, or to EVERY. The caller has to `unsubscribe`.
 
-        `backlog_max`: the largest number of steps in the queue.
+        `backlog_max` is the largest number of steps in the subscription's queue.
         """
         subscription = Subscription(service, backlog_max)
         self._subscriptions.setdefault(service, {})[subscription] = None

@@ -1,4 +1,7 @@
-"""The transactions that change instances, some of them optimistic: repeated when their keys have changed."""
+"""Builds and runs the transactions that change instances.
+
+Some of these writes are optimistic: they read keys first, and are repeated if the keys have changed meanwhile.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ from coordinator.state.results import Failure, RangeResult, TxnResult
 from coordinator_common.service_rules import OPERATORS_STATUSES
 
 ATTEMPTS_MAX = 10
-"""Attempts of an optimistic write."""
+"""How often an optimistic write is tried before it fails."""
 
 Found = tuple[KeyValue | None, ...]
 
@@ -39,11 +42,14 @@ class OptimisticWrite:
 
     keys: tuple[bytes, ...]
     make: Callable[[Found], Txn]
-    """Returns the transaction for the keys as found. It compares them, and its failure branch reads them all again."""
+    """Builds the transaction from the values that were read for `keys`.
+
+    The transaction must check that the keys are unchanged, and its failure branch must read all of them again.
+    """
     needed: bool
-    """Whether the first key must exist."""
+    """Whether the first of `keys` must exist for the write to succeed."""
     exact: bool = False
-    """Whether `make` may refuse because of what it finds, so that the first read must be linearizable."""
+    """Whether the first read must be linearizable, as when `make` may refuse the write because of the values read."""
 
 
 @dataclass(frozen=True)
@@ -73,9 +79,9 @@ async def run(node: Node, txn: Txn, request_id: RequestId | None, deadline: floa
 async def run_optimistic(
     node: Node, write: OptimisticWrite, request_id: RequestId | None, deadline: float
 ) -> Committed | None:
-    """Runs a write, again if its keys have changed meanwhile. Returns None if the needed key does not exist.
+    """Runs a write, and repeats it if its keys have changed. Returns None if a key that is `needed` does not exist.
 
-    A numbered write is tried once, as a number has only one result.
+    A write with a `request_id` is tried only once, because the cluster stores only one result for each request id.
     """
     # A stale read is good enough where another attempt can follow.
     local = request_id is None and not write.exact
@@ -85,7 +91,7 @@ async def run_optimistic(
         written = await run(node, write.make(found), request_id, deadline)
         if written.result.succeeded:
             return written
-        # Read by the transaction itself, so as new as it can be.
+        # The transaction itself has read these values, so they are as new as they can be.
         found = written.found
         if write.needed and found[0] is None:
             return None
@@ -107,8 +113,8 @@ def change_of_state(
 ) -> OptimisticWrite:
     """Returns the write of an existing instance's state, under the session that owns its definition.
 
-    An instance that is guarded after its session expired stays marked as such. `owner`: the session that must own the
-    instance; 0: any.
+    If the guard keeps the instance after its session expired (`guard.py`), the new state is marked `guarded`, too. If
+    `owner` is not 0, the write fails unless that session owns the instance.
     """
 
     def make(found: Found) -> Txn:
@@ -145,7 +151,7 @@ def session_mismatch(found: int, wanted: int) -> RequestError:
 
 
 def removal(definition: bytes, others: tuple[Selector, ...], session: int) -> Txn:
-    """Returns the transaction that deletes an instance, if it exists and belongs to the session (0: to any)."""
+    """Returns the transaction that deletes an instance if it exists and, unless `session` is 0, has that session."""
     cause = Cause.DELETED if session else Cause.DEREGISTERED
     compares = [_equal(definition, Target.EXISTS, 1)]
     if session:
@@ -161,7 +167,7 @@ def removal(definition: bytes, others: tuple[Selector, ...], session: int) -> Tx
 
 
 def as_found(key: bytes, found: KeyValue | None) -> Compare:
-    """Returns the comparison that a key is still as it was found."""
+    """Returns a comparison that succeeds if a key has not changed since `found` was read."""
     return _equal(key, Target.MOD_REVISION, 0 if found is None else found.mod_revision)
 
 
