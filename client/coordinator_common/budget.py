@@ -1,6 +1,7 @@
-"""Limits the work on users' content by counting it, so that a limit is the same on every machine.
+"""Limits the work spent on content that users supply, such as configuration documents and flag rules.
 
-A step stands for about a microsecond of work, or for 64 bytes of memory.
+The work is counted in steps instead of being timed, so that a limit is the same on every machine. A step stands for
+about a microsecond of work, or for 64 bytes of memory.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ CHARACTERS_PER_STEP = 64
 
 
 class OverBudget(Exception):
-    """Work takes more steps than its budget has."""
+    """A piece of work needs more steps than its budget has left."""
 
 
 class Budget:
@@ -25,13 +26,13 @@ class Budget:
         self.left = steps
 
     def spend(self, steps: int) -> None:
-        """Counts work, if possible before it is done. Raises OverBudget."""
+        """Deducts steps from the budget, or raises OverBudget. Call it before doing the work, if possible."""
         self.left -= steps
         if self.left < 0:
             raise OverBudget
 
     def require(self, steps: int) -> None:
-        """Raises OverBudget before work that will count at least so many steps, if they are not left."""
+        """Raises OverBudget if fewer than `steps` steps are left, so that work can fail early. Deducts nothing."""
         if steps > self.left:
             raise OverBudget
 
@@ -51,7 +52,7 @@ def limited(steps: int) -> Iterator[Budget]:
 
 
 def is_limited() -> bool:
-    """Returns whether the caller is within `limited`."""
+    """Returns whether the caller runs inside a `limited` block."""
     return _current.get() is not None
 
 

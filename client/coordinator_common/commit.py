@@ -1,4 +1,4 @@
-"""The commit that this code comes from, which tells builds of one version apart.
+"""Finds the git commit that this code was built from, which tells builds of the same version apart.
 
 `hatch_build.py` runs this file alone, so it imports only the standard library.
 """
@@ -9,26 +9,26 @@ import re
 from pathlib import Path
 
 STAMP = "commit.txt"
-"""In a distribution, the file in the package that has the commit."""
+"""The file that records the commit inside the package of a built distribution."""
 
 
 def with_commit(version: str) -> str:
-    """Returns a version such as 0.3.0+g1a2b3c4d; the plain one if the commit is not known."""
+    """Returns the version with the commit appended, such as 0.3.0+g1a2b3c4d; unchanged if the commit is unknown."""
     commit = find_commit(Path(__file__).parent)
     return f"{version}+g{commit[:8]}" if commit else version
 
 
 def find_commit(package: Path) -> str:
-    """Returns the commit of the folder `coordinator_common`, in a distribution or a checkout; empty: not known."""
+    """Returns the commit of the folder `coordinator_common`, in a distribution or a checkout; empty if unknown."""
     found, top = _read(package / STAMP), package.parent.parent
-    # A copy of the library may be in the repository of another project.
+    # Ask git only in Coordinator's own checkout: the library may have been copied into another project's repository.
     if not found and _read(top / "client" / "hatch_build.py"):
         found = _head(top)
     return found if re.fullmatch(r"[0-9a-f]{40,64}", found) else ""
 
 
 def _head(checkout: Path) -> str:
-    """Reads git's files: running git would delay every start."""
+    """Returns the commit at HEAD. It reads git's files directly, because running git would delay every start."""
     # In a worktree or a submodule, .git is a file that names the folder.
     git = checkout / (_read(checkout / ".git").removeprefix("gitdir: ") or ".git")
     head = _read(git / "HEAD")

@@ -1,6 +1,6 @@
 """Contexts: the endpoints, certificates and user of a cluster, stored under a name. They hold no password.
 
-`find_target` decides from them and from the environment where `coordctl` and `connect()` go.
+`find_target` uses the contexts and the environment to decide which cluster `coordctl` and `connect()` connect to.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ ENDPOINTS_VARIABLE = "COORDINATOR_ENDPOINTS"
 ENDPOINTS_DEFAULT = "127.0.0.1:2379"
 CONTEXT_VARIABLE = "COORDINATOR_CONTEXT"
 CONTEXTS_VARIABLE = "COORDINATOR_CONTEXTS"
-"""The path of the file."""
+"""The environment variable that overrides the path of the contexts file."""
 IN_FOLDER = "context.json"
-"""One context, as `coordinator init` writes it."""
+"""The name of the file with a single context that `coordinator init` writes into a folder."""
 FILES = ("ca_file", "cert_file", "key_file")
 FIELDS = ("endpoints", "user", *FILES, "server_name")
 SIZE_BYTES_MAX = 1024 * 1024
@@ -36,7 +36,7 @@ Context = dict[str, str]
 
 
 class ContextFile:
-    """The contexts of this user of the machine. Methods raise InvalidArgument, and OSError."""
+    """The file with the contexts of the current OS user. Its methods raise InvalidArgument or OSError."""
 
     def __init__(self) -> None:
         self.path = _path()
@@ -49,10 +49,10 @@ class ContextFile:
             name: _checked(each, self.path) for name, each in contexts.items()
         }
         self.current = str(current)
-        """The name of the context that applies if no endpoints are given; empty: none."""
+        """The name of the context that applies if no endpoints are given; empty if there is no current context."""
 
     def find(self, name: str) -> Context:
-        """Returns a context."""
+        """Returns the context with this name."""
         if name not in self.contexts:
             raise InvalidArgument(
                 f"there is no context {validation.shown(name)}: see `coordctl context list`"
@@ -67,7 +67,10 @@ class ContextFile:
 
 
 def find_context(chosen: str) -> Context:
-    """Returns the context with a name, or that of a folder if `chosen` is a path. Empty: the current one, if any."""
+    """Returns the context named `chosen`, or the context stored in a folder if `chosen` is a path.
+
+    If `chosen` is empty, returns the current context, or an empty dict if there is none.
+    """
     if chosen and not NAME.fullmatch(chosen):
         file = Path(chosen, IN_FOLDER)
         return _checked(_read(file), file)
@@ -76,9 +79,10 @@ def find_context(chosen: str) -> Context:
 
 
 def chosen_context(chosen: str = "", *, has_endpoints: bool = False) -> Context:
-    """Returns the context that applies, with endpoints in any case. `has_endpoints`: the caller was given some.
+    """Returns the context that applies. The result always has endpoints, if need be the default ones.
 
-    The current context applies only if there are no others, so its certificate and user go to no other cluster.
+    `has_endpoints` says that the caller was given endpoints explicitly. The current context applies only if neither the
+    caller nor the environment gives endpoints, so that its certificate and user are never sent to another cluster.
     """
     chosen = chosen or os.environ.get(CONTEXT_VARIABLE, "")
     endpoints = os.environ.get(ENDPOINTS_VARIABLE)
@@ -87,7 +91,7 @@ def chosen_context(chosen: str = "", *, has_endpoints: bool = False) -> Context:
 
 
 def tls_of(fields: Mapping[str, Any]) -> Tls | None:
-    """Returns the TLS settings in the fields of a context, and for the others those of the environment."""
+    """Returns the TLS settings in the fields of a context. Settings that it lacks come from the environment."""
     found = Tls.from_environment()
     given = {name: value for name in VARIABLES if (value := fields.get(name))}
     return replace(found or Tls(), **given) if given else found
@@ -98,13 +102,13 @@ class Target:
     """A cluster, and how to connect to it."""
 
     endpoints: str
-    """Without `http://` and `https://`."""
+    """The addresses of the nodes, without `http://` and `https://`."""
     tls: Tls | None
     user: str | None
 
 
 def find_target(chosen: str = "") -> Target:
-    """Returns what `coordctl` uses if it has no other option than `--context`. Raises InvalidArgument."""
+    """Returns the target that `coordctl` uses if `--context` is its only option. Raises InvalidArgument."""
     context = chosen_context(chosen)
     endpoints, needs_tls = without_schemes(context["endpoints"])
     return Target(endpoints, tls_of(context) or (Tls() if needs_tls else None), context.get("user"))
@@ -124,7 +128,7 @@ def _read(path: Path) -> dict[str, Any]:
 
 
 def _checked(context: object, file: Path) -> Context:
-    """Returns a context with absolute paths; relative ones begin at the folder of its file."""
+    """Validates a context and returns it with absolute paths. Relative paths start at the folder of its file."""
     if (
         not isinstance(context, dict)
         or not context.get("endpoints")

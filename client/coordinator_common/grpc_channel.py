@@ -40,9 +40,10 @@ def open_channel(
 ) -> Any:
     """Returns a channel that connects directly, whatever proxy the environment names.
 
-    `credentials`: None for no encryption. `aio`: a channel for asyncio. `named`: further arguments for grpcio.
+    The channel is unencrypted if `credentials` is None. With `aio`, it is a channel for asyncio. Further keyword
+    arguments are passed to grpcio.
     """
-    import grpc.aio  # It takes 9 MiB, and most programs open no channel.
+    import grpc.aio  # Imported late: it takes 9 MiB, and most programs open no channel.
 
     api = grpc.aio if aio else grpc
     # Of two options with the same name, gRPC takes the first. So a caller can still ask for the proxy.

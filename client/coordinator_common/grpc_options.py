@@ -24,13 +24,16 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
 )
 
 LEFT_CHANNELS_MAX = 4
-"""Channels that were replaced and may still have streams; with more, the oldest is closed."""
+"""How many replaced channels stay open for their remaining streams. Beyond this number, the oldest is closed."""
 
 
 def for_reconnect(
     options: tuple[tuple[str, int | str], ...], connect_s: float
 ) -> tuple[tuple[str, int | str], ...]:
-    """Returns the options of a channel that replaces another one: it has more time, and picks any address of a name."""
+    """Returns the options for a channel that replaces an earlier channel.
+
+    The new channel has `connect_s` for each attempt to connect, and tries the addresses of a host name in random order.
+    """
     changed: dict[str, int | str] = {
         "grpc.min_reconnect_backoff_ms": round(connect_s * 1000),
         "grpc.service_config": '{"loadBalancingConfig": [{"pick_first": {"shuffleAddressList": true}}]}',

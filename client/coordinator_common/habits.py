@@ -1,4 +1,4 @@
-"""Answers a command or flag of `etcdctl` or `consul` with its counterpart, for `coordctl` and `coordinator`.
+"""Tells a user who types a command or flag of `etcdctl` or `consul` what to use in `coordctl` or `coordinator`.
 
 docs/reference/counterparts.md is generated from the table.
 """
@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import click
 
 NONE = "none: "
-"""How the text begins for what has no counterpart."""
+"""The start of the text of a table row whose command or flag has no counterpart."""
 
 # fmt: off
 TABLE: dict[str, dict[str, str]] = {
@@ -166,7 +166,10 @@ TABLE: dict[str, dict[str, str]] = {
         "-namespace, -partition, -segment": "none: teams have prefixes and roles instead",
     },
 }
-"""By program: what is typed there, and what to use here. A flag counts in the command before it, or in all."""
+"""For each foreign program, its commands and flags, each with the counterpart in Coordinator.
+
+A flag that follows a command applies only to that command. A flag that stands alone applies to all commands.
+"""
 # fmt: on
 
 
@@ -196,7 +199,7 @@ def habits() -> Iterator[Habit]:
 
 
 def for_flag(flag: str, words: Sequence[str]) -> Habit | None:
-    """Returns the row for a flag among these words. As in Consul, it may have one dash or two."""
+    """Returns the table's row for a flag in the command line `words`. As in Consul, one or two dashes are accepted."""
     found = (
         each
         for each in habits()
@@ -206,7 +209,10 @@ def for_flag(flag: str, words: Sequence[str]) -> Habit | None:
 
 
 def _for_command(words: Sequence[str], known: int) -> Habit | None:
-    """Returns the longest command with which the words begin, if it is longer than the `known` ones."""
+    """Returns the row of the longest command with which `words` begin, or None.
+
+    The command must be longer than `known`, the number of words that click has recognised as our own commands.
+    """
     found = (
         each
         for each in habits()
@@ -239,7 +245,7 @@ def _answers(error: click.UsageError, failed: click.Context, arguments: Sequence
 
 
 class KnowsHabits(click.Group):
-    """A program that answers with the table, where click would suggest whatever is spelled alike."""
+    """A click group that answers usage errors from `TABLE`, where click would only suggest a similar spelling."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         ctx.meta[__name__] = tuple(args)

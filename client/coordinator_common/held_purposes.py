@@ -1,6 +1,8 @@
-"""Which purposes the permissions of a role cover, and what to grant or revoke for one: for `coordctl` and the nodes.
+"""Maps between the permissions of a role and purposes (permission presets such as `--locks`; see `purposes.py`).
 
-Only permissions for one key or for a prefix can be parts of a purpose. Functions raise InvalidArgument for a name.
+`coordctl` and the nodes use it to find the purposes that a role has, and the permissions to grant or revoke for a
+purpose. Only permissions for one key or for a prefix can be parts of a purpose. Functions raise InvalidArgument if a
+name is invalid.
 """
 
 from __future__ import annotations
@@ -22,14 +24,14 @@ from coordinator_common.purposes import (
 )
 
 CONFIGURATION = b"/config/"
-"""Where keys usually are that programs only read; below it, permissions are shown as `--config`."""
+"""The usual prefix of keys that programs only read. Only permissions below it are shown as `--config`."""
 
 Held = Mapping[Keys, str]
 """The access of a role to each range of keys."""
 
 
 class Covered(NamedTuple):
-    """A purpose of which a role has all parts."""
+    """A purpose whose permissions a role holds completely."""
 
     purpose: Purpose
     name: str
@@ -37,7 +39,10 @@ class Covered(NamedTuple):
 
 
 def recognise(held: Held, layout: Layout) -> Iterator[Covered | None]:
-    """Yields the purposes that permissions cover whole, and None after each step, so that a node can pause."""
+    """Yields the purposes that the held permissions cover completely.
+
+    It yields None for each step that finds no purpose, so that a node can yield to the event loop between steps.
+    """
     left = dict(held)
     for purpose in PURPOSES:
         for keys in list(left):
@@ -61,27 +66,28 @@ def _with_part(purpose: Purpose, keys: Keys, held: Held, layout: Layout) -> Cove
 
 
 def added_to(held: Held, parts: Held) -> dict[Keys, str]:
-    """Returns the permissions to grant for the parts of a purpose. They take no access away."""
+    """Returns the permissions to grant for the parts of a purpose, widened so that the role loses no access."""
     return {keys: both(held.get(keys, access), access) for keys, access in parts.items()}
 
 
 def taken_away(before: str, after: str) -> str:
-    """Returns the access that is lost if a permission replaces another for the same keys; empty: none."""
+    """Returns the access that is lost if a permission replaces another for the same keys; empty if none is lost."""
     if both(before, after) == after:
         return ""
     return WRITE if after == READ else READ
 
 
 def shared_keys(purpose: Purpose, layout: Layout) -> set[Keys]:
-    """Returns the parts that a purpose has for all of its names."""
+    """Returns the key ranges of a purpose that are the same whichever name it is granted for."""
     return {part.keys("", layout) for part in purpose.parts if part.shared and purpose.metavar}
 
 
 def revocable(held: Held, parts: Held, shared: set[Keys], layout: Layout) -> Iterator[Keys | None]:
-    """Yields the parts to take from a role: not what it lacks, and no shared one that it needs for something else.
+    """Yields the key ranges to revoke when a purpose is taken from a role.
 
-    A role that has these keys only with another access has them for another reason, and keeps them. Yields None after
-    other steps.
+    It skips ranges that the role lacks, and shared ranges that the role still needs for another purpose. If the role
+    holds the purpose's own ranges only with a different access, it has them for another reason, and nothing is revoked.
+    None is yielded between steps, so that a node can yield to the event loop.
     """
     own = [keys for keys in parts if keys in held and keys not in shared]
     if own and all(held[keys] != parts[keys] for keys in own):

@@ -22,7 +22,7 @@ _importers: list[int] = []
 
 @contextlib.contextmanager
 def importing() -> Iterator[None]:
-    """Encloses an import within a function. A fork in another thread waits for its end."""
+    """Wraps an import inside a function. A fork in another thread waits until the import has finished."""
     thread = get_ident()
     _importers.append(thread)
     try:
@@ -33,7 +33,7 @@ def importing() -> Iterator[None]:
 
 
 def _wait_for_importers() -> None:
-    """Keeps a child from inheriting the lock of a module, which no thread there would release."""
+    """Delays a fork during imports, so that the child inherits no module lock that none of its threads can release."""
     give_up_s = monotonic() + FORK_WAIT_S_MAX
     while set(_importers) - {get_ident()} and monotonic() < give_up_s:
         sleep(0.001)
@@ -60,9 +60,10 @@ class Module:
 def exports(
     namespace: dict[str, Any], homes: Mapping[str, str]
 ) -> tuple[list[str], Callable[[str], Any], Callable[[], list[str]]]:
-    """Returns `__all__`, `__getattr__` and `__dir__` for a module that offers the names of other ones.
+    """Returns `__all__`, `__getattr__` and `__dir__` for a module that lazily re-exports the names of other modules.
 
-    `namespace`: its globals. `homes`: the names, separated by spaces, by the module that defines them.
+    `namespace` is the globals of the re-exporting module. `homes` maps each defining module to its names, separated by
+    spaces.
     """
     found = {name: Module(home) for home, names in homes.items() for name in names.split()}
 

@@ -6,7 +6,10 @@ from collections.abc import Mapping
 
 
 def mixed_clusters(served: Mapping[str, int]) -> str:
-    """Returns which endpoints serve which cluster; empty: all serve the same. `served`: their ids; 0: not known."""
+    """Returns a message that says which endpoints serve which cluster; empty if all serve the same cluster.
+
+    `served` maps each endpoint to its cluster id, or to 0 if the id is unknown.
+    """
     groups: dict[int, list[str]] = {}
     for endpoint, cluster_id in served.items():
         if cluster_id:

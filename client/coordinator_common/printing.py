@@ -1,7 +1,7 @@
-r"""Text that can be printed: nothing in it acts on a terminal, ends a line early or turns the text beside it around.
+r"""Escapes text for printing, so that it can't control a terminal, end a line early or reverse the text beside it.
 
-Keys have one spelling each, which shells and `coordctl` read: as they are, or `$'/a\xff'` if they hold anything that
-can't be printed.
+Each key has exactly one printed spelling, which shells and `coordctl` can read back: the key as it is, or a quoted form
+such as `$'/a\xff'` if it contains anything that can't be printed.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from typing import Any
 
 __all__ = ["escape_json", "json_line", "json_text", "read_key", "spell_key", "visible"]
 
-# What moves a cursor or ends a line, what turns text around or hides it (the formats of Unicode's bidirectional
-# algorithm, its deprecated ones, tags), and what has no form in UTF-8.
+# The characters that are unsafe to print: those that move the cursor or end a line, those that reverse or hide text
+# (Unicode's bidirectional controls, deprecated format characters and tags), and surrogates, which UTF-8 can't encode.
 ACTING = re.compile(
     "[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u206f\ufff9-\ufffb"
     "\ud800-\udfff\U000e0000-\U000e007f]"
@@ -25,14 +25,14 @@ _MEANINGS = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"'": b"'", b"\\": b"\\"}
 
 
 def visible(text: str) -> str:
-    r"""Returns text in which characters that act, and bytes that were none, are written as `\n`, `\x1b`, `\u2028`."""
+    r"""Returns the text with unsafe characters and undecodable bytes escaped, as in `\n`, `\x1b` and `\u2028`."""
     return ACTING.sub(_escape, text)
 
 
 def _escape(found: re.Match[str]) -> str:
     number = ord(found[0])
     if 0xDC80 <= number <= 0xDCFF:
-        # How Python keeps a byte of the command line that is not UTF-8 (PEP 383).
+        # Python represents a byte of the command line that is not UTF-8 by such a surrogate (PEP 383).
         number -= 0xDC00
     if found[0] in _NAMED:
         return _NAMED[found[0]]
@@ -42,7 +42,7 @@ def _escape(found: re.Match[str]) -> str:
 
 
 def json_line(document: Any, *, ascii_only: bool = False) -> str:
-    r"""Returns JSON on one line, in which characters that act are written as `\u009b`."""
+    r"""Returns JSON on one line, with characters that are unsafe to print escaped, as in `\u009b`."""
     return escape_json(json.dumps(document, ensure_ascii=ascii_only))
 
 
@@ -53,12 +53,12 @@ def json_text(document: Any) -> str:
 
 
 def escape_json(text: str) -> str:
-    r"""Returns JSON that is one line already, with characters that act written as `\u009b`."""
+    r"""Escapes the characters that are unsafe to print, as in `\u009b`, in JSON that is already on one line."""
     return ACTING.sub(lambda found: json.dumps(found[0])[1:-1], text)
 
 
 def spell_key(key: bytes) -> str:
-    """Returns the one spelling of a key, or of a part of one."""
+    """Returns the printed spelling of a key or of a part of a key: the text itself, or its `$'…'` form."""
     try:
         text = key.decode()
     except UnicodeDecodeError:
@@ -75,13 +75,13 @@ def _escape_bytes(found: re.Match[str]) -> str:
 
 
 def read_key(typed: bytes) -> bytes:
-    r"""Returns the key that was typed; a part like `$'\xff'` that no shell has read counts as what it stands for."""
+    r"""Returns the key that a user typed, decoding any part like `$'\xff'` that no shell has decoded already."""
     return _QUOTED.sub(lambda found: _unquote(found[0], found[1]), typed)
 
 
 def _unquote(whole: bytes, content: bytes) -> bytes:
     if b"\\" not in content or b"\\" in _ESCAPE.sub(b"", content):
-        # Not quoted by this module: it quotes only what needs an escape, and uses no other escapes.
+        # `spell_key` didn't write this: it quotes only text that needs an escape, and uses no other escapes.
         return whole
     return _ESCAPE.sub(
         lambda found: bytes([int(found[1], 16)]) if found[1] else _MEANINGS[found[2]], content

@@ -1,7 +1,7 @@
-"""The one table of what permissions are for, such as locks or flags, and of the keys that each purpose needs.
+"""The table of purposes: permission presets, such as locks or flags, each with the keys that it needs.
 
-`coordctl role grant` makes its options from it, `role get` recognises them again, and a refusal names the one that
-would allow the call.
+`coordctl role grant` makes its options from the table, and `role get` uses it to show permissions as purposes. When a
+call is denied, the error names the purpose that would allow the call.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ READ, WRITE, READ_WRITE = "read", "write", "read-write"
 NAME_LENGTH_MAX = 200
 
 Layout = Mapping[str, str]
-"""Settings of the nodes, of which those in `LAYOUT` count."""
+"""The settings of the nodes, by name. Only the settings named in `LAYOUT` matter here."""
 LAYOUT: Layout = {"zookeeper_prefix": "/zk", "consul_prefix": "/consul/"}
-"""The settings that move keys, with their defaults."""
+"""The settings that change where keys are stored, with their defaults."""
 
 
 class Keys(NamedTuple):
-    """One key, or all that begin with it."""
+    """One key, or all keys that begin with it."""
 
     key: bytes
     prefix: bool
 
     def cover(self, other: Keys) -> bool:
-        """Returns whether these include all the others."""
+        """Returns whether these keys include all keys of `other`."""
         return other.key.startswith(self.key) if self.prefix else other == self
 
 
@@ -40,11 +40,11 @@ class Part(NamedTuple):
 
     access: str
     pattern: str
-    """A key with `{name}` and the names in `LAYOUT`; it ends with `*` if it is a prefix."""
+    """A key with placeholders for `{name}` and for the settings in `LAYOUT`. It ends with `*` if it is a prefix."""
 
     @property
     def shared(self) -> bool:
-        """Whether it is the same for all names."""
+        """Whether the part covers the same keys whichever name the purpose is granted for."""
         return "{name}" not in self.pattern
 
     def keys(self, name: str, layout: Layout) -> Keys:
@@ -53,22 +53,22 @@ class Part(NamedTuple):
         return Keys(key.encode(errors="surrogateescape"), self.pattern.endswith("*"))
 
     def after_head(self, key: bytes, layout: Layout) -> str | None:
-        """Returns the rest of a key from where the name would begin; None: it does not begin like the pattern."""
+        """Returns the rest of a key, from where the pattern has `{name}`; None if the text before that differs."""
         head = Part(self.access, self.pattern.partition("{name}")[0]).keys("", layout).key
         return key[len(head) :].decode(errors="surrogateescape") if key.startswith(head) else None
 
 
 @dataclass(frozen=True)
 class Purpose:
-    """An option of `coordctl role grant`."""
+    """A permission preset, which is one option of `coordctl role grant`."""
 
     option: str
     metavar: str
-    """Empty: it takes no name."""
+    """The placeholder for the option's argument in the help text; empty if the option takes no name."""
     help: str
     parts: tuple[Part, ...]
     in_keys: Callable[[str], str] = str
-    """Returns a name as it is in keys. Raises InvalidArgument."""
+    """Converts a name to the form that it has in keys. Raises InvalidArgument."""
 
     def grants(self, name: str, layout: Layout = LAYOUT) -> dict[Keys, str]:
         """Returns the access to each range of keys. Raises InvalidArgument."""
@@ -83,7 +83,7 @@ class Purpose:
         return found
 
     def names_in(self, keys: Keys, layout: Layout) -> Iterator[str]:
-        """Yields the names for which a permission may be one of this purpose."""
+        """Yields each name for which this purpose would grant a permission on exactly these keys."""
         for part in self.parts:
             rest = part.after_head(keys.key, layout)
             if rest is not None and not (part.shared and self.metavar):
@@ -93,7 +93,7 @@ class Purpose:
 
 
 def both(one: str, other: str) -> str:
-    """Returns the access that includes two others."""
+    """Returns the least access that includes both given kinds of access."""
     return one if one == other else READ_WRITE
 
 
@@ -102,12 +102,12 @@ def _parts(access: str, *patterns: str) -> tuple[Part, ...]:
 
 
 def _named(*roots: str) -> tuple[Part, ...]:
-    """For things with one key: NAME, and those whose names begin with `NAME.`."""
+    """Returns the parts for objects that are stored in one key. They cover NAME and all names beginning `NAME.`."""
     return _parts(READ_WRITE, *(f"/{root}/{{name}}{end}" for root in roots for end in ("", ".*")))
 
 
 def _folders(*roots: str) -> tuple[Part, ...]:
-    """The same for things with keys below their name."""
+    """Returns the parts for objects that are stored in a folder. They cover NAME and all names beginning `NAME.`."""
     return _parts(READ_WRITE, *(f"/{root}/{{name}}{end}" for root in roots for end in ("/*", ".*")))
 
 
@@ -277,17 +277,20 @@ APP = Purpose(
     _application,
 )
 PURPOSES = (APP, MACHINE, *_OF_AN_APPLICATION, DISCOVER_ALL, CONFIG)
-"""Each before those that it contains."""
+"""All purposes. A purpose comes before the purposes that it contains."""
 
 _SUGGESTED = {
     READ: (LOCKS, QUEUES, DISCOVER),
     WRITE: (LOCKS, QUEUES, REGISTER, MACHINE, TOPICS, FLAGS, SETTINGS),
 }
-"""A reader is not told to ask for more, unless reading is of no use alone."""
+"""The purposes that a denial may suggest, by the access that was denied.
+
+A denied reader is not told to ask for write access, except for locks and queues, where reading alone is useless.
+"""
 
 
 def _in_the_way(name: str, layout: Layout) -> str:
-    """Returns the keys with a purpose of their own that overlap those below /NAME/; empty: there are none."""
+    """Describes the keys of another purpose that a grant of /NAME/ would include; empty if there are none."""
     own = _OWN_KEYS.keys(name, layout)
     for part in (part for each in _OF_AN_APPLICATION for part in each.parts):
         root = Part(READ, part.pattern.partition("{name}")[0]).keys("", layout).key
@@ -297,7 +300,7 @@ def _in_the_way(name: str, layout: Layout) -> str:
 
 
 def grant_for(access: str, keys: Keys) -> str:
-    """Returns the arguments of `coordctl role grant` that allow an access; empty: they can't be typed."""
+    """Returns the arguments of `coordctl role grant` that allow an access; empty if the key can't be typed."""
     text = keys.key.decode(errors="replace")
     if len(text) > NAME_LENGTH_MAX or not text.isprintable() or "\ufffd" in text or text[:1] == "-":
         return ""

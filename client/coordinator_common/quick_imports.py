@@ -12,12 +12,13 @@ __all__ = ["quick_imports"]
 
 @contextmanager
 def quick_imports(without: Iterable[str] = ()) -> Iterator[None]:
-    """Imports modules without garbage collections, and keeps later ones, also that at the exit, from scanning them.
+    """Runs a block of imports without garbage collection, and hides the imported objects from later collections.
 
-    Modules live as long as the program. To scan them again and again takes a quarter of the time of a short command.
+    Modules live as long as the program. Scanning them again and again, also at exit, takes a quarter of the time of a
+    short command.
 
-    `without`: packages that seem not to be installed within the block, unless they are loaded already. This is for
-    libraries that import them for features that the program does not use.
+    The packages in `without` appear not to be installed within the block, unless they are loaded already. This keeps
+    libraries from importing them for features that the program does not use.
     """
     hidden = [name for name in without if name not in sys.modules]
     for name in hidden:

@@ -1,4 +1,4 @@
-"""Quotas, and the keys that store them. So they are replicated, backed up and have authors like all other data."""
+"""Quotas, and the keys that store them. As keys, quotas are replicated, backed up and have authors like other data."""
 
 from __future__ import annotations
 
@@ -7,31 +7,31 @@ from typing import Annotated, TypeVar
 import msgspec
 
 ROOT = b"/system/quotas/"
-"""No quota applies to the keys below it, so that every quota can be changed."""
+"""The prefix of all quota keys. No quota applies below it, so that every quota can always be changed."""
 PREFIXES = ROOT + b"prefixes/"
 USERS = ROOT + b"users/"
-"""The prefix or the name of the user follows."""
+"""The key of a quota is `PREFIXES` followed by the limited prefix, or `USERS` followed by the name of the user."""
 VALUE_SIZE_BYTES_MAX = 256
 
 Amount = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 
 
 class PrefixQuota(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Limits of the keys below a prefix; None: no limit."""
+    """The limits on the keys below a prefix. None means no limit."""
 
     keys: Amount | None = None
     size_bytes: Amount | None = None
-    """Of the keys and their values."""
+    """The limit on the total size of the keys and their values."""
 
 
 class UserQuota(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Limits of a user; None: no limit."""
+    """The limits on a user. None means no limit."""
 
     sessions: Amount | None = None
     watches: Amount | None = None
-    """On each member."""
+    """The limit on the user's watches, counted separately on each member."""
     writes_per_s: Amount | None = None
-    """Through each member."""
+    """The limit on the user's write rate, counted separately on each member that receives the writes."""
 
 
 QuotaT = TypeVar("QuotaT", PrefixQuota, UserQuota)

@@ -1,7 +1,7 @@
 """The keys of revoked certificates, and how a certificate is named in them. docs/reference/keys.md specifies both.
 
-A certificate is known by its serial number and its issuer, as in a revocation list. A hash of the whole would not do:
-whoever has a certificate can derive another valid ECDSA signature for it.
+A certificate is known by its serial number and its issuer, as in a revocation list. A hash of the whole certificate
+would not do: whoever has a certificate can derive another valid ECDSA signature for it.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from pathlib import Path
 
 ROOT = b"/system/revoked/"
 ID = re.compile(r"[0-9A-F]{1,64}(-[0-9a-f]{16})?")
-"""A serial number, and the issuer's hash; without that, it stands for the certificates of all issuers."""
+"""A certificate's id: its serial number and a hash of its issuer. Without the hash, it matches every issuer."""
 REVOCATIONS_MAX = 10_000
 COPIES = "revoked"
-"""The folder, beside a certificate and its key, that has a copy of it once it is revoked."""
+"""The name of the folder, beside a certificate and its key, that gets a copy of the certificate when it is revoked."""
 
 _SERIAL_NUMBER = re.compile("[0-9A-Fa-f]{1,40}")
-"""At most 20 bytes (RFC 5280, section 4.1.2.2)."""
+"""A serial number in hexadecimal. It has at most 20 bytes (RFC 5280, section 4.1.2.2)."""
 _INTEGER, _SEQUENCE, _VERSION, _EXTENSIONS = 0x02, 0x30, 0xA0, 0xA3
 _COMMON_NAME, _BASIC_CONSTRAINTS = b"\x55\x04\x03", b"\x55\x1d\x13"
 _TRUE = (0x01, b"\xff")
@@ -78,7 +78,7 @@ def identify(certificate: bytes) -> Identity:
 
 
 def identify_pem(content: bytes) -> Identity:
-    """The same for the first certificate in PEM."""
+    """Reads the first certificate in a PEM file, without checking it. Raises ValueError."""
     _, begin, rest = content.partition(b"-----BEGIN CERTIFICATE-----")
     if not begin:
         raise ValueError("it is not a certificate")
@@ -86,7 +86,7 @@ def identify_pem(content: bytes) -> Identity:
 
 
 def _items(content: bytes) -> list[tuple[int, bytes]]:
-    """Returns tag and content of the values that follow each other in DER. Raises IndexError."""
+    """Returns the tag and the content of each value in a run of DER values. Raises IndexError."""
     found, at = [], 0
     while at < len(content):
         tag, size = content[at], content[at + 1]

@@ -16,7 +16,7 @@ def size_text(size_bytes: int) -> str:
 
 
 def over_limit(size_bytes: int, size_bytes_max: int) -> str:
-    """Returns `1.5 MiB, the limit is 1 MiB`; or by how much the size is too large, if rounding would hide that."""
+    """Returns a text like `1.5 MiB, the limit is 1 MiB`. It gives the excess if both sizes round to the same text."""
     size, limit = size_text(size_bytes), size_text(size_bytes_max)
     if size == limit:
         size = f"{size_text(size_bytes - size_bytes_max)} too much"

@@ -24,10 +24,13 @@ new_digest = partial(hashlib.blake2b, digest_size=16)
 
 STATE_MAGIC = b"CSTATE"
 FLOOR = b"floor"
-"""The floor is stored as the counter with this name. No parent has it, as it does not end with a slash."""
+"""The name of the counter that stores the floor, the number at which the sequence of a parent without a counter starts.
+
+No parent has this name, because it does not end with a slash.
+"""
 CONTAINER = -1
 SYSTEM = "\0system"
-"""The author of what members write by themselves, such as results of health checks. No user can have this name."""
+"""The author of writes that members make by themselves, such as health check results. No user can have this name."""
 CONSUL_SESSIONS = b"/system/consul/sessions/"
 
 
@@ -35,9 +38,9 @@ class Stamp(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """Who made a change, and when."""
 
     author: str
-    """The name of a user or of a client's certificate; empty: not known. `SYSTEM`: a member of the cluster."""
+    """The name of a user or of a client's certificate; `SYSTEM` for a member of the cluster; empty if unknown."""
     time_ms: int
-    """Since 1970. Only less than that of an earlier change if the time was set back; see `stamp_time.py`."""
+    """Milliseconds since 1970. Stamps never decrease, unless the time was set back; see `stamp_time.py`."""
 
 
 class Acl(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -49,9 +52,9 @@ class Acl(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Znode(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """What ZooKeeper knows of a key beyond its value and its session.
+    """The ZooKeeper metadata of a key, in addition to the key's value and session.
 
-    Its revisions and versions can differ from those of the key: a new ACL is no change of the data, and one revision
+    The znode's revisions and versions can differ from the key's: a new ACL is no change of the data, and one revision
     can change a znode several times.
     """
 
@@ -62,11 +65,11 @@ class Znode(msgspec.Struct, frozen=True, gc=False, array_like=True):
     version: int = 0
     aversion: int = 0
     acl: tuple[Acl, ...] = ()
-    """Empty: everybody may do everything."""
+    """The access control list. An empty list means that everybody may do everything."""
     null: bool = False
     """Whether the data is null, and not just empty."""
     ttl_ms: int = 0
-    """Of a TTL node; CONTAINER for a container; else 0."""
+    """The TTL of a TTL node; CONTAINER for a container; otherwise 0."""
 
 
 class KeyValue(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -78,9 +81,9 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False, array_like=True):
     mod_revision: int
     version: int
     session: int
-    """The session that owns the key; 0: none. See `Session.id`."""
+    """The session that owns the key; 0 if no session owns it. See `Session.id`."""
     stamp: Stamp | None = None
-    """None for versions from before the cluster recorded authors."""
+    """The author and time of this version; None if it was written before the cluster recorded authors."""
 
     @property
     def flags(self) -> int:
@@ -94,12 +97,15 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
     @property
     def znode(self) -> Znode | None:
-        """None unless the key was written as a znode."""
+        """The ZooKeeper metadata; None unless the key was written as a znode."""
         return None
 
 
 class DetailedKeyValue(KeyValue, frozen=True, gc=False, array_like=True):
-    """A version with at least one detail. Other versions pay nothing for these, in memory or encoded."""
+    """A version of a key with at least one detail: Consul's flags or lock index, or ZooKeeper's metadata.
+
+    It is a separate class so that other versions pay nothing for these fields, in memory or when encoded.
+    """
 
     flags: int = 0
     lock_index: int = 0
@@ -107,26 +113,28 @@ class DetailedKeyValue(KeyValue, frozen=True, gc=False, array_like=True):
 
 
 class ZnodeStep(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """A znode with this ACL was created (1), was deleted (2) or got new data (3)."""
+    """One change of a znode, with the znode's ACL. `type` is 1 if it was created, 2 if deleted, 3 if it got
+    new data.
+    """
 
     type: Annotated[int, msgspec.Meta(ge=1, le=3)]
     key: bytes
     acl: tuple[Acl, ...] = ()
     parent_acl: tuple[Acl, ...] = ()
-    """Empty after new data, of which the watchers of the parent are not told."""
+    """The ACL of the parent. It is empty for new data, because the parent's watchers are not told of that."""
 
 
 class Folder(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """What is known of the children of a znode."""
+    """The bookkeeping about the children of a znode."""
 
     key: bytes
     created: int
-    """How many were ever created, which is the next sequence number."""
+    """How many children were ever created, which is the next sequence number."""
     count: int
     pzxid: int
-    """The revision at which the last one was created or deleted."""
+    """The revision at which a child was last created or deleted."""
     implied: Znode | None = None
-    """The znode itself, while it has no key."""
+    """The metadata of the znode itself, while it is only implied by its children and has no key of its own."""
 
 
 class Section(enum.IntEnum):
@@ -150,24 +158,27 @@ class Section(enum.IntEnum):
 
 
 class CounterRecord(msgspec.Struct, frozen=True, array_like=True):
-    """The next sequence number of a parent; in ascending order of the parent."""
+    """The next sequence number of a parent. A snapshot has these records in ascending order of the parent."""
 
     parent: bytes
     number: int
 
 
 class Change(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """An event: a put of `value`, with the owning session as `number`, or a delete (`value` None), with its cause."""
+    """One event of the history: a put, or a delete if `value` is None.
+
+    For a put, `number` is the session that owns the key. For a delete, it is the cause of the deletion.
+    """
 
     key: bytes
     value: bytes | None
     number: int
     stamp: Stamp | None = None
-    """Only in the first change of a revision, for all of them."""
+    """The author and time. Only the first change of a revision has the stamp, which applies to all its changes."""
 
 
 class DetailedChange(Change, frozen=True, gc=False, array_like=True):
-    """A put of a version with details, or the first change of a `ZnodeBatch`. Every change is decoded as this."""
+    """A put of a `DetailedKeyValue`, or the first change of a `ZnodeBatch`. Every change is decoded as this class."""
 
     flags: int = 0
     lock_index: int = 0
@@ -176,21 +187,21 @@ class DetailedChange(Change, frozen=True, gc=False, array_like=True):
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True):
-    """What Consul's clients know of a session. It is stored as JSON."""
+    """The attributes of a session that Consul's clients see. The record is stored as JSON."""
 
     name: str = ""
     node: str = ""
     ttl: str = ""
-    """As the client wrote it."""
+    """The TTL, in the form in which the client wrote it."""
     deletes: bool = False
-    """Whether its keys are deleted when it ends; otherwise they are released."""
+    """Whether the session's keys are deleted when it ends; otherwise they are released."""
     lock_delay_ns: int = 0
     node_checks: tuple[str, ...] = ()
     service_checks: tuple[str, ...] = ()
 
 
 def record_in(kv: KeyValue | Change) -> Record:
-    """Returns the record in a key; the default one if somebody has written something else there."""
+    """Returns the session record stored in a key, or a default record if somebody has written something else there."""
     try:
         return msgspec.json.decode(kv.value or b"", type=Record)
     except (msgspec.MsgspecError, ValueError, RecursionError):

@@ -1,4 +1,4 @@
-"""Standard input, output and error of a program, whatever it was started with."""
+"""Helpers for a program whose standard input, output or error is closed or no longer wanted."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ __all__ = ["drop_output", "open_missing"]
 
 
 def open_missing() -> None:
-    """Opens those that were closed (`>&-`) on the null device, before a connection or a file takes their numbers."""
+    """Opens each closed standard stream (`>&-`) on the null device, before a socket or file takes its descriptor."""
     for number, (name, mode) in enumerate((("stdin", "r"), ("stdout", "w"), ("stderr", "w"))):
         try:
             os.fstat(number)
         except OSError:
-            # The lowest free number is given, and all below are taken.
+            # `open` returns the lowest free descriptor. That is `number`, because all lower ones are open by now.
             os.open(os.devnull, os.O_RDWR)
         if getattr(sys, name) is None:
             setattr(sys, name, os.fdopen(number, mode, encoding="utf-8", closefd=False))

@@ -1,4 +1,4 @@
-"""The status codes of gRPC, for server and client. Not `grpc.StatusCode`, as most programs need not import grpcio."""
+"""The status codes of gRPC, for server and client. Unlike `grpc.StatusCode`, they need no import of grpcio."""
 
 from __future__ import annotations
 

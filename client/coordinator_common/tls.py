@@ -35,20 +35,20 @@ VARIABLES = {
 
 @dataclass(frozen=True)
 class Tls:
-    """How connections to the nodes are encrypted; for `connect`, which reads the files (PEM)."""
+    """The TLS settings for connections to the nodes. Pass them to `connect`, which reads the files (PEM)."""
 
     ca_file: File | None = None
-    """The authorities that signed the nodes' certificates; None: the public ones that gRPC contains."""
+    """The CAs that signed the nodes' certificates. None means the public CAs that gRPC ships with."""
     cert_file: File | None = None
     """The certificate (or chain) of this program, if the nodes require one."""
     key_file: File | None = None
-    """Its private key, without a password."""
+    """The private key of `cert_file`, without a password."""
     server_name: str | None = None
     """The name in the nodes' certificates, if it is not the host in the endpoints."""
 
     @classmethod
     def from_environment(cls, environment: Mapping[str, str] = os.environ) -> Self | None:
-        """Reads the variables of `coordctl`: COORDINATOR_CACERT, _CERT, _KEY, _SERVER_NAME; None: none is set."""
+        """Reads COORDINATOR_CACERT, _CERT, _KEY and _SERVER_NAME, as `coordctl` does. Returns None if none is set."""
         found = {
             name: environment.get(variable, "").strip() or None
             for name, variable in VARIABLES.items()
@@ -81,18 +81,20 @@ class CurrentContext:
 
 @dataclass(frozen=True)
 class Secured:
-    """What the transports need: the first two are for gRPC, the others for our own."""
+    """The loaded TLS settings. `files` and `options` are for grpcio; the other fields are for the built-in
+    transport.
+    """
 
     files: tuple[bytes | None, ...]
-    """The authorities, the key and the certificate."""
+    """The contents of the CA file, the key file and the certificate file."""
     options: tuple[tuple[str, int | str], ...]
     context: CurrentContext
     server_name: str | None
-    """The name in the nodes' certificates; None: the host in their endpoints."""
+    """The name expected in the nodes' certificates. None means the host in each node's endpoint."""
 
     @property
     def credentials(self) -> grpc.ChannelCredentials:
-        """The files, for a channel of grpcio."""
+        """The contents of the files, as credentials for a grpcio channel."""
         import grpc
 
         return grpc.ssl_channel_credentials(*self.files)
@@ -120,7 +122,7 @@ def _make_context(tls: Tls) -> ssl.SSLContext:
     # gRPC accepts invalid files, and then every connection fails without a reason. So they are checked here.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.set_alpn_protocols(["h2"])
-    # As gRPC does: a file may contain only the authority in the middle of a chain.
+    # As in gRPC, the CA file may contain only an intermediate CA, without its root.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if tls.ca_file is None:
         _trust_public_authorities(context)
@@ -160,7 +162,7 @@ def _trust_public_authorities(context: ssl.SSLContext) -> None:
 
 
 def _versions(tls: Tls) -> tuple[tuple[int, int, int] | None, ...]:
-    """Returns what changes whenever a file is replaced or written."""
+    """Returns the modification time, size and inode of each file, which change when it is replaced or written."""
     found: list[tuple[int, int, int] | None] = []
     for file in (tls.ca_file, tls.cert_file, tls.key_file):
         try:
@@ -226,18 +228,18 @@ REASONS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
 
 
 def is_distrust(message: str) -> bool:
-    """Whether a node's certificate was not the expected one, so that trying again is useless."""
+    """Returns whether an error message says that a node's certificate was rejected, so that a retry is useless."""
     return NOT_CONNECTED.match(message) is not None and DISTRUST.search(message) is not None
 
 
 def is_unclear(message: str) -> bool:
-    """Whether a node closed a connection before a call could be sent, so that the reason is not clear."""
+    """Returns whether an error message says that a node cut the connection before any call, for an unclear reason."""
     found = NOT_CONNECTED.match(message)
     return found is not None and CUT_OFF.search(found["why"]) is not None
 
 
 def explain(message: str) -> str:
-    """Returns an understandable message if gRPC could not connect; other messages unchanged."""
+    """Rewrites gRPC's message about a failed connection so that users understand it. Other messages stay unchanged."""
     found = NOT_CONNECTED.match(message)
     if found is None:
         return message

@@ -1,6 +1,6 @@
 """Checks arguments: each function returns the argument as it is sent, or raises InvalidArgument.
 
-The message is a sentence that starts with the name of the argument.
+The error message is a sentence that starts with the name of the argument.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ __all__ = ["flag", "name", "pairs", "port", "text", "texts", "timeout", "to_byte
 
 INT64_MAX = 2**63 - 1
 TIMEOUT_S_MAX = 1e8
-"""About three years. More is probably a wrong unit, and too much for some system functions."""
+"""About three years. A larger timeout probably has the wrong unit, and is too large for some system functions."""
 NAME_PATTERN = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._:-]{0,127}")
 
 
@@ -88,7 +88,7 @@ def json_object(value: bytes) -> dict[str, Any] | None:
 
 
 def name(value: str, kind: str) -> str:
-    """Returns a name that becomes a part of a key. `kind`: what has this name, for the message."""
+    """Returns a name that becomes a part of a key. `kind` says in the error message what is named, such as `lock`."""
     if not isinstance(value, str) or not NAME_PATTERN.fullmatch(value):
         raise InvalidArgument(
             f"{kind} name {shown(value)} is not 1 to 128 letters, digits, '.', '_', ':' and '-', "
@@ -143,7 +143,7 @@ def callbacks(**named: object) -> None:
 
 
 def no_coroutine(result: Any, name: str) -> Any:
-    """Returns the result of a function of the program; raises InvalidArgument if it is a coroutine."""
+    """Returns the result of one of the program's callbacks. Raises InvalidArgument if the result is a coroutine."""
     if isinstance(result, Coroutine):
         result.close()
         raise InvalidArgument(f"{name} returned a coroutine, but must be a plain function here")

@@ -23,15 +23,15 @@ class Definition(msgspec.Struct, frozen=True, omit_defaults=True):
     url: str
     secret: str
     owner: str = ""
-    """The user whose rights determine what it delivers; only valid in keys that a member wrote."""
+    """The user whose permissions decide which events are delivered. It is only trusted in keys that a member wrote."""
     prefix: bytes | None = None
     key: bytes | None = None
     service: str | None = None
     start: Count | None = None
-    """The first revision to deliver; None: the one after its creation."""
+    """The first revision to deliver. None means the revision after the webhook's creation."""
     paused: bool = False
     gone: bool = False
-    """Whether it was paused because its target answered 410."""
+    """Whether the webhook was paused because its target answered 410 Gone."""
 
     def signing_key(self) -> bytes:
         """Returns the bytes of the secret. Raises ValueError."""

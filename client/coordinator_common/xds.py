@@ -1,7 +1,10 @@
-"""The ids in xDS bootstrap files. They tell a stale node whether a client that it refuses has other servers to try."""
+"""The client ids in xDS bootstrap files.
+
+When a stale node refuses a client, the id tells the node whether that client has other servers to try.
+"""
 
 ID_WITH_ONE_SERVER = "coordinator-client/one-server"
 ID_WITH_ADDRESS_LIST = "coordinator-client/address-list"
-"""The first server is a list of all addresses, and each node follows as a server of its own."""
+"""The id in a file whose first server entry lists all addresses, followed by one server entry for each node."""
 ID_WITH_FALLBACK = "coordinator-client"
-"""Each node is a server of its own. All files of earlier releases have this id, too."""
+"""The id in a file with one server entry for each node. All files written by earlier releases have this id, too."""

@@ -1,4 +1,8 @@
-"""Merges the properties of several sources into the document that a type expects, as Spring's binder does."""
+"""Merges the properties of several sources into the document that a type expects, as Spring's binder does.
+
+A `Shape` describes what the type expects. An entry is one property of one source, a step is one level of a property's
+name, and a cursor is an entry with the number of its steps that lead to the current node.
+"""
 
 from __future__ import annotations
 
@@ -33,33 +37,33 @@ from coordinator_common.configuration.tree import (
 from coordinator_common.configuration.values import DEPTH_MAX, Leaf, is_empty
 
 Path: TypeAlias = tuple[Any, ...]
-"""Field names, keys and positions in the document that was made."""
+"""A location in the resulting document, as a sequence of field names, keys and list positions."""
 
 
 @dataclass(frozen=True)
 class Bound:
-    """A value in the document that was made."""
+    """A value in the resulting document, with its shape and origin."""
 
     value: Any
     shape: Shape
     entries: Sequence[SourceProperty]
-    """What it was made of, in the order of precedence."""
+    """The properties that the value was made from, in the order of precedence."""
 
 
 class Binder:
-    """Makes a document. Whether that is valid, the validator of the type decides."""
+    """Builds the document for a shape. It doesn't validate the document: the validator of the type does that."""
 
     def __init__(self, merged: Merged) -> None:
         self._merged = merged
         self.bound: dict[Path, Bound] = {}
-        """Where each value is from."""
+        """Each value of the document with its origin, by path."""
         self.used: list[SourceProperty] = []
         """The entries whose values the program gets."""
 
     def document(self, shape: Shape) -> Any:
         """Returns the document for a shape. Raises InvalidDocument."""
         cursors = [(self._with_words(entry, shape), 0) for entry in self._merged.entries]
-        # `dict[str, Any]` says no more about a whole document than `dict` does.
+        # For a whole document, `dict[str, Any]` is treated like a plain `dict`: neither expects any structure.
         if shape.fields is not None or (shape.values is not None and not shape.values.anything):
             value = self._section(cursors, shape, ())
         else:
@@ -69,7 +73,7 @@ class Binder:
         return value
 
     def _with_words(self, entry: SourceProperty, shape: Shape) -> SourceProperty:
-        """Returns a variable of a `.env` file with the steps that its words stand for in this type."""
+        """Splits a `.env` variable such as `DB_HOST` into the steps that it names in a shape. Other entries stay."""
         if self._merged.sources[entry.rank].place.format != "env" or not is_variable(entry.name):
             return entry
         words = [word for word in entry.name.lower().split("_") if word]
@@ -79,7 +83,7 @@ class Binder:
     def _bind(
         self, cursors: Sequence[Cursor], shape: Shape, path: Path, whole: bool = False
     ) -> Any:
-        """Returns the value of a node. `whole`: it is within a mapping, where keys stay as they are written."""
+        """Returns the value of a node. `whole` is true inside a mapping, where keys stay as they are written."""
         if shape.raw:
             items = [replace(each, raw=True) for each in shape.items]
             values = shape.values and replace(shape.values, raw=True)
@@ -130,7 +134,7 @@ class Binder:
         return values_of(tree, self._merged.value_of)
 
     def _list(self, below: list[Cursor], shape: Shape, path: Path, whole: bool) -> Any:
-        """Returns the list of the source with the highest precedence."""
+        """Returns a list, taken entirely from the source with the highest precedence."""
         cursors = [cursor for cursor in below if cursor[0].rank == below[0][0].rank]
         if any(entry.steps[at].position is None for entry, at in cursors):
             return self._untyped(cursors, whole)
@@ -155,7 +159,8 @@ class Binder:
                 key = text if shape.keys is None else shape.keys(text, text)
                 found[key] = self._bind(group, shape.values, (*path, key), whole=True)
         elif others and shape.fields is not None:
-            # The validator may refuse or keep them, but not the directives of Spring.
+            # Pass on properties that match no field, for the validator to refuse or keep. Spring's directives, such as
+            # `spring.profiles`, are left out.
             merger = Merger()
             tree = merger.mapping([each for each in others if not _is_directive(each)], ())
             for name, each in tree.items():
@@ -169,7 +174,7 @@ class Binder:
     def _fields(
         self, cursors: Sequence[Cursor], fields: Fields, path: Path, found: dict[Any, Any]
     ) -> list[Cursor]:
-        """Adds the values of fields to `found`. Returns what belongs to no field."""
+        """Adds the values of the fields to `found`. Returns the cursors that belong to no field."""
         others = []
         groups: dict[str, list[tuple[bool, Cursor]]] = {}
         for entry, at in cursors:
@@ -191,7 +196,11 @@ class Binder:
         return others
 
     def _keys(self, cursors: Sequence[Cursor], values: Shape) -> dict[str, list[Cursor]]:
-        """Returns the keys of a mapping. Where a key ends, its document and the type of the values decide."""
+        """Groups the cursors by their key in a mapping.
+
+        A key may contain dots. How many steps it spans depends on how its document writes it, and on the shape of the
+        mapping's values.
+        """
         written = [(cursor, written_length(cursor)) for cursor in cursors]
         dotted = DottedKeys(
             {key_of(each.steps[at : at + length]) for (each, at), length in written}
@@ -206,7 +215,7 @@ class Binder:
 
 
 def _read(value: Leaf, written: str | None, shape: Shape) -> Any:
-    """Returns what a single value stands for."""
+    """Converts a single value to the form that a shape expects. `written` is its text in the document, if known."""
     text = text_of(value) if written is None else written
     if isinstance(value, list | dict):
         return value.copy()
@@ -237,7 +246,7 @@ def _is_directive(cursor: Cursor) -> bool:
 
 
 def _field_at(steps: Steps, at: int, fields: Fields) -> tuple[str, int]:
-    """Returns the field that the next steps name, and their number; 0 if they name none."""
+    """Returns the field that the next steps name, and how many steps name it; 0 steps if they name no field."""
     for length in range(min(fields.depth, len(steps) - at), 0, -1):
         named = steps[at : at + length]
         for name in (text := key_of(named), text.replace("-", "_")):
@@ -249,15 +258,16 @@ def _field_at(steps: Steps, at: int, fields: Fields) -> tuple[str, int]:
 
 
 def _key_length(entry: SourceProperty, at: int, known: int, values: Shape, flat: bool) -> int:
-    """Returns the number of steps in a key.
+    """Returns how many steps of an entry, from `at`, form its key in a mapping.
 
-    `known`: that in a key which some document has there. `flat`: the format of the entry has no nesting.
+    `known` is the number of steps in a key that some document writes at this place. `flat` says that the entry's format
+    has no nesting.
     """
     rest = entry.steps[at + 1 :]
     longest = next((n for n, step in enumerate(rest, 1) if step.kind is Kind.ITEM), len(rest) + 1)
     lengths = list(range(1, longest + 1))
     if values.fields is not None:
-        # A property for which there is no field makes no key of its own, be it nested or empty.
+        # Limit the key's length, so that a nested or empty property that matches no field does not become a key itself.
         most = (
             longest
             if flat
@@ -266,7 +276,7 @@ def _key_length(entry: SourceProperty, at: int, known: int, values: Shape, flat:
         if is_empty(entry.value):
             most = min(most, len(rest))
         lengths = lengths[: max(known, most)]
-    # `main.size: 1` is the field `size` of `main`, if there is one.
+    # `main.size: 1` sets the field `size` of the key `main`, if the values have such a field.
     for length in lengths if values.fields is not None else [known, *lengths]:
         if _fits(entry, at + length, values):
             return length

@@ -1,4 +1,4 @@
-"""What differs between two states of the keys of an application."""
+"""Compares two states of an application's configuration keys."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from coordinator_common.sizes import size_text
 def differences(
     before: Mapping[bytes, bytes], after: Mapping[bytes, bytes]
 ) -> dict[bytes, tuple[bytes | None, bytes | None]]:
-    """Returns the values before and after of all keys that differ, in ascending order; None: there was no such key."""
+    """Returns the old and new value of each key that differs, in key order. None means that the key did not exist."""
     return {
         key: (before.get(key), after.get(key))
         for key in sorted({*before, *after})
@@ -33,7 +33,8 @@ def show_difference(key: str, before: bytes | None, after: bytes | None) -> Iter
 def loses_changes(format: str, began: bytes | None, now: bytes | None, following: bytes) -> bool:
     """Returns whether the next version of a document lacks a change that was made since its rollout began.
 
-    `began`: the document at that time; None: there was none, or it is no longer known. `now`: None if it is deleted.
+    `began` is the document when the rollout began, or None if there was none or it is no longer known. `now` is the
+    current document, or None if it has been deleted. `following` is the next version.
     """
     if now in (began, following):
         return False
@@ -44,7 +45,7 @@ def loses_changes(format: str, began: bytes | None, now: bytes | None, following
     old = _lines(began)
     if set(_edits(old, _lines(now))) <= set(_edits(old, _lines(following))):
         return False
-    # Two changes in one line, or in adjacent ones, are a single edit of the text.
+    # Compare the values too, because a text diff sees two changes in the same or adjacent lines as a single edit.
     try:
         first, fixed, wanted = (_values(format, each) for each in (began, now, following))
     except InvalidDocument:

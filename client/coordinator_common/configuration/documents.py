@@ -42,11 +42,11 @@ from coordinator_common.configuration.values import Properties as Properties
 from coordinator_common.files.json_text import read_json
 
 PARSED_MAX = 64
-"""Parsed documents that are kept: many requests, or many clients of a process, read the same."""
+"""How many parsed documents are cached. Many requests, or many clients in a process, read the same documents."""
 CONTINUED_MAX = 5000
-"""Lines that continue one line of a `.properties` file. The time of javaproperties grows with their square."""
+"""The most continuation lines for one line of a `.properties` file. javaproperties takes quadratic time in them."""
 BLANKS_MAX = 256
-"""Spaces in a row in a `.env` file. The time that python-dotenv takes grows with the square of their number."""
+"""The most spaces in a row in a `.env` file. python-dotenv takes quadratic time in their number."""
 
 _TOO_DEEP = f"values nest deeper than {DEPTH_MAX} levels"
 _CONTINUED = re.compile(r"^(?:.*+(?<=\\)\n)++", re.MULTILINE)
@@ -54,7 +54,7 @@ _TOML_TEXTS = re.compile(
     r"""#.*|"{3}(?:[^"\\]++|\\[\s\S]|"(?!""))*+"{0,5}|"(?:[^"\\\n]++|\\.)*+"?"""
     r"""|'{3}(?:[^']++|'(?!''))*+'{0,5}|'[^'\n]*+'?"""
 )
-"""Comments and strings, also unclosed ones."""
+"""Matches the comments and strings of TOML, including unclosed strings."""
 _TOML_LONG_KEY = re.compile(rf"(?:\.[ \t]*+[\w-]++[ \t]*+){{{DEPTH_MAX}}}")
 
 
@@ -89,7 +89,7 @@ def _read_toml(content: bytes, as_written: bool) -> list[Value]:
 
 
 def _without_dates(value: Any) -> Any:
-    """Returns a value of TOML with dates as text."""
+    """Returns a TOML value with its dates and times converted to text."""
     if isinstance(value, dict):
         return {name: _without_dates(each) for name, each in value.items()}
     if isinstance(value, list):
@@ -147,7 +147,7 @@ def _read_env(content: bytes, as_written: bool) -> list[Value]:
             line += source[: len(source) - len(source.lstrip())].count("\n")
             raise InvalidDocument("this is not NAME=VALUE, or a quote is not closed", line)
         if key is not None:
-            # A shell has `${NAME:-default}` for `${NAME:default}`.
+            # Convert the shell's `${NAME:-default}` to the placeholder syntax `${NAME:default}`.
             found[key] = value and re.sub(r"(\$\{[\w.-]+:)-", r"\1", value)
     return [found]
 
@@ -163,15 +163,15 @@ _READERS: dict[str, Callable[[bytes, bool], list[Value]]] = {
 }
 FORMATS = tuple(_READERS)
 TEXT_FORMATS = ("env", "properties")
-"""Those in which names are flat, and all values are text."""
+"""The formats in which names are flat and all values are text."""
 
 
 def read_document(
     format: str, content: bytes, *, as_written: bool = False
 ) -> list[dict[str, Value]]:
-    """Returns the parts of a document, mostly one. Raises InvalidDocument. `format`: one of FORMATS.
+    """Returns the parts of a document (in YAML, `---` separates them); usually there is one. Raises InvalidDocument.
 
-    `as_written`: numbers and booleans come with their text, for `flatten`.
+    `format` is one of FORMATS. With `as_written`, numbers and booleans come with their original text, for `flatten`.
     """
     # The readers of these formats are slower.
     spend(len(content) * (3 if format in TEXT_FORMATS else 1))
@@ -186,7 +186,7 @@ def read_document(
     except InvalidDocument:
         raise
     except ValueError as error:
-        # Such as a number with thousands of digits.
+        # For example, a number has thousands of digits.
         raise InvalidDocument(str(error)) from None
     found = []
     for part in parts:
@@ -199,14 +199,20 @@ def read_document(
 
 @lru_cache(maxsize=PARSED_MAX)
 def read_properties(format: str, content: bytes) -> tuple[Properties, ...]:
-    """Returns the properties of each part of a document, which must not be changed. Raises InvalidDocument."""
+    """Returns the properties of each part of a document. Raises InvalidDocument.
+
+    The result is cached, so the caller must not change it.
+    """
     budget = _SizeLimit()
     parts = read_document(format, content, as_written=True)
     return tuple(_flatten(part, format, budget) for part in parts)
 
 
 class _SizeLimit:
-    """What a document may still grow to. Aliases repeat values, and flat names repeat the keys above them."""
+    """Limits the size of a flattened document, which can be far larger than its file.
+
+    YAML aliases repeat values, and each flat name repeats the keys above it.
+    """
 
     def __init__(self) -> None:
         self._values = self._steps = self._characters = 0
@@ -252,7 +258,9 @@ def _flatten(document: Mapping[str, Value], format: str, budget: _SizeLimit) -> 
             value, written = value if isinstance(value, Written) else (value, None)
             text = value if isinstance(value, str) else written or ""
             budget.spend(1, len(steps), len(name) + len(text))
-            found.pop(name, None)  # Otherwise the earlier name would stay, with its steps.
+            found.pop(
+                name, None
+            )  # Otherwise the dict would keep the earlier `Name` object, with its steps.
             found[make_name(name, steps, written)] = value
 
     if document:
@@ -263,16 +271,16 @@ def _flatten(document: Mapping[str, Value], format: str, budget: _SizeLimit) -> 
 
 
 def _key(key: str, format: str) -> tuple[str, Steps]:
-    """Returns what a key of a document adds to a flat name, and its steps."""
+    """Returns the text and the steps that a key of a document adds to a flat name."""
     if format == "toml" and re.search(r"[.\[\]]", key) and not re.fullmatch(r"\[.*\]", key):
-        # TOML has split the keys without quotes.
+        # The TOML parser has already split unquoted keys at their dots, so this key was quoted and is literal.
         return f"[{key}]", (Step(key, Kind.LITERAL),)
     steps = steps_of(key)
     if format in TEXT_FORMATS:
         return key, steps
     if len(steps) > 1:
         return key, (steps[0], *(Step(step.text, step.kind, True) for step in steps[1:]))
-    # A number as a key makes no list.
+    # A number that is used as a key of a mapping is not a list index.
     return key, (Step(steps[0].text, Kind.LITERAL),) if steps[0].kind is Kind.INDEX else steps
 
 

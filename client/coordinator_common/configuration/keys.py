@@ -23,62 +23,64 @@ ROOT = "/config/"
 SHARED = "application"
 """The application whose documents count for all others, too."""
 DEFAULT_LABEL = "main"
-"""This label, and none, mean the same."""
+"""The label of keys that name no label."""
 FILES = "files/"
-"""Single values whose names begin with this are files, and no properties."""
+"""Single values whose names begin with this prefix are files, not properties."""
 
 FAULTS = "/system/config/faults/"
-"""Below it, programs report changes that they can't use: the application, `/` and a name of the program."""
+"""The prefix under which programs report changes that they can't use. The keys end with `APPLICATION/PROGRAM`."""
 PROGRAMS = "/system/config/programs/"
-"""Below it, in the same way, they report which version they use."""
+"""The prefix under which programs report which version they use. The keys end with `APPLICATION/PROGRAM`."""
 
 _RESERVED = re.compile(r"[%/@+\x00-\x1f\x7f]")
 
 
 @dataclass(frozen=True)
 class Place:
-    """What a key below `ROOT` holds."""
+    """The parts of a key below `ROOT`, which say what document or single value the key holds."""
 
     application: str
     profile: str = DEFAULT_PROFILE
     label: str = DEFAULT_LABEL
     format: str = ""
-    """That of a document; empty: it is a single value."""
+    """The format of the document; empty if the key holds a single value."""
     name: str = ""
-    """The property of a single value."""
+    """The name of the property, if the key holds a single value."""
 
     @property
     def key(self) -> str:
-        """The key."""
+        """The key that these parts make up."""
         label = "" if self.label == DEFAULT_LABEL else f"@{_encode(self.label)}"
         end = f".{self.format}" if self.format else f"/{self.name}"
         return f"{prefix_of(self.application)}{_encode(self.profile)}{label}{end}"
 
     @property
     def title(self) -> str:
-        """The name as Spring expects it: it must contain `-PROFILE` exactly if the profile is not the default one."""
+        """The source name that Spring expects. It must contain `-PROFILE` if, and only if, the profile isn't
+        default.
+        """
         profile = "" if self.profile == DEFAULT_PROFILE else f"-{self.profile}"
         label = "" if self.label == DEFAULT_LABEL else f"{self.label}/"
         return f"coordinator:{label}{self.application}{profile}{'.' if self.format else ''}{self.format}"
 
 
 def prefix_of(application: str) -> str:
-    """Returns what all keys of an application begin with."""
+    """Returns the prefix of all configuration keys of an application."""
     return f"{ROOT}{_encode(application)}/"
 
 
 def faults_of(application: str) -> str:
-    """Returns what the keys of all reports of faults by programs of an application begin with."""
+    """Returns the prefix of the keys in which the programs of an application report faults."""
     return f"{FAULTS}{_encode(application)}/"
 
 
 def programs_of(application: str) -> str:
-    """Returns what the keys begin with in which the programs of an application report their versions."""
+    """Returns the prefix of the keys in which the programs of an application report their versions."""
     return f"{PROGRAMS}{_encode(application)}/"
 
 
 def place_of(key: bytes) -> Place | None:
-    """Returns what a key holds; None: no configuration."""
+    """Splits a key into its parts. Returns None if it is not a configuration key."""
     try:
         text = key.decode()
     except UnicodeDecodeError:

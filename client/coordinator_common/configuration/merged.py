@@ -21,7 +21,7 @@ from coordinator_common.configuration.values import Leaf
 
 
 class Merged:
-    """What a program without a type gets, and where each value is from."""
+    """The merged configuration as a program gets it if it binds no type, with the origin of each value."""
 
     def __init__(
         self,
@@ -30,9 +30,10 @@ class Merged:
         *,
         resolve: bool = True,
     ) -> None:
-        """`sources`: as `find_sources` returns them. `environment`: values for placeholders that name no property.
+        """Merges `sources`, which are ordered as `find_sources` returns them.
 
-        Without `resolve`, placeholders stay as they are.
+        `environment` supplies the values for placeholders that name no property. If `resolve` is false, placeholders
+        stay as they are.
         """
         self.sources = sources
         self.entries = entries_of(source.properties for source in sources)
@@ -40,7 +41,7 @@ class Merged:
         self._merger = Merger()
         self._tree = self._merger.document(self.entries)
         self.winners = {merged_name(path, entry): entry for path, entry in self._merger.winners}
-        """The entries that no other one hides. Names are spelled as in the source with the lowest precedence."""
+        """The entries that no other entry overrides. Names are spelled as in the source with the lowest precedence."""
         self._resolve = resolve
         self._environment = {} if environment is None else environment
         self._filled: dict[tuple[int, str], tuple[str, list[str]]] = {}
@@ -63,9 +64,9 @@ class Merged:
         return found
 
     def hidden_in(self, source: Source) -> dict[str, Source]:
-        """Returns the properties of one of the sources that others hide, each with the source that wins."""
+        """Returns the properties of a source that other sources override, each with the source that wins."""
         won = set(self.winners.values())
-        # An element of a list is also hidden by what hides the list.
+        # An element of a list is also overridden by any source that overrides the list.
         below: dict[str, int] = {}
         for entry in self.winners.values():
             for name in _with_parents(entry.name):
@@ -83,7 +84,7 @@ class Merged:
         return found
 
     def value_of(self, entry: SourceProperty) -> Leaf:
-        """Returns the value of an entry without placeholders. Raises InvalidDocument."""
+        """Returns the value of an entry with its placeholders replaced. Raises InvalidDocument."""
         if not (self._resolve and isinstance(entry.value, str) and "${" in entry.value):
             return entry.value
         key = entry.rank, entry.name
@@ -96,7 +97,7 @@ class Merged:
         return self._filled[key][0]
 
     def unresolved_in(self, entry: SourceProperty) -> str:
-        """Returns a sentence about the placeholders that stay in the value of an entry; empty: none do."""
+        """Returns a sentence about the unresolved placeholders in the value of an entry; empty if there are none."""
         self.value_of(entry)
         _, missing = self._filled.get((entry.rank, entry.name), ("", []))
         names = ", ".join(each if len(each) < 100 else f"{each[:97]}…}}" for each in missing)
@@ -114,7 +115,7 @@ class Merged:
 
     @cached_property
     def resolver(self) -> Resolver:
-        """Replaces placeholders by the values of these properties."""
+        """The resolver that replaces placeholders by the values of the merged properties."""
         return Resolver(
             {name: entry.value for name, entry in self.winners.items()},
             self._environment.get,
@@ -127,6 +128,6 @@ class Merged:
 
 
 def _with_parents(name: str) -> list[str]:
-    """Returns the canonical name of a property, and those of the lists and mappings that it is in."""
+    """Returns the canonical name of a property, followed by the names of the lists and mappings that contain it."""
     words = canonical(name).split(".")
     return [".".join(words[:end]) for end in range(len(words), 0, -1)]

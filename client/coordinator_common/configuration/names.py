@@ -1,4 +1,4 @@
-"""The names of properties, such as `server.hosts[0].port`: their steps, and which spellings mean the same."""
+"""Parses property names such as `server.hosts[0].port` into steps (levels), and tells which spellings are equal."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import NamedTuple, TypeAlias
 
 NAMES_MAX = 4096
-"""Names whose steps are remembered: most changes concern values."""
+"""How many parsed names are cached. The cache pays off because most changes of a document keep its names."""
 REMEMBERED_LENGTH_MAX = 256
 """Longer names are not remembered, and longer words have only one spelling."""
 
@@ -24,13 +24,13 @@ class Kind(enum.Enum):
     """How a step was written."""
 
     WORD = enum.auto()
-    """Between dots. It has several spellings."""
+    """A word between dots. Spellings such as `max-size` and `maxSize` are the same word."""
     LITERAL = enum.auto()
     """A key that means exactly its text, dots included: `[example.com]`."""
     INDEX = enum.auto()
     """Digits in brackets: a position in a list, or a key of a mapping."""
     ITEM = enum.auto()
-    """A position in what the document has as a list."""
+    """A position in a list that the document writes with the list syntax of its format."""
 
 
 class Step(NamedTuple):
@@ -39,17 +39,17 @@ class Step(NamedTuple):
     text: str
     kind: Kind = Kind.WORD
     joined: bool = False
-    """Whether the document has it in one key with the step before, like `com` in `example.com: 5`."""
+    """Whether the document writes this step and the previous step in one key, like `com` in `example.com: 5`."""
 
     @property
     def canonical(self) -> str:
-        """The text that all its spellings share."""
+        """The normalised text, which is the same for all spellings of the step."""
         relaxed = self.kind is Kind.WORD and len(self.text) <= REMEMBERED_LENGTH_MAX
         return _canonical_word(self.text) if relaxed else self.text
 
     @property
     def position(self) -> int | None:
-        """The position in a list that it can stand for."""
+        """The list position that the step can stand for; None if its text is not a valid position."""
         return int(self.text) if _is_position(self.text) else None
 
 
@@ -57,7 +57,7 @@ Steps: TypeAlias = tuple[Step, ...]
 
 
 class Name(str):
-    """The name of a property, with what its document says beyond the flat name and the value."""
+    """The flat name of a property, together with its steps and the original text of its value."""
 
     __slots__ = ("steps", "written")
     steps: Steps
@@ -73,7 +73,7 @@ def make_name(text: str, steps: Steps, written: str | None = None) -> Name:
 
 
 def steps_of(name: str) -> Steps:
-    """Returns the steps of a name. One that does not follow the syntax is a single step."""
+    """Returns the steps of a name. A name that does not follow the syntax is a single step."""
     if isinstance(name, Name):
         return name.steps
     return (_parse if len(name) <= REMEMBERED_LENGTH_MAX else _parse.__wrapped__)(name)
@@ -95,7 +95,7 @@ def _is_position(text: str) -> bool:
 
 @lru_cache(maxsize=NAMES_MAX)
 def _canonical_word(word: str) -> str:
-    # `web-1-1` is not `web-11`, and `-1` not `1`.
+    # Keep separators between digits, and leave numbers alone: `web-1-1` is not `web-11`, and `-1` is not `1`.
     return _SEPARATOR.sub("", word).lower().replace("_", "-") if _RELAXED.fullmatch(word) else word
 
 
@@ -105,7 +105,7 @@ def canonical(name: str) -> str:
 
 
 def letters_of(name: str) -> str:
-    """Returns what a name shares with its environment variable: `dbhost` for `db.host` and `DB_HOST`."""
+    """Returns only the letters and digits of a name, in lower case: `dbhost` for both `db.host` and `DB_HOST`."""
     return re.sub(r"[\W_]", "", name).lower()
 
 

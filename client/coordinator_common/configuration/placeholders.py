@@ -14,10 +14,10 @@ from coordinator_common.configuration.text import InvalidDocument
 from coordinator_common.configuration.values import Leaf, Properties
 
 LENGTH_MAX = 1024 * 1024
-"""The length of all values after that. A few placeholders could stand for billions of characters."""
+"""The limit on the total length of all replacements. A few placeholders could expand to billions of characters."""
 DEPTH_MAX = 20
 MISSING_MAX = 5
-"""Placeholders without a value that are remembered for one text."""
+"""How many unresolved placeholders are remembered for one text."""
 
 _BRACES = re.compile(r"\$\{|\{|\}")
 
@@ -56,9 +56,10 @@ class Resolver:
         outside: Callable[[str], str | None] = lambda name: None,
         exact: Properties | None = None,
     ) -> None:
-        """`outside`: returns the value of a name that is no property. A placeholder without a value stays as it is.
+        """Creates a resolver for the merged `properties`. A placeholder without a value stays as it is.
 
-        `exact`: the properties of all sources, as these spell them.
+        `outside` looks up a name that is not a property, such as an environment variable. `exact` has the properties of
+        all sources, each spelled as in its own source.
         """
         self.missing: list[str] = []
         """The placeholders that the last `fill` has left as they are."""
@@ -70,12 +71,15 @@ class Resolver:
         self._left = LENGTH_MAX
 
     def fill(self, text: str, owner: str = "") -> str:
-        """Returns a text without placeholders. `owner`: the property that has it. Raises InvalidDocument."""
+        """Returns a text with its placeholders replaced. `owner` is the property whose value the text is.
+
+        Raises InvalidDocument.
+        """
         self.missing, self._owner = [], owner
         return self._fill(text, ())
 
     def _fill(self, text: str, names: tuple[str, ...]) -> str:
-        """`names`: those that are being replaced."""
+        """Replaces the placeholders in a text. `names` are the enclosing placeholders that are being replaced."""
         if "${" not in text:
             return text
         if len(names) > DEPTH_MAX:
@@ -85,7 +89,7 @@ class Resolver:
         position = 0
         for start, end in ends.items():
             if start < position:
-                continue  # It is inside of the previous one.
+                continue  # This placeholder is inside the previous one.
             if start and text[start - 1] == "\\":
                 parts += text[position : start - 1], "${"
                 position = start + 2
@@ -95,7 +99,7 @@ class Resolver:
         return "".join((*parts, text[position:]))
 
     def _value(self, content: str, names: tuple[str, ...]) -> str:
-        """Returns what a placeholder stands for. `content`: what is between its braces."""
+        """Returns the replacement for a placeholder. `content` is the text between its braces."""
         found = self._find(content, names)
         spend(8 + len(found) // CHARACTERS_PER_STEP + content.count("."))
         self._left -= len(found)
@@ -121,7 +125,7 @@ class Resolver:
         return {canonical(name): name for name in reversed(list(self._properties))}
 
     def _property(self, name: str, names: tuple[str, ...]) -> str | None:
-        # `port: ${PORT}` means a variable, and not itself in another spelling.
+        # In `port: ${PORT}`, the placeholder means an environment variable, not `port` itself in another spelling.
         relaxed = not is_variable(name)
         if relaxed and name in self._properties:
             return self._filled(name, self._properties, names)

@@ -30,7 +30,7 @@ ON_PROFILE = "spring.config.activate.on-profile"
 ON_PLATFORM = "spring.config.activate.on-cloud-platform"
 DEPTH_MAX = 20
 PROFILES_MAX = 100
-"""Active profiles, those of groups and includes included."""
+"""The most active profiles, counting those that groups and includes add."""
 
 _ACTIVE = "spring.profiles.active"
 _DEFAULT = "spring.profiles.default"
@@ -39,13 +39,15 @@ _TOKEN = re.compile(r"\s*([()&|!]|[^()&|!\s]+)")
 
 
 def split_profiles(texts: Iterable[str]) -> tuple[str, ...]:
-    """Returns the profiles in texts that may each list several with commas, as Spring's do. Some may be empty."""
+    """Splits comma-separated lists of profiles, as Spring does. The result may contain empty names."""
     return tuple(part.strip() for text in texts for part in text.split(","))
 
 
 @dataclass(frozen=True)
 class Directives:
-    """What a part of a document says about profiles and platforms. None: nothing."""
+    """The settings about profiles and platforms in one part of a document. A field is None if the part
+    doesn't set it.
+    """
 
     on_profile: Sequence[str] | None
     on_platform: str | None
@@ -100,7 +102,7 @@ def _is_group(steps: Sequence[Step]) -> bool:
 
 
 def is_condition(name: str) -> bool:
-    """Returns whether a property is the condition of its part."""
+    """Returns whether a property is a condition that decides when its part of the document applies."""
     words = _words(name)
     return words[:3] == ["spring", "config", "activate"] or words == ["spring", "profiles"]
 
@@ -115,7 +117,7 @@ def _words(name: str) -> list[str]:
 
 
 def platform_named(text: str, name: str) -> str:
-    """Returns the platform that a text names, in whatever spelling. Raises InvalidDocument with `name`."""
+    """Returns the platform that a text names, in whatever spelling. Raises InvalidDocument, which mentions `name`."""
     for platform in PLATFORMS:
         if Step(platform).canonical == Step(text.strip()).canonical:
             return platform
@@ -138,8 +140,8 @@ def activate(
 ) -> tuple[str, ...]:
     """Returns the active profiles; the last one has the highest precedence. Raises InvalidDocument.
 
-    `parts`: those that apply whatever the profiles are, the one with the highest precedence first. `fill` replaces
-    placeholders.
+    `parts` are the directives of the document parts that apply under every profile, highest precedence first. `fill`
+    replaces placeholders.
     """
 
     def names(texts: Iterable[str]) -> list[str]:
@@ -188,7 +190,7 @@ class _Expression:
         )
 
     def _combined(self, depth: int) -> bool:
-        """Evaluates terms with one operator between them; Spring wants brackets where both are mixed."""
+        """Evaluates terms that are joined by the same operator. As in Spring, mixing `&` and `|` needs parentheses."""
         if depth > DEPTH_MAX:
             raise self._fault()
         found = self._term(depth)

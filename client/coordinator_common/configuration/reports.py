@@ -1,4 +1,4 @@
-"""What a running program reports about the version of its configuration."""
+"""The report in which a running program says which version of its configuration it uses."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Stored = tuple[bytes, bytes, int]
 
 
 class Version(msgspec.Struct, frozen=True):
-    """A state of the keys of an application: a write raises the revision, and a delete lowers the count."""
+    """Identifies a state of an application's keys: a write raises `revision`, and a delete lowers the count `keys`."""
 
     revision: int
     keys: int
@@ -28,12 +28,12 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     profiles: tuple[str, ...] = ()
     label: str = ""
     versions: dict[str, Version]
-    """Of its own application, and of the shared one."""
+    """The versions of the program's own application and of the shared application, by name."""
     next: tuple[str, ...] = ()
-    """The documents whose next versions it uses."""
+    """The documents that are being rolled out and whose next versions the program already uses."""
 
     def encode(self) -> bytes:
-        """Returns the value of its key."""
+        """Returns the report as the value of its key."""
         return msgspec.json.encode(self)
 
 
@@ -44,7 +44,7 @@ def version_of(revisions: Iterable[int]) -> Version:
 
 
 def report_of(request: Request, keys: list[Stored], used: Container[str]) -> Report:
-    """Returns the report of a program that has these keys. `used`: those of the documents that apply to it."""
+    """Returns the report of a program that has read these keys. `used` has the keys of the documents that apply."""
     prefixes = {name: prefix_of(name).encode() for name in request.all_applications}
     following = {
         key.removesuffix(NEXT.encode()).decode(errors="replace"): read_next(value)

@@ -1,4 +1,4 @@
-"""Checks documents before they are written: what is invalid, and what would not have the expected effect."""
+"""Checks documents before they are written, for errors and for changes that would not have the expected effect."""
 
 from __future__ import annotations
 
@@ -16,23 +16,23 @@ NAMES_SHOWN = 5
 
 
 def normalised(format: str, content: bytes) -> str:
-    """Returns a document as it is stored, however it was saved. Raises InvalidDocument."""
+    """Returns a document's text as it is stored, whatever encoding and line ends it had. Raises InvalidDocument."""
     return decode(content, latin_1=format == "properties")
 
 
 def checked(place: Place, content: bytes) -> str:
-    """Like `normalised`, if programs can read the document. Raises InvalidDocument."""
+    """Checks that programs can read a document, and returns its normalised text. Raises InvalidDocument."""
     try:
         _documents(place, {place.key.encode(): content}).parts(place)
     except InvalidDocument as error:
-        # Its cause does not name the key.
+        # Raise the underlying error instead, whose message does not name the key.
         cause = error.__cause__
         raise cause if isinstance(cause, InvalidDocument) else error from None
     return normalised(place.format, content)
 
 
 def warnings(place: Place, before: bytes | None, entries: Mapping[bytes, bytes]) -> Iterator[str]:
-    """Yields what the author of a new version should know. `entries`: the keys of its application afterwards."""
+    """Yields warnings for the author of a new version. `entries` are the application's keys after the write."""
     if (
         before is not None
         and _is_empty(place, entries[place.key.encode()])
@@ -57,7 +57,7 @@ def _documents(place: Place, entries: Mapping[bytes, bytes]) -> Documents:
 
 
 def _hidden(place: Place, entries: Mapping[bytes, bytes]) -> Iterator[str]:
-    """Yields a warning for each document of the same profile that has precedence for some of its properties."""
+    """Yields a warning for each other document of the same profile that overrides properties of this document."""
     try:
         merged = Merged(_documents(place, entries).sources((place.profile,)), resolve=False)
     except InvalidDocument as error:
@@ -83,7 +83,7 @@ def some(names: Sequence[str]) -> str:
 def check_schema(place: Place, content: bytes, schemas: Mapping[bytes, bytes]) -> Iterator[str]:
     """Raises InvalidDocument if a document does not fit its schema; yields warnings. The nodes check it again.
 
-    `schemas`: by the keys of their documents.
+    `schemas` maps the key of each document to its schema.
     """
     key = place.key.encode()
     if key not in schemas:

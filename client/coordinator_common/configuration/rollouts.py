@@ -1,4 +1,4 @@
-"""Documents that some programs get before the others.
+"""Gradual rollouts, in which some programs get the next version of a document before the others.
 
 The next version of `/config/orders/prod.yaml` is in the key `/config/orders/prod.yaml+next`, as JSON. Each program
 decides by itself whether it uses it. When the rollout ends, the document gets this version, and the key is deleted.
@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 NEXT = "+next"
-"""The end of the key of a next version."""
+"""The suffix of the key that holds the next version of a document."""
 
 
 @dataclass(frozen=True)
@@ -21,10 +21,10 @@ class Program:
     """A program that asks for its configuration."""
 
     instance: str = ""
-    """Which one it is, among all that run the same application."""
+    """The id of this instance, which tells it from the other programs that run the same application."""
     labels: Mapping[str, str] = field(default_factory=dict)
     early: bool = False
-    """Whether it gets every next version."""
+    """Whether the program gets the next version in every rollout."""
 
 
 class NextVersion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -32,19 +32,19 @@ class NextVersion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     document: str
     percent: float = 0
-    """The share of all instances."""
+    """The percentage of all instances that use the next version."""
     labels: dict[str, str] = {}
-    """Instances with all these labels use it, too; empty: none do."""
+    """Instances with all these labels use the next version, too. If it is empty, labels select no instance."""
 
     def is_for(self, key: str, program: Program) -> bool:
-        """Returns whether a program uses it. With a larger share, the same instances still do."""
+        """Returns whether a program uses this version. An instance that uses it still does when `percent` grows."""
         if program.early or (self.labels and self.labels.items() <= program.labels.items()):
             return True
         digest = hashlib.sha256(f"{key}\0{program.instance}".encode()).digest()
         return int.from_bytes(digest[:4], "big") * 100 < self.percent * (1 << 32)
 
     def changed(self, percent: float | None, labels: Mapping[str, str] | None) -> NextVersion:
-        """Returns the same version for others. None: as before."""
+        """Returns a copy with another percentage or other labels. An argument that is None keeps the old value."""
         return NextVersion(
             self.document,
             self.percent if percent is None else percent,
@@ -52,12 +52,12 @@ class NextVersion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         )
 
     def encode(self) -> bytes:
-        """Returns the value of its key."""
+        """Returns the next version as the value of its key."""
         return msgspec.json.encode(self)
 
 
 def read_next(content: bytes) -> NextVersion | None:
-    """Returns the next version of a document; None if the value of the key is none."""
+    """Decodes the value of a `+next` key. Returns None if it is not a valid next version."""
     try:
         found = msgspec.json.decode(content, type=NextVersion)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):

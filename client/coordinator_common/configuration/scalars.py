@@ -1,7 +1,7 @@
 """Reads single values as people write them in files and environment variables.
 
-Each reader takes a value and the text that its document has for it. What it doesn't recognise, it returns unchanged,
-for the validator of the type to accept or refuse.
+Each reader takes a parsed value and its original text in the document. A reader returns a value that it doesn't
+recognise unchanged, for the validator of the type to accept or refuse.
 """
 
 from __future__ import annotations
@@ -39,17 +39,17 @@ _DURATION = re.compile(rf"[-+]?(?:{_AMOUNT.pattern}){{1,7}}")
 
 
 def read_text(value: Leaf, text: str) -> Any:
-    """`1.10`, `007` and `no` stay as they are written, and null is empty."""
+    """Reads a text. `1.10`, `007` and `no` stay as they are written, and null becomes the empty text."""
     return value if isinstance(value, list | dict) else text
 
 
 def read_boolean(value: Leaf, text: str) -> Any:
-    """Also `yes`, `on` and `1`, and their opposites."""
+    """Reads a boolean. It also accepts `yes`, `on` and `1`, and their opposites."""
     return _BOOLEANS.get(text.strip().lower(), value)
 
 
 def read_integer(value: Leaf, text: str) -> Any:
-    """Also with a sign, leading zeros or `_`, or hexadecimal."""
+    """Reads an integer, which may have a sign, leading zeros or `_`, or be hexadecimal."""
     if isinstance(value, str):
         if _INTEGER.fullmatch(text.strip()):
             return int(text)
@@ -59,18 +59,18 @@ def read_integer(value: Leaf, text: str) -> Any:
 
 
 def read_float(value: Leaf, text: str) -> Any:
-    """Also `.5` and `+1`."""
+    """Reads a floating-point number. It also accepts forms such as `.5` and `+1`."""
     return float(text) if isinstance(value, str) and _FRACTION.fullmatch(text.strip()) else value
 
 
 def read_decimal(value: Leaf, text: str) -> Any:
-    """With all digits that are written."""
+    """Reads a decimal number as text, so that it keeps all the digits that were written."""
     exact = isinstance(value, str | float) and _FRACTION.fullmatch(text.strip())
     return text.strip() if exact else value
 
 
 def read_duration(value: Leaf, text: str) -> Any:
-    """`30s`, `1.5h`, `1h30m`. A number without a unit is seconds."""
+    """Reads a duration such as `30s`, `1.5h` or `1h30m`. A number without a unit means seconds."""
     text = text.strip().lower()
     if not _DURATION.fullmatch(text):
         return read_float(value, text)
@@ -83,7 +83,7 @@ def read_duration(value: Leaf, text: str) -> Any:
 
 
 def choice_of(choices: Sequence[Any]) -> Reader:
-    """Returns a reader for the members of an enum, by value or name in any spelling, or for those of a `Literal`."""
+    """Returns a reader for the values of a `Literal`, or for an enum's members by value or name in any spelling."""
     values = [each.value if isinstance(each, enum.Enum) else each for each in choices]
     by_name = {each.name: each.value for each in choices if isinstance(each, enum.Enum)}
     by_text: dict[str, Any] = {}

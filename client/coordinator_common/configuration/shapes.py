@@ -1,4 +1,4 @@
-"""What a type expects of a document: fields, a mapping, a list or a single value."""
+"""Shapes, which describe the structure that a type expects of a document: fields, mapping, list or single value."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from coordinator_common.configuration import scalars
 from coordinator_common.configuration.names import canonical, letters_of, steps_of
 
 TYPES_MAX = 256
-"""Types whose shapes are remembered."""
+"""How many types have their shapes cached."""
 
 FROM_TEXT = (
     PurePath,
@@ -31,7 +31,7 @@ FROM_TEXT = (
     ipaddress.IPv4Network,
     ipaddress.IPv6Network,
 )
-"""Classes that take a text, and that msgspec does not know."""
+"""Classes that are constructed from a text, and that msgspec does not support."""
 
 _READERS: tuple[tuple[type | tuple[type, ...], scalars.Reader], ...] = (
     (bool, scalars.read_boolean),
@@ -56,57 +56,60 @@ class Fields:
 
     @cached_property
     def by_canonical(self) -> dict[str, str]:
-        """The names by their canonical form."""
+        """Maps the canonical spelling of each field's name to the name."""
         return {canonical(name): name for name in reversed(self.shapes)}
 
     @cached_property
     def by_letters(self) -> dict[str, str]:
-        """The names by their letters and digits."""
+        """Maps the letters and digits of each field's name to the name."""
         return {letters_of(name): name for name in reversed(self.shapes)}
 
     @cached_property
     def depth(self) -> int:
-        """The most steps in a name: an alias may have dots."""
+        """The largest number of steps in a field's name. It exceeds 1 if an alias has dots."""
         return max((len(steps_of(name)) for name in self.shapes), default=1)
 
 
 @dataclass(eq=False)
 class Shape:
-    """What is expected at a place. A union expects several things; if nothing is set, anything is welcome."""
+    """The structure that a type expects at one place of a document.
+
+    For a union, several attributes are set. If none is set, any value is accepted.
+    """
 
     fields: Fields | None = None
     values: Shape | None = None
-    """Those of a mapping."""
+    """The shape of the values, if a mapping is expected."""
     keys: scalars.Reader | None = None
     items: Sequence[Shape] = ()
-    """Those of a list; the last one repeats."""
+    """The shapes of the elements, if a list is expected. The last shape applies to all further elements."""
     read: scalars.Reader | None = None
-    """For a single value."""
+    """The function that converts the value, if a single value is expected."""
     optional: bool = False
     may_be_empty: bool = False
-    """Whether empty text is a value, and not the lack of one."""
+    """Whether an empty text counts as a value, rather than as a missing value."""
     raw: bool = False
     """Whether single values are passed on as the document has them."""
     hint: Any = Any
 
     @property
     def section(self) -> bool:
-        """Whether it has named values."""
+        """Whether the shape expects named values: fields or a mapping."""
         return self.fields is not None or self.values is not None
 
     @property
     def anything(self) -> bool:
-        """Whether it expects nothing in particular."""
+        """Whether the shape accepts any value."""
         return not (self.section or self.items or self.read)
 
 
 def unchanged(value: Any, text: str) -> Any:
-    """The reader of a type that needs no help."""
+    """Returns the value as it is. This is the reader for types that need no conversion."""
     return value
 
 
 def union_of(members: Sequence[Shape]) -> Shape:
-    """Returns the shape that expects what one of several does."""
+    """Returns a shape that accepts everything that any of the given shapes accepts."""
     if len(members) == 1:
         return replace(members[0])
     if any(member.anything for member in members):
@@ -133,7 +136,8 @@ def union_of(members: Sequence[Shape]) -> Shape:
         found.fields = Fields(keeps_others=True)
         for fields in alternatives:
             for name, shape in fields.shapes.items():
-                # Which member is meant, only the validator knows.
+                # Only the validator knows which member of the union is meant, so a field whose types differ accepts
+                # anything.
                 if found.fields.shapes.setdefault(name, shape).hint != shape.hint:
                     found.fields.shapes[name] = Shape()
     return found
@@ -203,12 +207,12 @@ class _Types:
             keys = self.shape(key).read
             return Shape(values=self.shape(value), keys=keys)
         if issubclass(kind, tuple) and hasattr(kind, "_fields"):
-            # pydantic reads a named tuple of a list or of a mapping.
+            # pydantic accepts either a list or a mapping for a named tuple.
             return Shape()
         collection = issubclass(kind, collections.abc.Sequence | collections.abc.Set)
         if collection and not issubclass(kind, bytes | bytearray):
             return Shape(items=[self.shape(each) for each in arguments or [Any] if each is not ...])
-        # Such as a date, or a class with which pydantic reads whatever it likes.
+        # Any other class, such as a date or a class with its own pydantic validation, gets the value unchanged.
         return Shape(read=unchanged)
 
     def _fields_of(self, kind: type) -> Fields | None:
@@ -230,7 +234,10 @@ def _reads_by_itself(annotations: Sequence[Any]) -> bool:
 
 
 def _declared_fields(kind: Any) -> list[tuple[str, Any, bool, bool]] | None:
-    """Returns of each field: its name in documents, its type, whether it is required, and whether it reads itself."""
+    """Returns for each field its name in documents, its type, whether it is required, and whether it gets raw values.
+
+    Returns None if the type declares no fields.
+    """
     if hasattr(kind, "__pydantic_decorators__"):
         return _pydantic_fields(kind)
     if dataclasses.is_dataclass(kind):

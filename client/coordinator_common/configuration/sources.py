@@ -38,18 +38,20 @@ from coordinator_common.configuration.values import DEPTH_MAX, Leaf, Properties
 
 @dataclass(frozen=True)
 class Request:
-    """Whose configuration is wanted. Of several applications or profiles, the last one has the highest precedence."""
+    """Says whose configuration is wanted. Among several applications or profiles, the last has the highest
+    precedence.
+    """
 
     applications: tuple[str, ...]
     profiles: tuple[str, ...] = (DEFAULT_PROFILE,)
     label: str = DEFAULT_LABEL
     program: Program = field(default_factory=Program)
     platform: str = ""
-    """The cloud platform; empty: the one that the environment shows."""
+    """The cloud platform. If it is empty, the platform is detected from the environment variables."""
 
     @property
     def all_applications(self) -> tuple[str, ...]:
-        """Those whose documents apply, the shared one included."""
+        """The applications whose documents apply, including the shared application."""
         return tuple(dict.fromkeys((SHARED, *self.applications)))
 
 
@@ -60,7 +62,7 @@ class Source:
     place: Place
     properties: Properties
     part: int = 0
-    """From 1, if the document has several parts; 0: it has only one."""
+    """The number of the part, from 1, if the document has several parts; 0 if it has only one."""
 
     @property
     def title(self) -> str:
@@ -69,7 +71,7 @@ class Source:
 
     @cached_property
     def directives(self) -> Directives:
-        """What it says about profiles and platforms. Raises InvalidDocument."""
+        """The source's settings about profiles and platforms. Raises InvalidDocument."""
         return directives_of(self.properties)
 
     def locate(self, name: str) -> str:
@@ -94,8 +96,8 @@ def find_sources(
 ) -> list[Source]:
     """Returns the sources that apply, the one with the highest precedence first. Raises InvalidDocument.
 
-    `entries`: keys with their values; those of other applications, profiles and labels are left out.
-    `environment`: the variables of the program.
+    `entries` are keys with their values; keys of other applications, profiles and labels are ignored. `environment` has
+    the environment variables of the program.
     """
     documents = Documents(entries, request)
     platform = request.platform or platform_of(environment or {})
@@ -108,7 +110,7 @@ class Documents:
     """The documents and single values with the label of a request. They are read when they are needed."""
 
     def __init__(self, entries: Iterable[tuple[bytes, bytes]], request: Request) -> None:
-        """See `find_sources`."""
+        """Indexes `entries`, which are keys with their values. Keys with another label are ignored."""
         self._request = request
         self._contents: dict[Place, dict[Place, bytes]] = {}
         self._parts: dict[Place, list[Source]] = {}
@@ -204,7 +206,7 @@ class Documents:
 
 
 def _check_directives(source: Source) -> None:
-    """Refuses what would change the profiles after they were chosen, as Spring does."""
+    """Refuses directives that would change the active profiles after they were chosen, as Spring does."""
     directives = source.directives
     conditional = directives.on_profile is not None
     if any(directives.include or ()) and (conditional or source.place.profile != DEFAULT_PROFILE):
@@ -216,7 +218,10 @@ def _check_directives(source: Source) -> None:
 
 
 def _with_nested_variables(sources: list[Source], known: list[Source]) -> list[Source]:
-    """Returns sources in which `DB_HOST` of a `.env` file is also `db.host`, if one of `known` has that property."""
+    """Returns the sources, with each `.env` variable such as `DB_HOST` also added under its nested name `db.host`.
+
+    The nested name is only added if a source in `known` has that property.
+    """
     if not any(source.place.format == "env" for source in sources):
         return sources
     nested = {

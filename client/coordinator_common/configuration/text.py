@@ -1,4 +1,4 @@
-"""The text of a file, however an editor has saved it."""
+"""Decodes a text file, whichever encoding and line ends an editor has saved it with."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class InvalidDocument(ValueError):
     """A document can't be read; the message says why and where."""
 
     def __init__(self, reason: str, line: int = 0) -> None:
-        """`line`: from 1; 0 if it is not known."""
+        """`line` counts from 1, and is 0 if the line is unknown."""
         super().__init__(f"line {line}: {reason}" if line else reason)
         self.reason = reason
         self.line = line
@@ -37,7 +37,7 @@ class InvalidDocument(ValueError):
 def decode(content: bytes, *, latin_1: bool = False, keep_line_ends: bool = False) -> str:
     """Returns text with `\\n` as line breaks, unless `keep_line_ends`. Raises InvalidDocument.
 
-    `latin_1`: read what is not UTF-8 in this older encoding, which is that of `.properties` files.
+    With `latin_1`, content that is not UTF-8 is read as Latin-1, the traditional encoding of `.properties` files.
     """
     mark, encoding = encoding_of(content)
     content = content[len(mark) :]
@@ -49,7 +49,7 @@ def decode(content: bytes, *, latin_1: bool = False, keep_line_ends: bool = Fals
             raise InvalidDocument(f"the file is not valid {encoding.upper()}", line) from None
         text = content.decode("latin-1")
         if not latin_1 or (found := re.search("[\x80-\x9f]", text)):
-            # Latin-1 has no characters there, but the code pages of Windows do.
+            # Latin-1 has no printable characters from 0x80 to 0x9f, so such a byte suggests a Windows code page.
             position = found.start() if latin_1 and found else error.start
             raise InvalidDocument(
                 f"the byte 0x{content[position]:02x} is not UTF-8: save the file as UTF-8",
@@ -64,7 +64,7 @@ def decode(content: bytes, *, latin_1: bool = False, keep_line_ends: bool = Fals
 
 
 def encoding_of(content: bytes) -> tuple[bytes, str]:
-    """Returns the byte-order mark of a file, and its encoding. The first character of a document is ASCII."""
+    """Returns the byte-order mark of a file, and its encoding. It assumes that the first character is ASCII."""
     for mark, encoding in _MARKS:
         if content.startswith(mark):
             return mark, encoding
@@ -74,5 +74,5 @@ def encoding_of(content: bytes) -> tuple[bytes, str]:
 
 
 def _line_of(text: str) -> int:
-    """Returns the number of the line that begins after the line breaks in a text."""
+    """Returns the number of the line in which a text ends, counting from 1."""
     return len(LINE_BREAK.findall(text)) + 1

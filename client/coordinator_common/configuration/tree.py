@@ -1,4 +1,4 @@
-"""Merges the properties of several sources into one tree, where no type says what it should look like."""
+"""Merges the properties of several sources into one tree, for cases in which no type prescribes its structure."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from coordinator_common.configuration.values import Leaf, Properties, is_empty
 
 @dataclass(slots=True, eq=False)
 class SourceProperty:
-    """A property of one source."""
+    """One property of one source, called an entry in this package."""
 
     name: str
     steps: Steps
@@ -24,7 +24,7 @@ class SourceProperty:
 
 
 Cursor: TypeAlias = tuple[SourceProperty, int]
-"""An entry, and how many of its steps lead to the current node. Lists of them are in the order of precedence."""
+"""An entry, and how many of its steps lead to the current node. Lists of cursors are in the order of precedence."""
 Tree: TypeAlias = "SourceProperty | list[Tree] | dict[str, Tree]"
 
 _POSITIONS = (Kind.INDEX, Kind.ITEM)
@@ -42,7 +42,7 @@ def entries_of(sources: Iterable[Properties]) -> list[SourceProperty]:
 
 
 def split(cursors: Sequence[Cursor]) -> tuple[SourceProperty | None, list[Cursor]]:
-    """Returns the winning value of a node itself, and what is below the node. Any other value wins over `{}`."""
+    """Returns the winning entry for a node itself, and the cursors below the node. Any other value wins over `{}`."""
     spend(4 + len(cursors))
     own, below = None, []
     for cursor in cursors:
@@ -70,22 +70,22 @@ def values_of(tree: Tree, value_of: Callable[[SourceProperty], Any]) -> Any:
         return {key: values_of(each, value_of) for key, each in tree.items()}
     if isinstance(tree, list):
         return [values_of(each, value_of) for each in tree]
-    # Parsed documents are shared, and a program may add to an empty list.
+    # Copy lists and mappings: parsed documents are cached and shared, and a program may add to an empty list.
     return tree.value.copy() if isinstance(tree.value, list | dict) else value_of(tree)
 
 
 def written_length(cursor: Cursor) -> int:
-    """Returns the number of steps in the key that the document has at a cursor; 1 if that began before."""
+    """Returns how many steps the document writes as one key at a cursor; 1 if that key began before the cursor."""
     entry, at = cursor
     if entry.steps[at].joined or entry.steps[at].kind is not Kind.WORD:
         return 1
-    # Brackets end it: they say themselves what belongs together.
+    # A step in brackets ends the key, because brackets already show which text belongs together.
     rest = entry.steps[at + 1 :]
     return 1 + sum(1 for _ in takewhile(lambda step: step.joined and step.kind is Kind.WORD, rest))
 
 
 class DottedKeys:
-    """The keys with dots that some source has in a mapping. A flat name in another source can mean them."""
+    """The keys with dots, such as `example.com`, in one mapping. A flat name in another source can refer to them."""
 
     def __init__(self, keys: Iterable[str]) -> None:
         self._root: dict[str | None, Any] = {}
@@ -97,7 +97,7 @@ class DottedKeys:
                 node[None] = True
 
     def length(self, cursor: Cursor) -> int:
-        """Returns the number of steps of the longest key that is at a cursor; 1 if none is."""
+        """Returns the number of steps of the longest known key that begins at a cursor; 1 if no key begins there."""
         entry, at = cursor
         node, found = self._root, 1
         for end in range(at, len(entry.steps)):
@@ -111,21 +111,24 @@ class DottedKeys:
 
 @dataclass
 class Merger:
-    """Mappings are merged key by key, a list replaces a list, and an empty value hides no mapping."""
+    """Merges entries into a tree.
+
+    Mappings are merged key by key, a list replaces a list as a whole, and an empty value does not override a mapping.
+    """
 
     as_written: bool = False
     """Whether keys mean exactly their text. Otherwise dots nest, and all spellings of a key are one."""
     winners: list[tuple[Steps, SourceProperty]] = field(default_factory=list)
-    """The entries in the tree, and the steps to them."""
+    """The entries that ended up in the tree, each with the steps that lead to it."""
     gaps: list[SourceProperty] = field(default_factory=list)
     """Entries that try to change a part of a list."""
 
     def document(self, entries: Iterable[SourceProperty]) -> dict[str, Tree]:
-        """Returns the tree of whole sources."""
+        """Returns the tree of a whole document, given all entries of its sources."""
         return self.mapping([(entry, 0) for entry in entries], ())
 
     def mapping(self, cursors: Sequence[Cursor], path: Steps) -> dict[str, Tree]:
-        """Returns the tree of what is below a node.
+        """Returns the tree of the entries below a node.
 
         If `a` and `a.b` both have values, as the levels of loggers do, the second one gets the key `a.b`.
         """
@@ -165,7 +168,7 @@ class Merger:
                 entry, at = section[0]
                 if entry.steps[at].kind is Kind.INDEX and entry.rank < first.rank:
                     self.gaps.append(entry)
-                # Beside other keys, the `[0]` of a flat name is a key, too.
+                # If the node has other keys too, the `[0]` of a flat name is a key and not a list position.
                 section = section if written_as_list else below
         if own is None or (section and is_empty(own.value)):
             return None, self.mapping(section, path)
@@ -189,7 +192,7 @@ class Merger:
             if len(spellings) == len({rank for rank, _ in spellings}):
                 yield group[-1][0], [cursor for _, cursor in group]
                 continue
-            # A source that has `web-1` beside `web1` means two keys.
+            # If one source has both `web-1` and `web1`, they are two keys and not two spellings of one key.
             apart: dict[str, list[Cursor]] = {}
             for step, cursor in group:
                 apart.setdefault(step.text, []).append(cursor)
@@ -197,7 +200,11 @@ class Merger:
 
 
 def _key_lengths(cursors: Sequence[Cursor]) -> list[int]:
-    """Returns the number of steps in each key. `a.b` overrides `a: {b: 1}` of another source, and is no new key."""
+    """Returns how many steps form the key at each cursor.
+
+    A key `a.b` counts as one step if a source of lower precedence has `a: {b: 1}`. So it overrides that value instead
+    of adding a key.
+    """
     found = []
     nested: dict[tuple[str, ...], int] = {}
     for entry, at in reversed(cursors):
@@ -210,7 +217,7 @@ def _key_lengths(cursors: Sequence[Cursor]) -> list[int]:
 
 
 def _step(cursor: Cursor, length: int) -> Step:
-    """Returns the next steps at a cursor as one."""
+    """Returns the next `length` steps at a cursor, joined into one step."""
     entry, at = cursor
     if length == 1:
         return entry.steps[at]
@@ -218,7 +225,7 @@ def _step(cursor: Cursor, length: int) -> Step:
 
 
 def _lists_and_sections(below: list[Cursor]) -> tuple[list[list[Cursor]], list[Cursor]]:
-    """Returns the elements of the list with the highest precedence, and all that belongs to no list."""
+    """Returns the elements of the list with the highest precedence, and the cursors that belong to no list."""
     if not any(entry.steps[at].kind in _POSITIONS for entry, at in below):
         return [], below
     ranks: dict[int, list[Cursor]] = {}

@@ -1,4 +1,4 @@
-"""Makes the object that a program wants of its documents: a dataclass, a msgspec Struct or a pydantic model."""
+"""Converts a program's merged documents into its settings type: a dataclass, a msgspec Struct or a pydantic model."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from coordinator_common.configuration.text import InvalidDocument
 SettingsT = TypeVar("SettingsT")
 
 LISTED_MAX = 10
-"""Properties or documents that one message names."""
+"""The most properties or documents that one message lists."""
 HIDDEN = "…"
-"""What messages have in place of values, as some are secret."""
+"""The text that replaces values in messages, because some values are secret."""
 
 _AT = re.compile(r"(.*) - at (`key` in )?`\$(.*)`", re.DOTALL)
 _ANY_KEY = object()
-"""msgspec does not say under which key of a mapping a value is."""
+"""A wildcard in the path of an error, because msgspec does not say under which key of a mapping a value is."""
 
 
 @dataclass(frozen=True)
@@ -32,16 +32,16 @@ class Binding(Generic[SettingsT]):
 
     settings: SettingsT
     unresolved: str
-    """Names the placeholders that have stayed in them; mostly empty."""
+    """A message that names the unresolved placeholders in the settings; usually empty."""
     digest: int
-    """Changes with the values that they were made of."""
+    """A hash of the values that the settings were made from."""
 
 
 def bind(merged: Merged, into: type[SettingsT], *, strict: bool = False) -> Binding[SettingsT]:
     """Returns the settings as this type.
 
-    Raises InvalidDocument, which names the document, the property and the cause, but no value. `strict`: also for a
-    placeholder without a value.
+    Raises InvalidDocument, which names the document, the property and the cause, but no value. With `strict`, a
+    placeholder without a value is an error, too.
     """
     try:
         shape = Shape() if into is dict else shape_of(cast(type, into))
@@ -59,7 +59,7 @@ def bind(merged: Merged, into: type[SettingsT], *, strict: bool = False) -> Bind
     except Exception as error:
         # The program's own checks may raise anything.
         faults = [_describe(merged, binder, path, cause) for path, cause in _faults(error, binder)]
-    # Without the original error, whose text a traceback would show.
+    # Raised outside the `except` block, so that no traceback shows the original error, which may quote values.
     raise InvalidDocument(f"the configuration does not fit {into.__name__}: {_listed(faults)}")
 
 
@@ -77,7 +77,7 @@ def _convert(document: Any, into: Any) -> Any:
 
 
 def _convert_other(kind: Any, value: Any) -> Any:
-    """Makes what msgspec does not know."""
+    """Converts a value to a type that msgspec does not support. This is msgspec's `dec_hook`."""
     if hasattr(kind, "__pydantic_validator__"):
         try:
             return _convert(value, kind)
@@ -104,12 +104,13 @@ def _pydantic_faults(error: Any) -> list[tuple[Path, str]]:
 
 
 def _faults(error: Exception, binder: Binder) -> Iterator[tuple[Path, str]]:
-    """Yields where in the document a validator has found faults, and which."""
+    """Yields the path and the cause of each fault that a validator has found in the document."""
     if callable(getattr(error, "errors", None)):
         for location, cause in _pydantic_faults(error)[: LISTED_MAX + 1]:
             path: Path = ()
             for part in location:
-                # Among the parts are the members of unions that were tried.
+                # pydantic's location also names the union members that it tried. Keep only the parts that are in the
+                # document.
                 if (*path, part) in binder.bound:
                     path = (*path, part)
             missing = cause == "Field required" and location
@@ -124,7 +125,7 @@ def _faults(error: Exception, binder: Binder) -> Iterator[tuple[Path, str]]:
 
 
 def _find(text: str, binder: Binder) -> Path:
-    """Returns the place that a path of msgspec such as `.pools[...].size` means, or the nearest known one above."""
+    """Converts a msgspec path such as `.pools[...].size` to a path in the document, or to its nearest known parent."""
     pattern = [
         int(position) if position else name or _ANY_KEY
         for name, position in re.findall(r"\[\.\.\.\]|\.([^.\[]+)|\[(\d+)\]", text)
@@ -152,7 +153,7 @@ def _is_valid(bound: Bound) -> bool:
 
 
 def _describe(merged: Merged, binder: Binder, path: Path, cause: str) -> str:
-    """Returns a fault with its document and property."""
+    """Returns the message for a fault, which names its document and property."""
     bound = binder.bound[path]
     if not re.match("Object (missing required|contains unknown) field|Expected `", cause):
         cause = _without_values(cause, bound.value)

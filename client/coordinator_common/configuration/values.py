@@ -11,19 +11,19 @@ from coordinator_common.configuration.text import InvalidDocument
 
 Value: TypeAlias = "str | int | float | bool | list[Value] | dict[str, Value] | None"
 Leaf: TypeAlias = "str | int | float | bool | list[Value] | dict[str, Value] | None"
-"""A value of a property. Lists and mappings are empty."""
+"""The value of a flat property. It can be a list or a mapping only if that is empty."""
 Properties: TypeAlias = Mapping[str, Leaf]
 
 VALUES_MAX = 100_000
-"""Values in a document with all its parts, those that aliases repeat included."""
+"""The most values in all parts of a document together, counting the values that YAML aliases repeat."""
 DEPTH_MAX = 50
-"""Levels of mappings and lists within each other, those of names with dots included."""
+"""The deepest nesting of mappings and lists. Each dot in a name counts as a level, too."""
 STEPS_MAX = 1_000_000
-"""The levels of all values of a document together."""
+"""The limit on the sum of the nesting depths of all values of a document."""
 CHARACTERS_MAX = 16 * 1024 * 1024
-"""The flat names and the texts of all values of a document together."""
+"""The limit on the total length of all flat names and text values of a document."""
 WORK_MAX = 10_000_000
-"""The steps (see `budget`) of reading, merging and binding all documents of a program."""
+"""The most work steps (see `budget.py`) for reading, merging and binding all documents of a program."""
 
 
 @contextmanager

@@ -36,13 +36,13 @@ _NULLS = frozenset({"", " ", "~", "null", "Null", "NULL"})
 _DIGITS_MAX = 1_000
 _TAG = "tag:yaml.org,2002:"
 _MERGE = object()
-"""The key `<<`."""
+"""A sentinel for YAML's merge key, `<<`."""
 
 
 def read_yaml(text: str, *, as_written: bool = False) -> list[Value]:
     """Returns the documents of a file, which `---` separates. Raises InvalidDocument.
 
-    `as_written`: numbers and booleans come with their text, as `Written` or, if they are keys, as `Name`.
+    With `as_written`, numbers and booleans come with their original text, as `Written` or, if they are keys, as `Name`.
     """
     return list(_Reader(text, as_written).documents())
 
@@ -92,7 +92,7 @@ def _base_60(digits: str) -> float:
 
 
 class _Reader:
-    """Builds values from events. Each method for a value returns it with the number of values in it."""
+    """Builds values from the parser's events. Each method that builds a value also returns how many values it holds."""
 
     def __init__(self, text: str, as_written: bool) -> None:
         # libyaml is much faster than Python, but not part of every build of PyYAML.
@@ -101,7 +101,7 @@ class _Reader:
         self._as_written = as_written
         self._events: Iterator[Any] = yaml.parse(text, Loader=loader)
         self._anchors: dict[str, tuple[Value, int] | None] = {}
-        """None: the value is not complete yet."""
+        """The value and size of each anchor; None while the anchor's value is still being read."""
 
     def documents(self) -> Iterator[Value]:
         size = 0
@@ -209,7 +209,7 @@ class _Reader:
         return found, size
 
     def _key(self, event: Any) -> object:
-        """Returns a key as text. One that is a number or true has brackets, as in Spring."""
+        """Returns a key as text. A key that is a number or a boolean is put in brackets, as in Spring."""
         if not isinstance(event, yaml.ScalarEvent):
             raise _fault(event, "a key must be text")
         if event.value == "<<" and event.implicit[0]:
@@ -252,7 +252,7 @@ class _JsonReader(_Reader):
 
 
 def _mappings_in(event: Any, value: Value) -> list[dict[str, Value]]:
-    """Returns the mappings that `<<` includes; the first one counts most."""
+    """Returns the mappings that `<<` includes. Earlier mappings take precedence."""
     found = value if isinstance(value, list) else [value]
     mappings = [each for each in found if isinstance(each, dict)]
     if len(mappings) < len(found):

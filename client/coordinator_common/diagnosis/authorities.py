@@ -1,4 +1,4 @@
-"""Which authorities the members trust and use, and so how far the replacement of one has come."""
+"""Reads which CAs (authorities) the members trust and use, which shows how far the replacement of a CA has come."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from coordinator_common.diagnosis.facts import Certificate, Vitals
 
 OF_CLIENTS, OF_MEMBERS = "tls_client_ca_file", "peer_tls_ca_file"
 TRUSTING = (OF_MEMBERS, OF_CLIENTS)
-"""The settings that name authorities."""
+"""The settings that name the files of trusted CAs."""
 
 
 def files_of(vitals: Vitals) -> Mapping[str, Certificate]:
-    """Returns the files that a member uses, by their settings."""
+    """Returns the certificate files that a member uses, by the name of their setting."""
     return {each.setting: each for each in vitals.certificates}
 
 
@@ -22,12 +22,12 @@ def reports_trust(vitals: Vitals) -> bool:
 
 
 def trusted(vitals: Vitals, setting: str) -> tuple[str, ...]:
-    """Returns the authorities in a file of a member, the oldest first."""
+    """Returns the CAs in the file that a member's setting names, the oldest first."""
     file = files_of(vitals).get(setting)
     return () if file is None else file.authorities
 
 
 def signers(vitals: Vitals) -> set[str]:
-    """Returns those of its own authorities that have signed the certificates of a member."""
+    """Returns the CAs that have signed a member's own certificates, among the CAs that the member trusts."""
     own = (each for each in vitals.certificates if each.setting not in TRUSTING)
     return {name for each in own for name in each.authorities}

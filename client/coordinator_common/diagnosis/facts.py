@@ -1,4 +1,4 @@
-"""What is known of a cluster when it is examined.
+"""The facts that are collected when a cluster is examined, as input for the checks.
 
 `ExamineResponse` in cluster.proto has the same fields, and describes them. Defaults are those of protobuf.
 """
@@ -48,7 +48,7 @@ class LargeRange(Struct, frozen=True, kw_only=True):
 
 
 class SkippedKey(Struct, frozen=True, kw_only=True):
-    """A key of a registry built on etcd, or an entry that names such a registry, which has no effect on the catalog."""
+    """A key of a registry built on etcd, or an entry that names such a registry, that the service catalog ignores."""
 
     key: str = ""
     reason: str = ""
@@ -56,7 +56,7 @@ class SkippedKey(Struct, frozen=True, kw_only=True):
 
 
 class Vitals(Struct, frozen=True, kw_only=True):
-    """What a member says of itself."""
+    """A member's report on its own state."""
 
     version: str = ""
     format: int = 0
@@ -83,12 +83,12 @@ class Vitals(Struct, frozen=True, kw_only=True):
 
     @property
     def complete(self) -> bool:
-        """False for a member that runs 0.1.0, of which little more than the version is known."""
+        """Whether the report is complete. A member that runs 0.1.0 reports little more than its version."""
         return self.format > 0
 
 
 class ExaminedMember(Struct, kw_only=True):
-    """A member; one without `vitals` did not answer."""
+    """A member of the examined cluster. `vitals` is None if it did not answer."""
 
     id: int = 0
     name: str = ""
@@ -110,7 +110,7 @@ class RaisedAlarm(Struct, frozen=True, kw_only=True):
 
 
 class QuotaUse(Struct, frozen=True, kw_only=True):
-    """One limit of a quota."""
+    """One limit of a quota, and how much of it is used."""
 
     prefix: str = ""
     user: str = ""
@@ -129,7 +129,7 @@ class ForeignKeys(Struct, frozen=True, kw_only=True):
 
 
 class Examination(Struct, kw_only=True):
-    """The cluster, as one member has found it."""
+    """The state of the cluster, as collected by one member."""
 
     node: str = ""
     leader: str = ""

@@ -10,7 +10,7 @@ from coordinator_common.diagnosis.facts import Examination
 
 
 def examination_in(reply: cluster_pb2.ExamineResponse) -> Examination:
-    """Raises msgspec.ValidationError."""
+    """Converts the reply to an `Examination`. Raises msgspec.ValidationError."""
     fields = MessageToDict(reply, preserving_proto_field_name=True)
-    # Not strict, as integers of 64 bits are text there.
+    # The conversion is not strict, because `MessageToDict` gives 64-bit integers as text.
     return msgspec.convert(fields, Examination, strict=False)

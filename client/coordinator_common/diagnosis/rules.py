@@ -1,4 +1,4 @@
-"""The checks. Each one reads an examination, and yields its findings."""
+"""The checks of `coordctl doctor`. Each check reads an examination of the cluster, and yields its findings."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ LAG_ENTRIES_MAX = 1_000
 STALENESS_S_SHOWN = 2.0
 CLOCK_OFFSET_S_MAX = 1.0
 SET_BACK_FORMAT = 4
-"""The format from which on the time of writes can be set back."""
+"""The first format of the cluster in which the time given to writes can be set back."""
 DISK_FREE_BYTES_MIN = 10**9
 FULL_SHARE = 0.9
-"""Of a quota."""
+"""The share of a quota that may be used before there is a warning."""
 BACKUP_INTERVALS_MAX = 2
 POSTPONED_S_MAX = 2.0
 CONNECTING_S = 10.0
@@ -58,7 +58,7 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True)
 class _Case:
-    """What the checks read."""
+    """The input of the checks."""
 
     cluster: Examination
     unreachable: Mapping[str, str]
@@ -73,7 +73,7 @@ class _Case:
 
     @property
     def clocks(self) -> list[tuple[float, float, str]]:
-        """The offsets of those that were measured, each with its error and its member."""
+        """For each member whose clock was measured: the clock's offset, the measurement error and the name."""
         return [
             (each.clock_offset_s, each.clock_error_s, each.name)
             for each in self.cluster.members
@@ -95,17 +95,22 @@ class _Case:
         return 2 * working > len(voters)
 
     def alarms(self, kind: str) -> list[tuple[str, str]]:
-        """Returns the members that an alarm is about, each with one message; nodes word it with their own figures."""
+        """Returns the members that an alarm is about, each with a single message, although nodes word it
+        differently.
+        """
         found = {each.member: each.message for each in self.cluster.alarms if each.kind == kind}
         return sorted(found.items())
 
 
 _Found = Iterator[tuple[Severity, str, str, str]]
-"""Severity, member, problem and advice."""
+"""The findings of a check, each as its severity, member, problem and advice."""
 
 
 def diagnose(cluster: Examination, unreachable: Mapping[str, str]) -> Diagnosis:
-    """Makes all checks. `unreachable`: why clients don't reach members at their advertised addresses, by name."""
+    """Runs all checks.
+
+    `unreachable` has the members that clients can't reach at their advertised addresses, by name, each with the reason.
+    """
     case = _Case(cluster, unreachable)
     findings = [
         Finding(
@@ -122,14 +127,14 @@ def diagnose(cluster: Examination, unreachable: Mapping[str, str]) -> Diagnosis:
 
 
 def _feasible(case: _Case, advice: str) -> str:
-    """Returns advice without the command that can't work now."""
+    """Rewrites the advice to run `coordctl member replace` if there is no majority, which that command needs."""
     if case.has_majority:
         return advice
     return _REPLACE.sub("replace it once a majority is back", advice)
 
 
 def summarize(node: str, checks: list[str], findings: Sequence[Finding]) -> Diagnosis:
-    """Returns findings in their order, with their status."""
+    """Returns the diagnosis with these findings, sorted by severity, and with the overall status."""
     ordered = sorted(findings, key=lambda each: SEVERITIES.index(each.severity))
     worst = ordered[0].severity if ordered else "info"
     status: Verdict = "ok" if worst == "info" else worst
@@ -186,7 +191,8 @@ def _majority(case: _Case) -> _Found:
 
 
 def _members(case: _Case) -> _Found:
-    # The alarm says why they have stopped, and that they are not simply to be started or replaced.
+    # Members that stopped because of a forked history are left to that alarm, which says why they must not simply be
+    # started or replaced.
     forked = dict(case.alarms("forked-history"))
     for each in case.cluster.members:
         if each.vitals is None and each.name not in forked:
@@ -200,7 +206,7 @@ def _members(case: _Case) -> _Found:
 
 
 def _leader_lacks_snapshot(case: _Case) -> bool:
-    """Returns whether it is the leader's fault if members stay behind."""
+    """Returns whether the leader's snapshot is damaged, in which case members stay behind through its fault."""
     return any(
         each.name == case.cluster.leader and vitals.trouble == "snapshot-damaged"
         for each, vitals in case.running
@@ -385,7 +391,7 @@ def _large_ranges(case: _Case) -> _Found:
 
 
 def _registries(case: _Case) -> _Found:
-    # A former leader may still have some.
+    # Use only the leader's report, because a former leader may still report outdated keys.
     reports = (
         vitals.skipped_keys for each, vitals in case.running if each.name == case.cluster.leader
     )
@@ -562,7 +568,7 @@ def _settings(case: _Case) -> _Found:
 
 
 def _by_value(values: Mapping[str, str]) -> str:
-    """Takes a value for each member; returns which members have each."""
+    """Returns a text that lists each distinct value with the members that have it. `values` is by member name."""
     names: defaultdict[str, list[str]] = defaultdict(list)
     for name, value in values.items():
         names[value].append(name)
@@ -574,7 +580,9 @@ def _backups(case: _Case) -> _Found:
         if (backups := vitals.backups) is None:
             continue
         now_s = vitals.time_s
-        if each.clock_offset_s is not None:  # Backups are dated by the median.
+        if (
+            each.clock_offset_s is not None
+        ):  # Backups are dated by the median of the members' clocks.
             now_s += median_low(case.clocks)[0] - each.clock_offset_s
         age_s = now_s - backups.newest_s if backups.newest_s else vitals.uptime_s
         if backups.error:
@@ -677,7 +685,7 @@ _POSTPONEMENTS = {
         "Clients that still run have that long to return.",
     ),
 }
-"""By cause: what happened, and the advice."""
+"""For each cause of a postponed session expiry: what happened, and the advice."""
 
 
 def _expiry(case: _Case) -> _Found:

@@ -1,4 +1,7 @@
-"""What can be wrong with a member that runs, and the least drastic step that helps: for its log and for the doctor."""
+"""Troubles: the health conditions that a running member can have, each with the least drastic step that helps.
+
+The member's log and `coordctl doctor` use the same texts.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ from typing import Literal
 from coordinator_common.diagnosis.recovery import compare_copies
 
 SYNC_S_MAX = 0.05
-"""A sync of the journal that takes longer is slow."""
+"""A sync of the journal counts as slow if it takes longer than this."""
 
 Trouble = Literal[
     "disk-hangs",
@@ -22,9 +25,12 @@ Trouble = Literal[
 ]
 
 UNFIT: tuple[Trouble, ...] = ("disk-hangs", "cut-off", "behind")
-"""With these, a member does not help to commit entries."""
+"""The troubles with which a member does not help to commit entries."""
 ABSENT: tuple[Trouble, ...] = (*UNFIT, "disk-low", "journal-lost")
-"""With these, a member acknowledges no entries or does not vote. One that is low on disk returns if needed."""
+"""The troubles with which a member acknowledges no entries or does not vote.
+
+A member that is low on disk space takes part again if it is needed.
+"""
 
 TROUBLES: Mapping[str, tuple[str, str]] = {
     "disk-hangs": (

@@ -1,1 +1,1 @@
-"""Files that users hand over, and files that are written for them."""
+"""Reads the files that users supply, and writes private files for them."""

@@ -1,4 +1,4 @@
-"""Reads JSON that a person may have written, and refuses what other readers would take differently."""
+"""Reads JSON that a person may have written. It refuses input on which parsers disagree, such as duplicate keys."""
 
 from __future__ import annotations
 
@@ -20,15 +20,16 @@ class _NoNumber(Exception):
 
 def as_utf8(content: bytes) -> bytes:
     """Returns JSON in UTF-8 without a byte-order mark, for fast readers. Raises InvalidDocument."""
-    # JSON begins with ASCII, and any line ends are white space.
+    # Content that begins with two ASCII characters is UTF-8 without a mark. Line ends need no conversion, because JSON
+    # treats them as white space.
     start = content[:2]
     return content if start.isascii() and 0 not in start else decode(content).encode()
 
 
 def read_json(text: str, fraction: Callable[[str], Any] | None = None) -> Any:
-    """Returns the value of a text from `decode`. Raises InvalidDocument, which names the line or the key.
+    """Parses JSON text, as `decode` returns it. Raises InvalidDocument, which names the line or the key.
 
-    `fraction`: makes the values of numbers that are not whole; by default, finite floats.
+    `fraction` converts the numbers that are not whole. By default they become floats, which must be finite.
     """
     try:
         return json.loads(

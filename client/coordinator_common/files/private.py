@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 SUFFIX = ".new"
-"""Ends the name of the temporary file of `replace`."""
+"""The suffix of the temporary file that `replace` writes."""
 
 
 def check_target(path: Path) -> None:
@@ -37,7 +37,7 @@ def replace(path: Path, content: bytes, *, durable: bool = True) -> None:
 
 @contextlib.contextmanager
 def replacing(path: Path, *, durable: bool = True) -> Iterator[BinaryIO]:
-    """Like `replace`, for content that the block writes."""
+    """Like `replace`, but yields the temporary file, to which the `with` block writes the content."""
     number, name = tempfile.mkstemp(prefix=f".{path.name}.", suffix=SUFFIX, dir=path.parent)
     try:
         with open(number, "wb") as file:

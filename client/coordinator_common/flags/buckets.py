@@ -1,7 +1,7 @@
-"""Divides users by a hash, so that each stays on the same side.
+"""Assigns users to variants by a hash, so that each user keeps getting the same variant.
 
-The hash is that of flagd: murmur3 of the flag's key and the user in CBOR (RFC 8949). So a flag that is imported from
-flagd, or exported, keeps its users where they are.
+The hash is the same as in flagd: murmur3 of the flag's key and the user in CBOR (RFC 8949). So a flag that is imported
+from flagd, or exported, gives its users the same variants as before.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 import mmh3
 
 SPACE = 1 << 32
-"""Hashes are less than this."""
+"""The number of possible hashes. Every hash is less than this."""
 
 
 def _head(kind: int, number: int) -> bytes:
@@ -64,12 +64,12 @@ def _encode_float(value: float) -> bytes:
 
 
 def hash_of(value: Any) -> int:
-    """Returns the hash of any value. Raises ValueError if it has none."""
+    """Returns the hash of a JSON value. Raises ValueError if the value can't be hashed."""
     return mmh3.hash(_encode(value), 0, False)
 
 
 def flag_prefix(key: str) -> bytes:
-    """Returns what `hash_of_user` needs of the flag's key."""
+    """Returns the encoded key of a flag, which `hash_of_user` takes as its `prefix`."""
     return b"\x82" + _encode_text(key)
 
 
@@ -82,8 +82,8 @@ def hash_of_user(prefix: bytes, user: str) -> int:
 
 
 def limit(share: float, total: float) -> int:
-    """Returns the number below which the hashes of a share of all users are."""
-    # Rounded up, without the errors of floating point.
+    """Returns the threshold below which the hashes of `share / total` of all users lie."""
+    # Round up, in integer arithmetic to avoid floating-point errors.
     numerator, denominator = share.as_integer_ratio()
     top, bottom = total.as_integer_ratio()
     return -(-(numerator * bottom * SPACE) // (denominator * top))

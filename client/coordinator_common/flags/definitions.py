@@ -1,6 +1,6 @@
 """The definition of a flag: the JSON in its key. docs/reference/flags.md specifies it.
 
-It is the form that flagd gives to a flag, with a rollout.
+The format is flagd's format for a flag, extended by a rollout.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from coordinator_common.sizes import over_limit
 from coordinator_common.validation import shown
 
 ROOT = "/flags/"
-"""A flag is in the key that consists of this and its name."""
+"""The prefix of the keys of flags. The name of the flag follows it."""
 
 KEY_SIZE_MAX = 200
-"""Characters in the name of a flag."""
+"""The most characters in the name of a flag."""
 SIZE_BYTES_MAX = 512 * 1024
 VALUES_MAX = 100_000
-"""Values in the variants and the rule together."""
+"""The most JSON values in the variants and the rule together."""
 LEVELS_MAX = 128
-"""Objects and lists within each other. Near Python's own limit, a value could be read but not written again."""
+"""The deepest nesting of objects and lists. Near Python's own limit, a value could be read but not written again."""
 VARIANTS_MAX = 1000
 METADATA_MAX = 100
 STEPS_MAX = 100
@@ -35,17 +35,20 @@ GATES_MAX = 20
 
 ENABLED, DISABLED = "ENABLED", "DISABLED"
 LOWERED = "lowered"
-"""How `Rollout.stopped` begins if a person has stopped the steps."""
+"""The start of `Rollout.stopped` if a person has stopped the steps by lowering the percentage."""
 SWITCHED_OFF = "switched off"
-"""The condition of the rule that switches a flag off (`switch.py`), and `Rollout.stopped` if that removed steps."""
+"""The condition of the rule that switches a flag off (see `switch.py`).
+
+It is also the value of `Rollout.stopped` if switching the flag off has removed steps.
+"""
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True):
-    """A later share of a rollout."""
+    """A scheduled increase of a rollout's percentage."""
 
     percent: float
     after_s: float
-    """How many seconds after the last change of the flag it begins."""
+    """How many seconds after the last change of the flag the step begins."""
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -53,17 +56,17 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     percent: float = 0
     steps: tuple[Step, ...] = msgspec.field(name="then", default=())
-    """All its steps. They have another name in JSON, so that `steps` in a flag are always those that will be taken."""
+    """All steps of the schedule. In JSON they are named `then`, so that `steps` always means steps still to come."""
     resumed: int = 0
-    """How often a person has resumed it. A write that raises this number starts a stopped schedule."""
+    """How often a person has resumed the schedule. A write that raises this number restarts a stopped schedule."""
 
     def ends_with(self, steps: tuple[Step, ...]) -> bool:
-        """Returns whether steps are what is left of it at some point."""
+        """Returns whether `steps` are the last steps of this schedule, or empty."""
         return not steps or self.steps[-len(steps) :] == steps
 
 
 class Gate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A line that ends a rollout when it is crossed: of the health of a service, or of a metric."""
+    """A threshold on a service's health or on a metric. Crossing it rolls the rollout back."""
 
     service: str | None = None
     healthy_min: int | None = None
@@ -77,18 +80,21 @@ class Gate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Rollout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Gives a variant to a part of the users that no rule applies to."""
+    """Gives a variant to a percentage of the users to whom no targeting rule applies."""
 
     variant: str
     percent: float = 0
-    """The share of the users. Raising it only adds users."""
+    """The percentage of the users who get the variant. Raising it only adds users."""
     steps: tuple[Step, ...] = ()
     """The next steps. Nodes remove a step when it starts."""
     gates: tuple[Gate, ...] = ()
     stopped: str = ""
     """Why the steps were removed: a gate was crossed, the rollout was lowered, or the flag was switched off."""
     schedule: Schedule | None = None
-    """What was written, once the rollout has moved on. With `stopped`, writing that again starts nothing."""
+    """The rollout as it was first written, kept once it has advanced or stopped.
+
+    If `stopped` is set, writing the same schedule again does not restart it.
+    """
 
     def as_written(self) -> Schedule:
         """Returns the schedule that this rollout follows, or has followed."""
@@ -97,7 +103,7 @@ class Rollout(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return Schedule(percent=self.percent, steps=self.steps)
 
     def moved(self, percent: float, steps: tuple[Step, ...] = (), stopped: str = "") -> Rollout:
-        """Returns the rollout at another point of its schedule, which it remembers."""
+        """Returns the rollout with another percentage and other steps, and with its original schedule recorded."""
         return msgspec.structs.replace(
             self, percent=percent, steps=steps, stopped=stopped, schedule=self.as_written()
         )
@@ -107,16 +113,16 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A flag."""
 
     state: Literal["ENABLED", "DISABLED"] = "ENABLED"
-    """Disabled, each program uses the default in its own code."""
+    """If the flag is disabled, each program uses the default in its own code."""
     variants: dict[str, Any]
     """The possible values, all of one type, by their names."""
     default_variant: str | None = msgspec.field(name="defaultVariant", default=None)
-    """For users to whom nothing else applies; None: the default in the program's code."""
+    """The variant for users to whom no rule or rollout applies. None means the default in the program's code."""
     targeting: dict[str, Any] | None = None
     """A rule that returns the name of a variant, or null if it does not apply; see `targeting`."""
     rollout: Rollout | None = None
     metadata: dict[str, bool | int | float | str] = {}
-    """Passed on to programs with the value."""
+    """Data that is passed on to programs together with the value."""
 
 
 _decode = msgspec.json.Decoder(Definition).decode
@@ -127,17 +133,17 @@ _KINDS: dict[str, type[msgspec.Struct]] = {
     "rollout.gates": Gate,
     "rollout.schedule": Schedule,
 }
-"""The objects whose fields are fixed, by their places."""
+"""The JSON objects that have a fixed set of fields, by their path in a definition."""
 
 
 def key_fault(key: object) -> str | None:
-    """Returns what is wrong with the name of a flag; None: nothing."""
+    """Returns why the name of a flag is invalid; None if it is valid."""
     if not isinstance(key, str) or not 0 < len(key) <= KEY_SIZE_MAX:
         return f"{shown(key)} is not text of 1 to {KEY_SIZE_MAX} characters"
     if not key.isprintable() or key != key.strip():
         return f"{shown(key)} has a line break, another control character, or a space at one end"
     if not {"", ".", ".."}.isdisjoint(key.split("/")):
-        # Clients of HTTP would change such a path.
+        # HTTP clients would normalise a URL path with such a part.
         return f"{shown(key)} has a part between slashes that is empty, '.' or '..'"
     return None
 
@@ -167,13 +173,13 @@ def check_bytes(value: bytes) -> None:
 
 
 def write(definition: Definition) -> bytes:
-    """Returns the value of the key."""
+    """Encodes a definition as the value of the flag's key."""
     rollout = definition.rollout
     if rollout is not None and (
         rollout.steps
         or (rollout.percent and not rollout.stopped.startswith((LOWERED, SWITCHED_OFF)))
     ):
-        # The rollout continues.
+        # The rollout is running again, so clear the reason for which it had stopped.
         rollout = msgspec.structs.replace(rollout, stopped="")
         definition = msgspec.structs.replace(definition, rollout=rollout)
     return msgspec.json.encode(definition)
@@ -186,7 +192,7 @@ def document_of(definition: Definition) -> dict[str, Any]:
 
 
 def check_fields(document: Mapping[str, Any]) -> None:
-    """Raises Fault for a field that does not exist: in a new definition, it is a mistake."""
+    """Raises Fault for an unknown field. In a new definition, unlike in a stored one, that is a mistake."""
     for place, kind in _KINDS.items():
         known = {field.encode_name for field in msgspec.structs.fields(kind)}
         for fields in _objects_at(place, document):
@@ -197,7 +203,7 @@ def check_fields(document: Mapping[str, Any]) -> None:
 
 
 def _objects_at(place: str, document: Any) -> list[Mapping[str, Any]]:
-    """Returns the objects at a place, which may be a list."""
+    """Returns the object at a dotted path, or all objects of the list at that path."""
     for name in filter(None, place.split(".")):
         document = document.get(name) if isinstance(document, Mapping) else None
     items = document if isinstance(document, list) else [document]
@@ -219,7 +225,7 @@ def check_size(*documents: Any) -> None:
     """Raises Fault if decoded JSON has too many values or levels."""
     level, count = list(documents), 0
     for _ in range(LEVELS_MAX):
-        # The items of all lists and objects of a level, without a loop in Python.
+        # This returns the items of all lists and objects of one level, without a loop in Python.
         level = gc.get_referents(*level)
         if (count := count + len(level)) > VALUES_MAX:
             raise Fault(f"it has more than {VALUES_MAX} values")
@@ -283,7 +289,7 @@ def _check_rollout(rollout: Rollout) -> None:
 
 
 def _explain(message: str) -> str:
-    """Returns an error of the decoder, beginning with its place."""
+    """Rewrites an error of the decoder so that it begins with the path of the field."""
     fault, _, place = message.partition(" - at `$")
     place = place.strip("`").lstrip(".")
     return f"{place}: {fault[:1].lower()}{fault[1:]}" if place else fault

@@ -35,17 +35,20 @@ STATIC, MATCH, DEFAULT, SPLIT, OFF, ERROR = (
     "DISABLED",
     "ERROR",
 )
-"""The reasons, named as in OpenFeature: the same for everybody; a rule applied; no rule applied; the user's side of a
-rollout; disabled; an error."""
+"""The reasons for a value, named as in OpenFeature.
+
+In this order they mean: everybody gets this value; a rule applied; no rule applied; a rollout chose the value by the
+user's hash; the flag is disabled; the evaluation failed.
+"""
 FLAG_NOT_FOUND, TYPE_MISMATCH = "FLAG_NOT_FOUND", "TYPE_MISMATCH"
 PARSE_ERROR, GENERAL = "PARSE_ERROR", "GENERAL"
-"""The codes of errors. `PARSE_ERROR`: there is no valid definition."""
+"""The error codes. `PARSE_ERROR` means that the flag has no valid definition."""
 
 SCALARS = frozenset({bool, str, int, float})
 
 
 class Document:
-    """The value of an object flag. Each reader gets a copy, as it may change it."""
+    """The value of a flag of type object. Each reader gets its own copy, because readers may change the value."""
 
     __slots__ = ("content",)
 
@@ -62,20 +65,23 @@ class Evaluation(msgspec.Struct, frozen=True, gc=False):
     """The value of a flag for a user, and how it came about."""
 
     value: Any
-    """None: there is no value, and the default in the program's code applies."""
+    """The flag's value. None means that there is no value, and that the default in the program's code applies."""
     reason: str
     """As in OpenFeature: `STATIC`, `TARGETING_MATCH`, `SPLIT`, `DEFAULT`, `DISABLED` or `ERROR`."""
     variant: str | None = None
-    """The name of the value."""
+    """The name of the variant that has this value."""
     error: str | None = None
     """The code of an error, as in OpenFeature, such as `FLAG_NOT_FOUND`."""
     message: str = ""
     """Describes the error."""
     metadata: Mapping[str, bool | int | float | str] = {}
-    """That of the flag."""
+    """The metadata of the flag."""
 
     def for_default(self, key: str, default: Any) -> Evaluation:
-        """Returns the evaluation of flag `key` for a program with this default: with a value of its type."""
+        """Returns this evaluation of flag `key` with its value converted to the type of the program's `default`.
+
+        If the value has another type, the result has `default` as its value, and the error `TYPE_MISMATCH`.
+        """
         value = self.value
         if value.__class__ is default.__class__ and value.__class__ in SCALARS:
             return self
@@ -102,9 +108,9 @@ class Flag:
         self.definition = definition
         self.kind = kind_of(next(iter(definition.variants.values())))
         self.fractions = any(isinstance(value, float) for value in definition.variants.values())
-        """Whether its values are floats for programs that tell them from integers, even if some are whole."""
+        """Whether any variant is a float. If so, programs that tell floats from integers get all values as floats."""
         self.evaluate: Evaluate = _build(key, definition)
-        """Returns the value for a user, by its id and attributes. Never raises an error."""
+        """Evaluates the flag for a user, given the user's id and attributes. It never raises an error."""
 
     @property
     def constant(self) -> bool:
@@ -119,7 +125,7 @@ def read_flag(key: str, value: bytes) -> Flag:
 
 
 def new_definition(key: str, document: Mapping[str, Any]) -> bytes:
-    """Returns the value for the key of a new definition, after a check. Raises Fault."""
+    """Validates a new definition, and returns it encoded as the value of its key. Raises Fault."""
     if (fault := key_fault(key)) is not None:
         raise Fault(f"the name {fault}")
     if not isinstance(document, Mapping):
@@ -135,7 +141,10 @@ def new_definition(key: str, document: Mapping[str, Any]) -> bytes:
 
 
 def fit(value: Any, default: Any) -> tuple[Any, bool]:
-    """Returns the value of an evaluation as one of the type of a program's default, and whether that was possible."""
+    """Converts a value to the type of a program's default.
+
+    Returns the converted value and True, or the default and False if the types differ.
+    """
     if value is None:
         return default, True
     if isinstance(value, Document):
@@ -164,7 +173,7 @@ def failed(code: str, message: str) -> Evaluation:
 
 
 def _build(key: str, definition: Definition) -> Evaluate:
-    """Returns the function that evaluates a flag. Its results are made beforehand, as there are few."""
+    """Returns the function that evaluates a flag. Its few possible results are created in advance."""
     metadata = definition.metadata
     variants = {
         name: Document(value) if isinstance(value, dict | list) else value
@@ -177,7 +186,7 @@ def _build(key: str, definition: Definition) -> Evaluate:
             for name, value in variants.items()
         } | {None: Evaluation(None, DEFAULT, metadata=metadata)}
 
-    # Also an invalid rule of a disabled flag is a fault.
+    # Build the rule first, so that an invalid rule raises Fault even if the flag is disabled.
     rule = (
         targeting.build(definition.targeting, key, tuple(variants))
         if definition.targeting

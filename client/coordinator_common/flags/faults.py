@@ -1,4 +1,4 @@
-"""What is wrong with a definition."""
+"""The exception for an invalid flag definition."""
 
 from __future__ import annotations
 

@@ -21,11 +21,11 @@ from coordinator_common.sizes import size_text
 from coordinator_common.validation import shown
 
 REFERENCES_MAX = 1000
-"""References to shared rules in one flag, including those within other shared rules."""
+"""The most references to shared rules in one flag, including references within other shared rules."""
 RULE_VALUES_MAX = 2_000_000
-"""Values in the rules of a file, with those that references repeat."""
+"""The most JSON values in the rules of a file, counting the values that references repeat."""
 FILE_BYTES_MAX = 32 * 1024 * 1024
-"""All definitions of a file, with the rules, aliases and metadata that they repeat."""
+"""The limit on the size of all definitions of a file, counting the rules, aliases and metadata that they repeat."""
 
 _FIELDS = frozenset(each.encode_name for each in msgspec.structs.fields(Definition))
 _FILE_FIELDS = frozenset({"$schema", "$evaluators", "flags", "metadata"})
@@ -37,11 +37,11 @@ Document = dict[str, Any]
 
 @dataclass
 class FlagdFile:
-    """What a file says."""
+    """The flags that were read from a flagd file."""
 
     flags: dict[str, Definition] = field(default_factory=dict)
     left_out: list[str] = field(default_factory=list)
-    """Describes what has no place in the definitions."""
+    """Descriptions of the parts of the file that were left out, because definitions can't hold them."""
 
 
 def read_flagd(content: bytes) -> FlagdFile:
@@ -105,7 +105,7 @@ def _named(flags: list[Any]) -> Iterator[tuple[str, Document]]:
 def _read(
     name: str, fields: Any, expansion: _Expansion, common: Document
 ) -> tuple[bytes, list[str]]:
-    """Returns the value of a key, and the fields that are not in it."""
+    """Returns the encoded definition of one flag, and the names of the fields that were left out of it."""
     if not isinstance(fields, dict):
         raise Fault(f"{shown(fields)} is not an object")
     known = {each: value for each, value in fields.items() if each in _FIELDS}
@@ -113,7 +113,7 @@ def _read(
     if unknown.get("key") == name:
         del unknown["key"]
     known.setdefault("variants", _BOOLEAN)
-    # YAML makes booleans and numbers of names without quotes.
+    # YAML reads an unquoted variant name such as `true` or `1` as a boolean or a number.
     default = known.get("defaultVariant")
     known["defaultVariant"] = text(default) if isinstance(default, int | float) else default or None
     known["targeting"] = expansion.of(known.get("targeting")) or None
@@ -127,7 +127,7 @@ def _read(
 
 
 def _check_texts(fields: Document) -> None:
-    """Raises Fault if references or aliases repeat long texts so often that they must not even be written."""
+    """Raises Fault if references or aliases repeat long texts so often that the flag is too large even to encode."""
     pending: list[Any] = [fields]
     left = SIZE_BYTES_MAX
     for each in pending:
@@ -148,7 +148,7 @@ class _Expansion:
         self._values = 0
 
     def of(self, rule: Any) -> Any:
-        """Returns the rule of a flag without references. Raises Fault."""
+        """Returns the rule of a flag with its references replaced by the shared rules. Raises Fault."""
         self._count = 0
         return self._expand(rule, 0)
 
@@ -184,7 +184,7 @@ class _Expansion:
 
 
 def write_flagd(definitions: Mapping[str, Definition]) -> Document:
-    """Returns the file for these flags. A rollout becomes a part of the rules, with the same users."""
+    """Returns the flagd file for these flags. A rollout becomes a rule that selects the same users."""
     return {"flags": {name: _write(definition) for name, definition in definitions.items()}}
 
 
@@ -197,7 +197,7 @@ def not_exported(definitions: Mapping[str, Definition]) -> Iterator[str]:
 
 def _write(definition: Definition) -> Document:
     if (off := switched_off(definition)) is not None:
-        # The switch stays outermost, so that it is still one after an import.
+        # The off switch stays the outermost rule, so that it is still recognised after an import.
         inner = _write(msgspec.structs.replace(definition, targeting=own_rule(definition)))
         return inner | {"targeting": behind_switch(inner.get("targeting"), off)}
     fields: Document = msgspec.to_builtins(definition)
@@ -214,7 +214,7 @@ def _write(definition: Definition) -> Document:
         return fields | {"targeting": fraction}
     if _returns_names(rule):
         return fields | {"targeting": {"or": [rule, fraction]}}
-    # Here `or` would take a false result, which stands for the variant `false`, as none.
+    # `or` can't be used here: it would take the result false, which names the variant `false`, for no result.
     return fields | {"targeting": {"if": [{"===": [rule, None]}, fraction, rule]}}
 
 

@@ -1,4 +1,4 @@
-"""How a rollout continues automatically: its next step, its end, and what a new definition keeps of that end."""
+"""Advances and stops the schedule of a rollout, and keeps a stopped schedule stopped when the flag is rewritten."""
 
 from __future__ import annotations
 
@@ -22,11 +22,14 @@ from coordinator_common.flags.faults import Fault
 from coordinator_common.flags.switch import keep_off, switched_off
 
 VERSIONS_MAX = STEPS_MAX + 2
-"""How many versions of a flag `overruled` needs: back to the beginning of the longest schedule."""
+"""How many versions of a flag `overruled` needs to reach back to the beginning of the longest schedule."""
 
 
 def active(definition: Definition) -> Rollout | None:
-    """Returns the rollout if it may change by itself; None: there is none, it has ended, or it does not apply."""
+    """Returns the flag's rollout if a step or a gate can still change it.
+
+    Returns None if there is no rollout, if it has ended, or if the flag is disabled or switched off.
+    """
     rollout = definition.rollout
     if rollout is None or definition.state == DISABLED or switched_off(definition):
         return None
@@ -34,7 +37,7 @@ def active(definition: Definition) -> Rollout | None:
 
 
 def advance(definition: Definition) -> Definition:
-    """Returns the definition with the next step of its rollout."""
+    """Returns the definition after the next step of its rollout has been taken."""
     rollout = definition.rollout
     assert rollout is not None
     step, *later = rollout.steps
@@ -48,7 +51,10 @@ def stop(definition: Definition, reason: str) -> Definition:
 
 
 def with_percent(rollout: Rollout, percent: float) -> Rollout:
-    """Returns a rollout whose share a person has set. A higher one skips steps; a lower one, or 0, removes all."""
+    """Returns the rollout after a person has set its percentage.
+
+    A higher percentage skips the steps up to it. A lower percentage, or 0, removes all steps.
+    """
     if not rollout.steps and rollout.schedule is None:
         stopped = rollout.stopped if percent == rollout.percent else ""
         return replace(rollout, percent=percent, stopped=stopped)
@@ -60,7 +66,7 @@ def with_percent(rollout: Rollout, percent: float) -> Rollout:
 
 
 def resumed(rollout: Rollout, percent: float) -> Rollout:
-    """Returns a rollout that follows its schedule again, from a share on. Raises Fault."""
+    """Returns a rollout that follows its schedule again, starting at `percent`. Raises Fault."""
     schedule = rollout.as_written()
     steps = tuple(each for each in schedule.steps if each.percent > percent)
     if not steps:
@@ -70,9 +76,9 @@ def resumed(rollout: Rollout, percent: float) -> Rollout:
 
 
 def keep_stopped(before: Rollout | None, after: Rollout) -> Rollout:
-    """Returns what becomes of a rollout that is written as a whole over another one.
+    """Returns the rollout to store when a write replaces the rollout `before` by `after`.
 
-    A stopped schedule stays stopped, and a lower share stops a schedule unless all its steps are new.
+    A stopped schedule stays stopped. A lower percentage stops the schedule, unless all steps of `after` are new.
     """
     if before is None or (after.stopped and after.schedule and not after.steps):
         return after
@@ -103,23 +109,24 @@ def keep_stopped(before: Rollout | None, after: Rollout) -> Rollout:
 
 
 class Replacement(NamedTuple):
-    """What to write for a new definition of a flag."""
+    """The value to write for a new definition of a flag, and how it departs from that definition."""
 
     value: bytes
     stays_off: bool = False
     stopped: str = ""
-    """Why its rollout does not go on as the new definition says; empty: it does."""
+    """Why the rollout does not continue as the new definition says; empty if it does continue."""
 
 
 def has_decisions(value: bytes) -> bool:
-    """Returns quickly whether the value of a flag may have something that `replacing` keeps."""
+    """Tests quickly whether a flag's value may have an off switch or a rollout that `replacing` must keep."""
     return SWITCHED_OFF.encode() in value or b'"rollout"' in value
 
 
 def replacing(before: bytes, value: bytes) -> Replacement:
-    """Returns what to write instead of a valid definition, given the value `before` it. Raises Fault.
+    """Returns the value to store when the valid definition `value` is written over `before`. Raises Fault.
 
-    So a deployment that writes its flags again switches none on, and starts no schedule that was stopped.
+    The result keeps an off switch and a stopped schedule. So a deployment that writes its flags again switches no flag
+    on, and restarts no schedule.
     """
     try:
         old = read(before) if has_decisions(before) else None
@@ -138,13 +145,13 @@ def replacing(before: bytes, value: bytes) -> Replacement:
 
 
 def why_steps_ended(before: Definition | None, after: Definition) -> str:
-    """Returns why a change has removed all steps of a rollout; empty: it has not, or gives no reason."""
+    """Returns why a change has removed all steps of a rollout; empty if it hasn't, or if it gives no reason."""
     had_steps = before and before.rollout and before.rollout.steps
     return after.rollout.stopped if had_steps and after.rollout and not after.rollout.steps else ""
 
 
 def rollouts_in(values: Iterable[bytes]) -> list[Rollout]:
-    """Returns the rollout of each valid version of a flag; for one that has none, an empty one."""
+    """Returns the rollout of each valid version of a flag. A version without a rollout gets an empty rollout."""
     found = []
     for value in values:
         try:
@@ -155,10 +162,10 @@ def rollouts_in(values: Iterable[bytes]) -> list[Rollout]:
 
 
 def overruled(versions: Sequence[Rollout]) -> Rollout | None:
-    """Returns what must replace the newest of these versions, which comes first; None: its steps may be taken.
+    """Returns the stopped rollout that must replace the newest of `versions`; None if its steps may be taken.
 
-    A plain write of the key replaces the record of a stop, and earlier releases keep none. So this applies
-    `keep_stopped` to such writes afterwards, in their order.
+    `versions` has the newest first. A plain write of the key overwrites the record that a schedule was stopped, and
+    earlier releases keep no such record. So this function replays the writes in their order through `keep_stopped`.
     """
     if not versions or not versions[0].steps:
         return None
@@ -167,7 +174,7 @@ def overruled(versions: Sequence[Rollout]) -> Rollout | None:
         if not written.schedule and now.steps and _is_next_step(now, written):
             now = now.moved(written.percent, written.steps)
         elif not written.steps and written.percent > now.percent:
-            now = written  # The nodes take nothing back from a rollout without steps.
+            now = written  # The nodes never undo a raised percentage in a rollout without steps.
         else:
             now = keep_stopped(now, written)
     return None if now.steps else now
@@ -179,7 +186,7 @@ def _is_next_step(before: Rollout, after: Rollout) -> bool:
 
 
 def stop_notice(name: str, reason: str) -> str:
-    """Returns what the person is told whose write has stopped a schedule, or has not started a stopped one."""
+    """Returns the notice for a person whose write has stopped a schedule, or has not restarted a stopped schedule."""
     cause = reason if reason.startswith((LOWERED, SWITCHED_OFF)) else f"rolled back ({reason})"
     return (
         f"flag {name} was {cause}, which stops its schedule; to go on, write new steps, or use `coordctl flag "
@@ -192,7 +199,7 @@ def _lowered(percent: float) -> str:
 
 
 def service_fault(gate: Gate, healthy: int, total: int) -> str | None:
-    """Returns why the health of a service ends a rollout; None: it does not."""
+    """Returns why the health of a service crosses a gate, which ends the rollout; None if it doesn't cross it."""
     if gate.healthy_min is not None and healthy < gate.healthy_min:
         return (
             f"service {gate.service} has {healthy} healthy instances, less than {gate.healthy_min}"
@@ -204,7 +211,7 @@ def service_fault(gate: Gate, healthy: int, total: int) -> str | None:
 
 
 def metric_fault(gate: Gate, metrics: Mapping[str, float]) -> str | None:
-    """Returns why one of these metrics ends a rollout; None: none does."""
+    """Returns why one of these metrics crosses a gate, which ends the rollout; None if no metric crosses it."""
     value = None if gate.metric is None else metrics.get(gate.metric)
     if value is None:
         return None

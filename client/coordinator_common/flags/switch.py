@@ -2,7 +2,8 @@
 
 The switch is a rule around the flag's own rule: `{"if": ["switched off", VARIANT, RULE]}`. Its condition is a text,
 which counts as true. So every evaluator, also flagd, gives everybody the variant, and programs that rewrite a
-definition keep the switch and the rule. Earlier releases would drop a field that they don't know.
+definition keep the switch and the rule. The switch is not a field of its own, because earlier releases would drop a
+field that they don't know.
 """
 
 from __future__ import annotations
@@ -21,11 +22,15 @@ from coordinator_common.flags.faults import Fault
 from coordinator_common.validation import shown
 
 Status = Literal["on", "off", "mixed", "fixed", "disabled"]
-"""Everybody gets the on variant; the off variant; it depends on the user; everybody gets another value; disabled."""
+"""A summary of the values that users get.
+
+`on` and `off` mean that everybody gets the on or the off variant, `mixed` that the value depends on the user, and
+`fixed` that everybody gets some other value.
+"""
 
 
 def switched_off(definition: Definition) -> str | None:
-    """Returns the variant that the switch gives to everybody; None: the flag is not switched off."""
+    """Returns the variant that the switch gives to everybody; None if the flag is not switched off."""
     return _split(definition.targeting)[0]
 
 
@@ -35,7 +40,7 @@ def own_rule(definition: Definition) -> dict[str, Any] | None:
 
 
 def behind_switch(rule: Any, variant: str | None) -> Any:
-    """Returns the `targeting` of a flag with this rule that is switched off to a variant; None: that is not."""
+    """Wraps a rule in the switch that gives everybody `variant`. If `variant` is None, returns the rule unchanged."""
     if variant is None:
         return rule
     own = _split(rule)[1]
@@ -52,7 +57,7 @@ def _split(rule: Any) -> tuple[str | None, Any]:
 
 
 def variant_for(definition: Definition, *, on: bool) -> str | None:
-    """Returns the on or the off variant: the one of this name, or else the first that is true or false."""
+    """Returns the variant named `on` or `off`, or else the first variant whose value is true or false, respectively."""
     variants, name = definition.variants, "on" if on else "off"
     if name in variants:
         return name
@@ -60,7 +65,7 @@ def variant_for(definition: Definition, *, on: bool) -> str | None:
 
 
 def off_variant(definition: Definition) -> str | None:
-    """Returns what `switch_off` gives everybody unless it is told a variant; None: it must be told."""
+    """Returns the variant that `switch_off` gives everybody by default; None if its caller must name a variant."""
     return switched_off(definition) or variant_for(definition, on=False)
 
 
@@ -78,14 +83,14 @@ def switch_off(definition: Definition, variant: str | None = None) -> Definition
     if (rollout := definition.rollout) and rollout.steps:
         definition = replace(definition, rollout=rollout.moved(rollout.percent, (), SWITCHED_OFF))
     if _is_plain(definition) and off and variant_for(definition, on=True):
-        # A rollout that is added now must start from nobody.
+        # Make off the default too, so that a rollout that is added later starts with nobody switched on.
         definition = replace(definition, default_variant=off)
     targeting = behind_switch(definition.targeting, variant)
     return replace(definition, state=ENABLED, targeting=targeting)
 
 
 def switch_on(definition: Definition) -> Definition:
-    """Returns the definition whose rule and rollout apply; without these, everybody gets the on variant.
+    """Removes the switch, so that the flag's rule and rollout apply. If it has neither, everybody gets the on variant.
 
     Raises Fault if that would switch nothing on.
     """
@@ -106,7 +111,7 @@ def _is_plain(definition: Definition) -> bool:
 
 
 def keep_off(before: Definition, definition: Definition) -> Definition:
-    """Returns a new definition, switched off if the one `before` it is. Raises Fault."""
+    """Returns the new definition, switched off if the previous definition was switched off. Raises Fault."""
     if (variant := switched_off(before)) is None:
         return definition
     variant = switched_off(definition) or variant
@@ -118,12 +123,15 @@ def keep_off(before: Definition, definition: Definition) -> Definition:
 
 
 def stays_off_notice(name: str) -> str:
-    """Returns what the person is told who has changed a flag that is switched off."""
+    """Returns the notice for a person who has changed a flag that is switched off."""
     return f"flag {name} stays switched off; the change applies after `coordctl flag on`"
 
 
 def variants_given(definition: Definition) -> set[str | None] | None:
-    """Returns the variants that users get, with None for each program's default; None: a rule decides."""
+    """Returns the set of variants that users get, in which None stands for each program's own default.
+
+    Returns None instead of a set if a rule decides.
+    """
     if definition.state == DISABLED:
         return {None}
     if (variant := switched_off(definition)) is not None:
@@ -151,7 +159,7 @@ def status_of(definition: Definition) -> Status:
 
 
 def who_gets(definition: Definition) -> str:
-    """Returns for people what users get, such as `on for 10 %, else off`."""
+    """Returns a readable description of the variants that users get, such as `on for 10 %, else off`."""
     given, own = variants_given(definition), "each program's default"
     if given is None:
         return f"by its rule, else {who_gets(replace(definition, targeting=None))}"

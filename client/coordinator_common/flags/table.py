@@ -1,7 +1,7 @@
 """All flags of a cluster, ready to be evaluated, as of one revision.
 
-A definition that can't be used does not count: the flag stays as it was. This happens to definitions that were written
-as plain keys, since all other ways check them.
+An invalid definition is ignored, and the flag stays as it was. Only a plain write of the key can store an invalid
+definition, since all other interfaces validate it.
 """
 
 from __future__ import annotations
@@ -43,11 +43,11 @@ class FlagTable(Generic[RecordT]):
     def __init__(self) -> None:
         self.flags: dict[str, Flag] = {}
         self.records: dict[str, RecordT] = {}
-        """The keys whose definitions are used."""
+        """The stored key and value of each definition that is in use, by the flag's name."""
         self.evaluated: set[str] = set()
-        """The flags that were evaluated since this was last replaced."""
+        """The names of the flags that were evaluated since the table's owner last replaced this set."""
         self.faults: dict[str, str] = {}
-        """What is wrong with the current definitions that can't be used."""
+        """The error of each flag whose current definition is invalid, by the flag's name."""
 
     def put(self, record: RecordT) -> str | None:
         """Applies a written key. Returns the name of the flag if it has changed."""
@@ -75,7 +75,7 @@ class FlagTable(Generic[RecordT]):
         return None if self.flags.pop(name, None) is None else name
 
     def replace(self, records: Iterable[RecordT]) -> list[str]:
-        """Applies all keys that there are. Returns the names of the flags that have changed."""
+        """Replaces the table by a complete listing of the keys. Returns the names of the flags that have changed."""
         found = list(records)
         names = {name_of(record.key) for record in found}
         gone = [name for name in (*self.flags, *self.faults) if name not in names]
@@ -84,13 +84,13 @@ class FlagTable(Generic[RecordT]):
         return [name for name in changed if name is not None]
 
     def lost(self) -> list[str]:
-        """Returns the names of faulty flags of which an earlier definition may exist, but is not known here."""
+        """Returns the flags whose definition is invalid and for which this table knows no earlier, valid definition."""
         return [name for name in self.faults if name not in self.flags and not key_fault(name)]
 
     def restore(self, name: str, versions: Iterable[RecordT]) -> None:
         """Uses the newest valid definition of a `lost` flag, if there is one.
 
-        `versions`: those of its key, the newest first.
+        `versions` are the versions of the flag's key, the newest first.
         """
         for record in versions:
             try:

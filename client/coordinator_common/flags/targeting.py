@@ -1,14 +1,14 @@
 """Turns targeting rules into functions.
 
-The rules are those of flagd: JsonLogic (https://jsonlogic.com) with `fractional`, `starts_with`, `ends_with` and
+The rule language is flagd's: JsonLogic (https://jsonlogic.com) with `fractional`, `starts_with`, `ends_with` and
 `sem_ver`.
 
 A function is made once for each definition, so that an evaluation takes about a microsecond. `map`, `filter`, `all`,
 `some` and `none` can't contain each other.
 
-An evaluation has a budget. Each operator takes time in proportion to the size of its values, so it is enough to count
-the operations, and the size of each value where it comes from: constants when the rule is built, attributes when they
-are read, and lists and texts when they are made.
+An evaluation has a budget of steps (see `budget.py`). Each operator takes time in proportion to the size of its values,
+so it is enough to count the operations, and to count the size of each value once, at its origin: constants when the
+rule is built, attributes when they are read, and lists and texts when they are made.
 """
 
 from __future__ import annotations
@@ -42,22 +42,22 @@ TIMESTAMP = "$flagd.timestamp"
 """Attributes that an evaluation adds: the key of the flag, and the time in seconds since 1970."""
 
 DEPTH_MAX = 50
-"""The number of operations within each other."""
+"""The deepest nesting of operations."""
 WEIGHTS_MAX = (1 << 31) - 1
-"""The sum of the weights of `fractional`, as in flagd."""
+"""The largest sum of the weights of `fractional`, as in flagd."""
 
 SIZE_MAX = 10_000
-"""The steps that it may take to build a rule: a constant takes one."""
+"""The most steps that building a rule may take. A constant takes one step."""
 OPERATION_SIZE = 3
-"""The steps for building an operation."""
+"""The steps that building one operation takes."""
 STEPS_MAX = 20_000
-"""The steps of one evaluation."""
+"""The most steps that one evaluation may take."""
 SEARCHED_PER_STEP = 16
-"""Items of a list in which `in` searches."""
+"""How many items of a list `in` searches for one step."""
 
 
 class _Run(Budget):
-    """One evaluation."""
+    """The state of one evaluation: the user, and the remaining budget."""
 
     __slots__ = ("user",)
 
@@ -67,7 +67,7 @@ class _Run(Budget):
 
 
 Logic = Callable[[_Run, Any], Any]
-"""Returns a value for a user and its attributes."""
+"""A compiled part of a rule. It returns a value for an evaluation and the user's attributes."""
 Rule = Callable[[str | None, Any], Any]
 """Returns the name of a variant, or None, for a user and its attributes. Raises OverBudget."""
 
@@ -76,7 +76,7 @@ _SIMPLE = _PLAIN - {list, dict}
 _MAKING = frozenset({"cat", "substr", "merge", "missing", "missing_some"})
 """The operators that make texts and lists."""
 _OF_IDS = frozenset({"in", "==", "!=", "===", "!=="})
-"""The operators for which a whole number beside the id of the user is an id, too."""
+"""The operators that convert a whole number to text when they compare it with the user's id."""
 
 
 _clock: ContextVar[Callable[[], float] | None] = ContextVar("clock", default=None)
@@ -93,7 +93,7 @@ def by_clock(now_s: Callable[[], float]) -> Iterator[None]:
 
 
 def build(rule: Any, key: str, variants: Sequence[str]) -> Rule:
-    """Returns a rule that is ready to be evaluated. Raises Fault. `key`: that of the flag."""
+    """Compiles a rule into a function. `key` is the name of the flag. Raises Fault."""
     builder = _Builder(key)
     try:
         logic = builder.logic(rule, 0)
@@ -107,7 +107,7 @@ def build(rule: Any, key: str, variants: Sequence[str]) -> Rule:
 
 
 def _counted(budget: Budget, value: Any) -> Any:
-    """Spends a step for each item in a value and for each 64 characters, and returns it. Raises OverBudget."""
+    """Spends a step for each item and each 64 characters in a value, and returns the value. Raises OverBudget."""
     pending = [value]
     for each in pending:
         kind = each.__class__
@@ -124,7 +124,7 @@ def _counted(budget: Budget, value: Any) -> Any:
 
 
 def _check_results(rule: Any, variants: Collection[str]) -> None:
-    """Raises Fault if the rule can return the name of a variant that does not exist, as far as that is visible."""
+    """Raises Fault if a constant result of the rule names no variant. Computed results are not checked."""
     if isinstance(rule, dict) and len(rule) == 1:
         ((operator, given),) = rule.items()
         if operator in ("if", "?:") and isinstance(given, list):
@@ -157,20 +157,22 @@ class _Builder:
     def __init__(self, key: str) -> None:
         self._key = key
         self._inner = False
-        """Whether it is within an operation on the items of a list, where only an item's attributes exist."""
+        """Whether the builder is inside `map`, `filter` or the like, where only the attributes of a list item exist."""
         self._size = Budget(SIZE_MAX)
         self._unspent = 0
-        """Steps of building that an evaluation does not take."""
+        """The steps that were counted for building, but that an evaluation does not take."""
 
     @property
     def steps(self) -> int:
-        """What an evaluation takes for all that was built so far, apart from values that are not known yet."""
+        """The steps that an evaluation takes for everything built so far, not counting values that are still
+        unknown.
+        """
         return SIZE_MAX - self._size.left - self._unspent
 
     def logic(self, rule: Any, depth: int, *, counted: bool = True) -> Logic:
         """Returns the function for a rule or a constant. Raises Fault and OverBudget.
 
-        Without `counted`, the caller counts the size of an attribute.
+        If `counted` is false, reading an attribute spends no steps for its size, and the caller must spend them.
         """
         if depth > DEPTH_MAX:
             raise Fault(f"there are more than {DEPTH_MAX} operations within each other")
@@ -222,7 +224,7 @@ class _Builder:
         return made
 
     def _ids(self, rule: Any, depth: int) -> Logic:
-        """Returns what the id of the user is compared with, be it a constant or an attribute."""
+        """Returns the function for a value that is compared with the user's id. It converts whole numbers to text."""
         logic = self.logic(_as_ids(rule), depth)
         if isinstance(logic, _Constant) or _is_user(rule):
             return logic
@@ -234,7 +236,7 @@ class _Builder:
         if isinstance(among, list) and _SIMPLE.issuperset(kinds := set(map(type, among))):
             self._size.spend(size := 1 + len(among) // SEARCHED_PER_STEP)
             self._unspent += size
-            # Not for numbers, whose hashes can be made to collide.
+            # Use a set only for texts, because the hashes of numbers can be made to collide.
             if kinds <= ({str, int} if of_ids else {str}):
                 texts = frozenset(map(str, among))
                 return lambda run, data: (
@@ -374,7 +376,7 @@ class _Builder:
 
 
 def _is_user(rule: Any) -> bool:
-    """Returns whether a rule is the id of the user."""
+    """Returns whether a rule just reads the id of the user."""
     name = rule.get("var") if isinstance(rule, dict) else None
     return bool((name[0] if isinstance(name, list) and name else name) == USER)
 
@@ -387,7 +389,7 @@ def _as_ids(given: Any) -> Any:
 
 
 def _limits(parts: Sequence[tuple[Logic, int]]) -> list[tuple[int, Logic]]:
-    """Returns for each part of the users the number below which its hashes are, and those of the parts before it."""
+    """Returns each variant with the upper bound of its range of hashes. Each range begins where the previous ends."""
     total, reached = sum(weight for _, weight in parts), 0
     limits = list[tuple[int, Logic]]()
     for variant, weight in parts if 0 < total <= WEIGHTS_MAX else ():
@@ -401,7 +403,7 @@ def _weigh(weight: int | Logic, run: _Run, data: Any) -> int:
 
 
 def _read_path(name: str, path: Sequence[str], default: Any, data: Any) -> Any:
-    """Returns an attribute within others, such as `device.os` or `roles.0`."""
+    """Returns a nested attribute, such as `device.os` or `roles.0`."""
     if isinstance(data, Mapping) and data.get(name) is not None:
         return values.plain(data[name])
     for step in path:
@@ -488,7 +490,7 @@ def _of_two(compare: Callable[[Any, Any], Any]) -> Callable[[list[Logic]], Logic
 
 
 def _between(compare: Callable[[Any, Any], bool]) -> Callable[[list[Logic]], Logic]:
-    """For comparisons that may have a third value, which the second one must also be before."""
+    """Returns the builder for `<` or `<=`. With three values, it tests that the second lies between the other two."""
 
     def make(arguments: list[Logic]) -> Logic:
         if len(arguments) == 2:
@@ -505,7 +507,7 @@ def _between(compare: Callable[[Any, Any], bool]) -> Callable[[list[Logic]], Log
 
 
 def _of_all(calculate: Callable[..., Any]) -> Callable[[list[Logic]], Logic]:
-    """For functions of any number of values."""
+    """Returns the builder for an operator that evaluates all its arguments and passes them to `calculate`."""
 
     def make(arguments: list[Logic]) -> Logic:
         return lambda run, data: calculate(*[argument(run, data) for argument in arguments])
@@ -518,7 +520,7 @@ def _multiply(*factors: Any) -> float:
     for factor in factors:
         product *= number(factor)
         if abs(product) > 1 << 64:
-            # Whole numbers would grow without end, and take ever more time.
+            # Switch to a float, because an integer would grow without bound and take ever more time.
             product = float(product)
     return product
 
@@ -548,14 +550,14 @@ def _merge(*lists: Any) -> list[Any]:
 
 
 def _text_test(test: Callable[[str, str], bool]) -> Callable[[Any, Any], bool | None]:
-    """For tests of texts, which have no result for anything else."""
+    """Wraps a test of two texts, so that it returns None if either value is not a text."""
     return lambda one, other: (
         test(one, other) if isinstance(one, str) and isinstance(other, str) else None
     )
 
 
 def _compare_versions(one: Any, operator: str, other: Any) -> bool | None:
-    """Returns the result of a comparison; None if one of them is no version."""
+    """Compares two versions. Returns None if either value is not a version."""
     left, right = versions.version(one), versions.version(other)
     return None if left is None or right is None else versions.COMPARISONS[operator](left, right)
 
@@ -620,4 +622,4 @@ _OPERATORS: dict[str, tuple[int, int, Callable[[list[Logic]], Logic]]] = {
     "min": (1, _MANY, _of_all(lambda *terms: min(map(number, terms)))),
     "max": (1, _MANY, _of_all(lambda *terms: max(map(number, terms)))),
 }
-"""For each operator: the least and the largest number of values, and what makes its function of theirs."""
+"""For each operator: the least and the largest number of arguments, and the builder that compiles it."""

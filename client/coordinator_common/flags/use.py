@@ -1,4 +1,4 @@
-"""When flags were last evaluated: each flag has a key with the time, which programs and nodes renew now and then."""
+"""Records when flags were last evaluated. Each flag has a key with that time, which programs and nodes renew."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 
 ROOT = "/flags-evaluated/"
-"""The time is in the key that consists of this and the name of the flag."""
+"""The prefix of the keys that hold these times. The name of the flag follows it."""
 PREFIX = ROOT.encode()
 
 RENEW_S = 3600.0
-"""A time that is younger is not replaced, so the number of writes does not depend on that of programs."""
+"""A time is only replaced once it is this old, so the number of writes does not grow with the number of programs."""
 
 
 def read_time(value: bytes) -> float | None:
@@ -19,17 +19,17 @@ def read_time(value: bytes) -> float | None:
         time_s = datetime.fromisoformat(value.decode("ascii")).timestamp()
     except (ValueError, OverflowError):
         return None
-    # Times at the ends of the calendar can't be written in every zone.
+    # Refuse extreme times, which can't be formatted in every time zone.
     return time_s if 0 <= time_s < 1 << 37 else None
 
 
 def write_time(now_s: float) -> bytes:
-    """Returns the value of a key."""
+    """Encodes a time as the value of a key."""
     return datetime.fromtimestamp(now_s, UTC).isoformat(timespec="seconds").encode()
 
 
 def outdated(names: Iterable[str], known: Mapping[str, bytes], now_s: float) -> list[str]:
-    """Returns the flags whose times must be renewed. `known`: the values of their keys, by their names."""
+    """Returns the flags whose times must be renewed. `known` has the stored value of each flag's time, by name."""
     return [
         name
         for name in sorted(names)

@@ -1,7 +1,7 @@
-"""Compares and converts values as JsonLogic does, whose rules are those of JavaScript.
+"""Compares and converts values as JsonLogic does, by the rules of JavaScript.
 
-Attributes may be any value of JSON. Others that Python programs may give, such as dates and tuples, count as the JSON
-that they would be sent as.
+Attributes may be any value of JSON. Other values that Python programs may pass, such as dates and tuples, count as the
+JSON that they would be sent as.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ def plain(value: Any) -> Any:
 
 
 def number(value: Any) -> float:
-    """Returns a value as a number; NaN if it is none."""
+    """Returns a value as a number; NaN if it can't be converted."""
     if isinstance(value, NUMBERS):
         return value
     if value is None:
         return 0
     if isinstance(value, str):
         text = value.strip()
-        # Python also reads `1_000`, `inf` and `nan`.
+        # `float` would accept `1_000`, `inf` and `nan`, which JavaScript doesn't read as numbers.
         if "_" in text or text.lstrip("+-")[:1].isalpha():
             return math.nan
         try:
@@ -105,14 +105,14 @@ def identical(one: Any, other: Any) -> bool:
 
 
 def less(one: Any, other: Any) -> bool:
-    """Returns whether a value is less than another: as text if both are, else as numbers."""
+    """Returns whether one value is less than another. Two texts are compared as texts, other values as numbers."""
     if isinstance(one, str) and isinstance(other, str):
         return one < other
     return number(one) < number(other)
 
 
 def less_or_equal(one: Any, other: Any) -> bool:
-    """Like `less`, also for equal values."""
+    """Like `less`, but also true for equal values."""
     if isinstance(one, str) and isinstance(other, str):
         return one <= other
     return number(one) <= number(other)

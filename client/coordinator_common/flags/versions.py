@@ -26,7 +26,7 @@ COMPARISONS: dict[str, Callable[[Version, Version], bool]] = {
     "^": lambda one, other: one[0] == other[0],
     "~": lambda one, other: one[:2] == other[:2],
 }
-"""`^`: the same major version; `~`: also the same minor version."""
+"""The comparisons by operator. `^` tests for the same major version, and `~` for the same major and minor version."""
 
 # A release is newer than its pre-releases.
 _RELEASE = ((2, 0, ""),)
@@ -47,5 +47,5 @@ def _part(part: str) -> tuple[int, int, str]:
 
 
 def version(value: Any) -> Version | None:
-    """Returns a version such as `1.2.3-beta.1`, `v1.2` or 1; None if it is none."""
+    """Parses a version such as `1.2.3-beta.1`, `v1.2` or 1. Returns None if the value is not a version."""
     return _parse(text(value)[:200])

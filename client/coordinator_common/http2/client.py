@@ -1,4 +1,4 @@
-"""The client's end of a connection. Sections without the name of an RFC are those of RFC 9113."""
+"""The client's end of a connection. Section numbers refer to RFC 9113, unless another RFC is named."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class ClientConnection(Connection):
 
     @property
     def full(self) -> bool:
-        """Whether the server allows no more streams at the same time."""
+        """Whether the server's limit on concurrent streams is reached."""
         return len(self._streams) >= self._streams_max
 
     def begin(self) -> None:
@@ -62,7 +62,7 @@ class ClientConnection(Connection):
     # --- requests -------------------------------------------------------------------------------------
 
     def open(self, block: bytes) -> int:
-        """Begins a request with a header block of `encode_block`; returns the id of its stream.
+        """Begins a request with a header block from `encode_block`; returns the id of its stream.
 
         The connection must be `usable` and not `full`.
         """
@@ -71,7 +71,9 @@ class ClientConnection(Connection):
         return stream.stream_id
 
     def send_request(self, block: bytes, payload: bytes) -> int:
-        """Like `open`, for a request that is complete with `payload`; faster than several calls."""
+        """Sends a whole request with the body `payload`, faster than `open` and `send_data`. Returns the
+        stream's id.
+        """
         size = len(payload)
         if (
             0 < size <= JOINED_SIZE_BYTES_MAX
@@ -115,7 +117,7 @@ class ClientConnection(Connection):
         if stream is None:
             self._block_reader.skip(raw)
             self._require_not_idle(stream_id)
-            # The response to a request that we have cancelled, or more than the end of a response.
+            # This block responds to a request that we have cancelled, or it follows the end of a response.
             self._counters.count("frames_on_closed_streams")
             canceled = stream_id in self._closed_streams
             (self._floods.resets if canceled else self._floods.malformed).spend(self._now)
@@ -130,7 +132,7 @@ class ClientConnection(Connection):
                 if ended:
                     raise Malformed
                 self._floods.empty_frames.spend(self._now)
-                return  # The response is still to come (RFC 9110, section 15.2).
+                return  # An interim response; the final one follows (RFC 9110, section 15.2).
             if ended and block.content_length > 0:
                 raise Malformed
         except HeaderListTooLarge:
@@ -154,7 +156,7 @@ class ClientConnection(Connection):
             super()._apply_setting(name, value)
 
     def _drop_ignored_streams(self, last_stream_id: int, events: list[Event]) -> None:
-        """Ends the streams that the server did not and will not process, so they can be repeated (section 6.8)."""
+        """Ends the streams that the server did not and will not process, so they can be retried (section 6.8)."""
         self.goaway_received = True
         ignored = [stream for stream in self._streams.values() if stream.stream_id > last_stream_id]
         for stream in ignored:

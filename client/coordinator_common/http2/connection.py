@@ -1,6 +1,6 @@
-"""What both ends of an HTTP/2 connection have in common, without input or output: frames, windows, settings.
+"""The logic that both ends of an HTTP/2 connection share, without I/O: frames, windows and settings.
 
-`server` and `client` add how streams begin and end. Sections without the name of an RFC are those of RFC 9113.
+`server` and `client` add how streams begin and end. Section numbers refer to RFC 9113, unless another RFC is named.
 """
 
 from __future__ import annotations
@@ -71,9 +71,9 @@ from coordinator_common.http2.headers import BlockReader
 from coordinator_common.http2.limits import Counters, FloodLimits, Http2Limits
 
 JOINED_SIZE_BYTES_MAX = 4_096
-"""Payloads up to this size are copied next to the heads of their frames; larger ones are written as they are."""
+"""Payloads up to this size are copied into one buffer with their frame headers. Larger ones are not copied."""
 OUTPUT_PIECES_MAX = 4_096
-"""While more pieces wait to be written, content for which a window opens is held back."""
+"""While more than this many pieces wait to be written, queued content is held back even if its window opens."""
 SENT_FRAME_SIZE_BYTES_MAX = 65_536
 """Largest DATA frame that is sent, whatever the peer accepts, so that streams take turns."""
 
@@ -95,15 +95,15 @@ class Stream(msgspec.Struct, gc=False):
     """Bytes of announced content (`content-length`) that were not received yet; negative if none was announced."""
     received_end: bool = False
     sent_end: bool = False
-    """Whether the end of what we send was sent or is in `queue`."""
+    """Whether our end of the stream has been sent or is waiting in `queue`."""
     headers_received: bool = True
-    """Whether the peer has sent its headers; a client waits for those of the response."""
+    """Whether the peer has sent its headers. It is false while a client waits for the headers of the response."""
     unread: int = 0
     """Bytes that were received and not consumed yet."""
     returnable: int = 0
     """Bytes that were consumed and not returned to the peer's window yet."""
     send_window_delta: int = 0
-    """Our window minus its initial size in the peer's SETTINGS; a change of that size moves all windows at once."""
+    """Our send window minus the peer's initial window size. A new initial size thus moves all windows at once."""
     queue: deque[tuple[bytes, int]] | None = None
     """Pieces that wait for a window, in order, with their types."""
     queue_offset: int = 0
@@ -188,7 +188,7 @@ class Connection(ABC):
         # Output.
         self._out: list[bytes] = []
         self._control_bytes = 0  # Size of the responses to control frames in `_out`.
-        # Whether the peer must be informed that we use no dynamic table, and whether it was.
+        # Whether we still have to tell the peer that we use no dynamic table, and whether we have told it.
         self._table_update_due = False
         self._table_update_sent = False
 
@@ -196,7 +196,7 @@ class Connection(ABC):
         self._send_window = WINDOW_DEFAULT
         self._initial_send_window = WINDOW_DEFAULT
         self._sent_frame_size_max = FRAME_SIZE_BYTES_DEFAULT
-        self._send_window_delta_max = 0  # At least the `send_window_delta` of every stream.
+        self._send_window_delta_max = 0  # An upper bound on the `send_window_delta` of all streams.
         # Streams with content and an open window that wait for the connection's window: each sends a frame in turn.
         self._ready: OrderedDict[int, Stream] = OrderedDict()
         self.unsent_total = 0
@@ -219,7 +219,7 @@ class Connection(ABC):
         return len(self._streams)
 
     def _begin(self, values: list[tuple[int, int]]) -> None:
-        """Queues our SETTINGS: `values`, and those that both ends have."""
+        """Queues our SETTINGS, which consist of `values` and the settings that both client and server send."""
         limits = self._limits
         values += (
             (INITIAL_WINDOW_SIZE, limits.stream_window_bytes),
@@ -236,7 +236,7 @@ class Connection(ABC):
 
     @abstractmethod
     def begin(self) -> None:
-        """Queues what an end sends first."""
+        """Queues the first bytes that this end of the connection sends."""
 
     def receive(self, data: bytes, now: float) -> list[Event]:
         """Returns the events in bytes that were received at `now`, a monotonic time in seconds. Never raises."""
@@ -277,14 +277,14 @@ class Connection(ABC):
         return out
 
     def ping(self, payload: bytes) -> None:
-        """Sends a PING; `payload`: 8 bytes, which `PingAck` will carry."""
+        """Sends a PING with a `payload` of 8 bytes, which the `PingAck` event will carry."""
         if not self._ended:
             self._out.append(ping(payload))
 
     # --- sending --------------------------------------------------------------------------------------
 
     def send_headers(self, stream_id: int, block: bytes, end: bool = False) -> bool:
-        """Sends a header block of `encode_block`; returns False if the stream is closed."""
+        """Sends a header block from `encode_block`; returns False if the stream is closed."""
         stream = self._streams.get(stream_id)
         if stream is None or stream.sent_end:
             return False
@@ -316,7 +316,7 @@ class Connection(ABC):
         return True
 
     def send_trailers(self, stream_id: int, block: bytes) -> bool:
-        """Ends what we send with a header block, after all content; returns False if the stream is closed."""
+        """Ends our side of a stream with a header block, after all content. Returns False if the stream is closed."""
         stream = self._streams.get(stream_id)
         if stream is None or stream.sent_end:
             return False
@@ -342,7 +342,7 @@ class Connection(ABC):
         return 0 if stream is None else stream.unsent
 
     def consume(self, stream_id: int, credit: int) -> None:
-        """Returns the `credit` of a `Content` event to the peer's windows. Not needed for closed streams."""
+        """Gives the `credit` of a `Content` event back to the peer's windows. Closed streams don't need this call."""
         stream = self._streams.get(stream_id)
         if stream is None:
             return
@@ -390,7 +390,7 @@ class Connection(ABC):
         )
 
     def _read_preface(self, data: bytes) -> int:
-        """Checks what a client sends before its first frame; returns its size, or 0 while it is incomplete."""
+        """Checks the client's preface. Returns its size, or 0 while it is incomplete. Only servers override this."""
         return 0
 
     def _fail(self, failure: ConnectionFailure, events: list[Event]) -> None:
@@ -412,7 +412,7 @@ class Connection(ABC):
 
     @abstractmethod
     def _receive_block(self, flags: int, stream_id: int, raw: bytes, events: list[Event]) -> None:
-        """Handles a complete header block; `flags`: those of its HEADERS frame."""
+        """Handles a complete header block. `flags` are the flags of its HEADERS frame."""
 
     def _receive_headers(
         self, flags: int, stream_id: int, payload: bytes, events: list[Event]
@@ -551,7 +551,8 @@ class Connection(ABC):
         self._require_not_idle(stream_id)
         stream = self._streams.get(stream_id)
         if stream is None and stream_id in self._closed_streams:
-            # The peer responds to our end of the stream, or both ended it at once. That happens once, so it is free.
+            # The peer is answering our reset, or both ends reset the stream at once. This can happen only once for each
+            # stream, so it doesn't count against the rate limit.
             self._closed_streams.discard(stream_id)
             return
         self._counters.count("streams_reset_by_client")
@@ -575,7 +576,7 @@ class Connection(ABC):
     def _receive_priority_update(
         self, flags: int, stream_id: int, payload: bytes, events: list[Event]
     ) -> None:
-        """Ignores newer priorities (RFC 9218), which some clients send with each request."""
+        """Ignores PRIORITY_UPDATE frames (RFC 9218), which some clients send with each request."""
         self._floods.priorities.spend(self._now)
 
     def _receive_push_promise(
@@ -727,7 +728,7 @@ class Connection(ABC):
         self._send_reset(stream.stream_id, code)
 
     def _send_reset(self, stream_id: int, code: int) -> None:
-        """Sends RST_STREAM for a mistake of the peer on a stream that is not open, or no longer."""
+        """Sends RST_STREAM for a mistake of the peer, on a stream that was never opened or is already closed."""
         self._counters.count("streams_reset_by_us")
         self._floods.resets.spend(self._now)
         self._closed_streams.add(stream_id)
@@ -747,11 +748,11 @@ class Connection(ABC):
 
     @abstractmethod
     def _end_sending(self, stream: Stream) -> None:
-        """Called when all that we send on a stream was sent."""
+        """Called when our side of a stream has been sent completely."""
 
     @abstractmethod
     def _end_receiving(self, stream: Stream) -> None:
-        """Called when all that the peer sends on a stream was received."""
+        """Called when the peer's side of a stream has been received completely."""
 
     def _reset_stream(self, stream: Stream, code: int) -> None:
         """Sends RST_STREAM and deletes the stream."""
@@ -809,8 +810,9 @@ class Connection(ABC):
     def _send_waiting(self, held_back: bool = True) -> None:
         """Lets the ready streams send, one frame each in turn.
 
-        With `held_back` this stops while much waits to be written. Peers with tiny windows cause frames whose header
-        is far larger than their content; if content is held back, windows add up and frames become larger.
+        With `held_back` this stops while more than `OUTPUT_PIECES_MAX` pieces wait to be written. Peers with tiny
+        windows cause frames whose header is far larger than their content; if content is held back, windows add up and
+        frames become larger.
         """
         ready = self._ready
         while ready and self._send_window > 0:
@@ -820,7 +822,7 @@ class Connection(ABC):
             queue = stream.queue
             assert queue
             room = self._initial_send_window + stream.send_window_delta
-            if room > 0:  # Otherwise new SETTINGS closed it since it became ready.
+            if room > 0:  # New SETTINGS may have closed the window since the stream became ready.
                 room = min(room, self._send_window, self._sent_frame_size_max)
                 self._send_piece(stream, queue, room)
                 self._schedule(stream)
@@ -857,14 +859,14 @@ class Connection(ABC):
             self._send_piece(stream, queue, 0)
 
     def _open_connection_window(self, increment: int) -> None:
-        """Enlarges our window of the connection, and sends what waited for that."""
+        """Enlarges the connection's send window, and sends the content that waited for it."""
         self._send_window += increment
         if self._send_window > WINDOW_MAX:
             raise ConnectionFailure(ErrorCode.FLOW_CONTROL_ERROR, "connection window overflows")
         self._send_waiting()
 
     def _open_stream_window(self, stream: Stream, increment: int) -> bool:
-        """Enlarges our window of a stream, and sends what waited for that; returns False if it is too large."""
+        """Enlarges a stream's send window, and sends the content that waited for it. Returns False on overflow."""
         stream.send_window_delta += increment
         if stream.send_window_delta > self._send_window_delta_max:
             self._send_window_delta_max = stream.send_window_delta
@@ -880,7 +882,7 @@ class Connection(ABC):
         opens = initial > self._initial_send_window
         self._initial_send_window = initial
         if initial + self._send_window_delta_max > WINDOW_MAX:
-            # The stream with the largest window may be closed by now.
+            # Recompute the bound, because the stream with the largest window may have closed by now.
             deltas = (stream.send_window_delta for stream in self._streams.values())
             self._send_window_delta_max = max(deltas, default=0)
             if initial + self._send_window_delta_max > WINDOW_MAX:
@@ -910,4 +912,4 @@ def _receivers() -> tuple[Receiver, ...]:
 
 
 RECEIVERS = _receivers()
-"""The methods of `Connection`, by type of frame."""
+"""The method of `Connection` that handles each type of frame, indexed by the type."""

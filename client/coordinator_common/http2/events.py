@@ -8,18 +8,18 @@ Field = tuple[bytes, bytes]
 
 
 class Block:
-    """A decoded and validated header block; mostly the same object when a peer repeats the same bytes."""
+    """A decoded and validated header block. When a peer repeats the same bytes, the same object is usually reused."""
 
     __slots__ = ("content_length", "fields", "memo", "status")
 
     fields: tuple[Field, ...]
-    """In the order in which they were sent, pseudo-header fields first."""
+    """The fields in the order in which they were sent, pseudo-header fields first."""
     content_length: int
-    """In bytes; -1 if the block has no such field."""
+    """The value of `content-length`, in bytes; -1 if the block has no such field."""
     status: int
     """The status code of a response; 0 for requests and trailers."""
     memo: object | None
-    """For the layer above: the result of parsing the fields, so that each distinct block is parsed once."""
+    """A slot in which the layer above caches its parsed form of the fields, so that it parses each block only once."""
 
     def __init__(
         self, fields: tuple[Field, ...], content_length: int = -1, status: int = 0
@@ -31,12 +31,12 @@ class Block:
 
 
 class Headers(msgspec.Struct, gc=False):
-    """A request begins, on a new stream; for a client: the response to its request begins."""
+    """On a server, a request begins on a new stream. On a client, the response to a request begins."""
 
     stream_id: int
     block: Block
     ended: bool
-    """Whether it has neither content nor trailers."""
+    """Whether the request or response ends here, without content or trailers."""
 
 
 class Trailers(msgspec.Struct, gc=False):
@@ -53,7 +53,7 @@ class Content(msgspec.Struct, gc=False):
     payload: bytes
     ended: bool
     credit: int
-    """Bytes of flow control, padding included, to be returned with `Connection.consume`."""
+    """The bytes that count for flow control, padding included. Give them back with `Connection.consume`."""
 
 
 class Reset(msgspec.Struct, gc=False):

@@ -1,4 +1,4 @@
-"""Flow control of what the peer sends on a connection, over all its streams (RFC 9113, section 5.2)."""
+"""Flow control of the data that the peer sends on a connection, over all its streams (RFC 9113, section 5.2)."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class ReceiveWindow:
             self._withhold()
 
     def consume(self, size: int) -> None:
-        """Counts bytes that were read by their method or dropped."""
+        """Counts bytes that the layer above has read, or that were dropped."""
         self.unread -= size
         if self._withheld:
             self._withhold()

@@ -1,9 +1,10 @@
 """HPACK, the header compression of HTTP/2 (RFC 7541).
 
-The package `hpack` decodes too, but takes seven times as long and does not report changes of its dynamic table. Its
-Huffman decoder is used here, and the tests compare both decoders. The encoder uses no dynamic table, so its blocks are
-valid on every connection and can be shared. Nor does it use the Huffman code, which would save some dozen bytes of a
-block, and cost both sides of each new connection more time than the rest of its headers.
+The package `hpack` also has a decoder, but that takes seven times as long and does not report changes of its dynamic
+table. Its Huffman decoder is used here, and the tests compare both decoders. This module's encoder uses no dynamic
+table, so its blocks are valid on every connection and can be shared. Nor does it use the Huffman code, which would save
+some dozen bytes of a block, but would cost both ends of each new connection more time than all other work on its
+headers.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from coordinator_common.http2.frames import HEADER_TABLE_SIZE_BYTES_DEFAULT
 FIELD_OVERHEAD_BYTES = 32
 """Added to the size of each field's name and value (RFC 7541, section 4.1)."""
 INTEGER_OCTETS_MAX = 5
-"""Octets after the prefix; enough for 32 bits. Longer integers are errors (RFC 7541, section 5.1)."""
+"""The most octets of an integer after its prefix; enough for 32 bits. More is an error (RFC 7541, section 5.1)."""
 STATIC_TABLE: tuple[Field, ...] = tuple(HeaderTable.STATIC_TABLE)
 STATIC_LENGTH = len(STATIC_TABLE)
 
@@ -48,7 +49,7 @@ class Decoder:
 
     def __init__(self, list_size_bytes_max: int) -> None:
         self._list_max = list_size_bytes_max
-        self._entries: list[Field] = []  # The newest last.
+        self._entries: list[Field] = []  # The dynamic table, with the newest entry last.
         self._size = 0
         self._capacity = self._allowed = HEADER_TABLE_SIZE_BYTES_DEFAULT
         self._update_due = False
@@ -172,7 +173,7 @@ class Decoder:
             self._evict(self._capacity - size)
             if (
                 size > self._capacity
-            ):  # Too large for the table: it empties it, and is not added (section 4.4).
+            ):  # A field larger than the table empties the table, and is not added (section 4.4).
                 return
         self._entries.append(field)
         self._size += size
@@ -188,7 +189,7 @@ class Decoder:
 
 
 TABLE_SIZE_ZERO = b"\x20"
-"""A table size update to 0: informs a peer with a smaller table than the default that none is used."""
+"""A table size update to 0. It tells a peer that allows less than the default size that we use no dynamic table."""
 
 
 def encode_block(fields: Iterable[Field]) -> bytes:

@@ -32,7 +32,7 @@ class BlockReader:
     def __init__(self, limits: Http2Limits) -> None:
         self._decoder = Decoder(limits.header_list_size_bytes_max)
         self._checker = FieldChecker()
-        # The cached blocks, by their bytes: of requests or responses, and of trailers, which have other rules.
+        # The cached blocks, by their bytes. Trailers have their own cache, because other rules apply to them.
         self._heads: dict[bytes, Block] = {}
         self._trailers: dict[bytes, Block] = {}
         self._cache_size_bytes = 0
@@ -101,7 +101,7 @@ KNOWN_SIZE_BYTES_MAX = 128
 """Larger fields are not remembered."""
 
 _NAME = re.compile(rb"[!-9;-@\[-~]+")
-"""No control characters, spaces, upper case, colons, or anything beyond ASCII (section 8.2.1)."""
+"""A valid field name: no control characters, spaces, upper case, colons or non-ASCII bytes (section 8.2.1)."""
 _TOKEN = re.compile(rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _BAD_VALUE = re.compile(rb"[\0\r\n]|^[ \t]|[ \t]\Z")
 _DIGITS = re.compile(rb"[0-9]{1,18}")
@@ -121,7 +121,7 @@ class FieldChecker:
         self._known: set[Field] = set()
         self._targets: dict[
             tuple[Field, ...], bytes | None
-        ] = {}  # Valid pseudo-header fields, and the host in them.
+        ] = {}  # Sets of pseudo-header fields that were found valid, each with its host.
 
     def make_request(self, fields: Sequence[Field]) -> Block:
         """Returns the headers of a request; raises `Malformed` if HTTP forbids them."""
@@ -170,7 +170,7 @@ class FieldChecker:
                     raise Malformed
                 length = int(value)
             elif name == b"host":
-                # It must not differ from the authority (section 8.3.1).
+                # The `host` field must not differ from `:authority` (section 8.3.1).
                 if host is not None and value.lower() != host.lower():
                     raise Malformed
             elif name == b"te" and value.lower() != b"trailers":
@@ -200,7 +200,7 @@ def _check_target(target: tuple[Field, ...]) -> bytes | None:
     if not scheme or path is None:
         raise Malformed
     if host and b"@" in host and scheme in (b"http", b"https"):
-        raise Malformed  # User information is not allowed there.
+        raise Malformed  # `:authority` must not contain user information.
     whole_server = path == b"*" and method == b"OPTIONS"
     if scheme in (b"http", b"https") and path[:1] != b"/" and not whole_server:
         raise Malformed

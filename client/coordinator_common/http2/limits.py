@@ -1,4 +1,4 @@
-"""Limits of a connection, the leaky buckets that enforce rates, and counters of what peers did wrong."""
+"""Limits of a connection, the leaky buckets that enforce rates, and counters of the peers' protocol violations."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MIB = 1024 * KIB
 
 @dataclass(frozen=True)
 class Rate:
-    """A leaky bucket: `burst` uses at once, and `per_s` over time."""
+    """The rate of a leaky bucket: up to `burst` uses at once, and `per_s` uses per second in the long run."""
 
     per_s: float
     burst: float
@@ -25,7 +25,9 @@ class Rate:
 
 @dataclass(frozen=True)
 class Http2Limits:
-    """Limits of each connection. Exceeding a limit of a stream ends the stream, exceeding any other the connection."""
+    """The limits of each connection. Exceeding a stream's limit ends the stream; any other limit ends the
+    connection.
+    """
 
     streams_max: int = 20_000
     """Open streams that a server accepts; more are refused, and a client may retry those."""
@@ -47,24 +49,24 @@ class Http2Limits:
     connection_window_bytes: int = 4 * MIB
     """Bytes that the peer may have in flight on the connection; at least 65,535 (RFC 9113, section 6.9.2)."""
     unread_bytes_max: int = 8 * MIB
-    """Received content that is not consumed yet. Up to this size, the connection's window is returned on receipt."""
+    """The most received bytes that may be unread while the connection's window is still returned on receipt."""
     control_output_bytes_max: int = 256 * KIB
-    """Responses to control frames that wait for `Connection.output`."""
+    """The most bytes of responses to control frames that may wait for `Connection.output`."""
     closed_streams_max: int = 4_096
-    """Streams closed by us that are remembered, so that late frames on them are ignored."""
+    """How many streams that we closed are remembered, so that late frames on them are ignored."""
 
     resets: Rate = Rate(per_s=500, burst=5_000)
-    """Streams reset by the peer, or by us for a mistake of the peer."""
+    """The rate of streams that the peer resets, or that we reset for a mistake of the peer."""
     malformed: Rate = Rate(per_s=50, burst=500)
-    """Requests or responses with header fields that HTTP forbids."""
+    """The rate of requests or responses with header fields that HTTP forbids."""
     settings: Rate = Rate(per_s=10, burst=100)
-    """SETTINGS and GOAWAY frames."""
+    """The rate of SETTINGS and GOAWAY frames."""
     pings: Rate = Rate(per_s=5_000, burst=10_000)
-    """gRPC clients that estimate the bandwidth send one per round trip."""
+    """The rate of PING frames. It is high because gRPC clients that estimate the bandwidth ping once per round trip."""
     empty_frames: Rate = Rate(per_s=100, burst=1_000)
-    """DATA and CONTINUATION frames that neither have content nor end anything."""
+    """The rate of DATA and CONTINUATION frames that neither have content nor end anything."""
     window_updates: Rate = Rate(per_s=50_000, burst=100_000)
-    """Clients may send two for each of our DATA frames."""
+    """The rate of WINDOW_UPDATE frames. Clients may send two for each of our DATA frames."""
     priorities: Rate = Rate(per_s=1_000, burst=20_000)
     unknown_frames: Rate = Rate(per_s=100, burst=1_000)
 
@@ -105,7 +107,7 @@ KINDS = (
     "frames_on_closed_streams",
     "unknown_frames",
 )
-"""A flood ends its connection and is counted once; the names in the plural count every occurrence."""
+"""The names of the counters. A flood ends its connection and counts once; plural names count every occurrence."""
 
 
 class Counters:
@@ -114,7 +116,7 @@ class Counters:
     __slots__ = ("totals",)
 
     totals: dict[str, int]
-    """By name; all of `KINDS` are present from the beginning."""
+    """The count for each name in `KINDS`. All names are present from the beginning."""
 
     def __init__(self) -> None:
         self.totals = dict.fromkeys(KINDS, 0)
@@ -141,7 +143,7 @@ KNOWN_REASONS = {"ping_flood": "too_many_pings"}
 
 
 class LeakyBucket:
-    """Each use adds one, and it drains at its rate."""
+    """A rate limiter whose level rises by one with each use, and drains at a constant rate."""
 
     __slots__ = ("_counters", "_kind", "_level", "_rate", "_then")
 

@@ -1,4 +1,4 @@
-"""gRPC's messages in DATA frames. Each has a flag and a length before it, and may be split anywhere."""
+"""Reads and frames gRPC messages. Each has a prefix with a flag and a length, and DATA frames may split it anywhere."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class InvalidMessages(Exception):
 
 
 def message_prefix(size_bytes: int) -> bytes:
-    """Returns what comes before a message that is not compressed."""
+    """Returns the prefix of an uncompressed message."""
     return b"\0" + size_bytes.to_bytes(4, "big")
 
 
@@ -33,9 +33,10 @@ class MessageReader:
     __slots__ = ("_end", "_rest", "_size_max", "_wanted", "_window_bits")
 
     def __init__(self, size_bytes_max: int, window_bits: int, end: str = "SERVER") -> None:
-        """`size_bytes_max`: of a message, also when decompressed; `window_bits`: `wbits` of zlib, 0: no compression.
+        """Creates a reader for messages of at most `size_bytes_max` bytes, both before and after decompression.
 
-        `end`: which end of the connection we are, for errors; SERVER or CLIENT.
+        `window_bits` is zlib's `wbits`, or 0 if the call uses no compression. `end` is SERVER or CLIENT, and names our
+        end of the connection in error messages.
         """
         self._end = end
         self._size_max = size_bytes_max
@@ -56,7 +57,7 @@ class MessageReader:
             rest += payload
             if len(rest) < self._wanted:
                 return
-            # A view, because each copy of a large message takes longer than everything else here.
+            # Use a view, because copying a large message would take longer than everything else here.
             with memoryview(rest) as view:
                 place = self._read(view, take)
             del rest[:place]
@@ -72,7 +73,7 @@ class MessageReader:
                 rest += payload[place:] if place else payload
 
     def _read(self, content: bytes | memoryview, take: Callable[[bytes], object]) -> int:
-        """Calls `take` with each complete message; returns how many bytes these are."""
+        """Calls `take` with each complete message. Returns how many bytes it has consumed."""
         place, end = 0, len(content)
         self._wanted = PREFIX_BYTES
         while end - place >= PREFIX_BYTES:

@@ -1,4 +1,4 @@
-"""The server's end of a connection. Sections without the name of an RFC are those of RFC 9113."""
+"""The server's end of a connection. Section numbers refer to RFC 9113, unless another RFC is named."""
 
 from __future__ import annotations
 
@@ -68,7 +68,10 @@ class ServerConnection(Connection):
     def send_response(
         self, stream_id: int, headers: bytes, payload: bytes, trailers: bytes
     ) -> bool:
-        """Sends a whole response, faster than the three methods above. Returns False if the stream is closed."""
+        """Sends a whole response, faster than `send_headers`, `send_data` and `send_trailers` would.
+
+        Returns False if the stream is closed.
+        """
         stream = self._streams.get(stream_id)
         if stream is None or stream.sent_end:
             return False

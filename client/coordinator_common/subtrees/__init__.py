@@ -1,1 +1,1 @@
-"""Keys with all that belongs to them, as server and `coordctl` copy, export and import them."""
+"""Keys with all their metadata, in the form in which the server and `coordctl` copy, export and import them."""

@@ -29,7 +29,7 @@ class _EtcdEntry(Struct, gc=False, forbid_unknown_fields=True):
     key: Annotated[bytes, Meta(min_length=1)]
     value: bytes | None = None
     lease: float = 0
-    """jq may write large numbers with an exponent."""
+    """The lease id. It is a float because jq may write large numbers with an exponent."""
     create_revision: int = 0
     mod_revision: int = 0
     version: int = 0
@@ -43,9 +43,10 @@ class _EtcdReply(Struct, forbid_unknown_fields=True):
 
 
 def of_consul(text: str, prefix: bytes) -> Iterator[Item | None]:
-    """Yields the keys below `prefix`, where Consul's clients see them; before that, None for each entry.
+    """Yields the keys of a Consul export, placed below `prefix`, where Consul's clients see them.
 
-    As in `consul kv import`, the last entry of a key counts.
+    It first yields None for each entry that it decodes, so that the caller can pause. As in `consul kv import`, the
+    last entry of a key wins.
     """
     try:
         entries = msgspec.json.decode(text, type=list[Raw] | None) or []
@@ -59,7 +60,7 @@ def of_consul(text: str, prefix: bytes) -> Iterator[Item | None]:
 
 
 def _consul_item(prefix: bytes, raw: Raw) -> Item:
-    """Like Consul, it ignores unknown fields, nulls, the case of names, and line breaks in base64."""
+    """Decodes one entry. Like Consul, it ignores unknown fields, nulls, the case of names and line breaks in base64."""
     fields = msgspec.json.decode(raw, type=dict[str, object])
     given = {name.lower(): value for name, value in fields.items() if value is not None}
     entry = msgspec.convert(given, _ConsulEntry)
@@ -71,7 +72,7 @@ def _consul_item(prefix: bytes, raw: Raw) -> Item:
 
 
 def of_etcd(text: str) -> Iterator[Item]:
-    """Yields the keys. Those with a lease have a session, whose number means nothing."""
+    """Yields the keys of etcdctl's output. A key with a lease gets the session 1, which only marks it as leased."""
     reply, has_values = msgspec.json.decode(text, type=_EtcdReply), False
     if reply.more or reply.count != len(reply.kvs):
         raise ValueError(

@@ -21,9 +21,9 @@ COLUMNS = ("key", "key_base64", "value", "value_base64", "folder", "folder_base6
 CELL_LENGTH_MAX = 1 << 27
 
 _FORMULA = re.compile(r"'*[=+\-@\t\r]")
-"""How a cell begins that a spreadsheet would calculate instead of showing it, or that looks like one with its quote."""
+"""Matches the start of a cell that a spreadsheet would evaluate as a formula, also after escaping quotes (`'`)."""
 _FRAGILE = re.compile("[\r\0]")
-"""What does not survive in a text file whose line ends may be converted."""
+"""Matches the characters that may not survive in a text file whose line ends get converted."""
 _SEPARATOR = re.compile(r"\s*sep=.\n", re.IGNORECASE)
 _HEADER = re.compile(rf"""\s*"?(?:{"|".join(COLUMNS)})"? *([,;\t])""", re.IGNORECASE)
 _CONSUL = re.compile(r"\s*(?:\[\s*(?:[{\]]|$)|null\s*$)")
@@ -42,9 +42,9 @@ class _Line(Struct, kw_only=True, gc=False, forbid_unknown_fields=True):
     folder_base64: _Text = UNSET
     details: Raw = UNSET  # type: ignore[assignment]  # msgspec has no unions with Raw
     total: int | UnsetType = UNSET
-    """The number of keys: only in the last line, which has no key. So an export that broke off is noticed."""
+    """The number of keys. Only the last line, which has no key, has it, so that a truncated export is noticed."""
     prefix: _Text = UNSET
-    """Beside the total: what was exported. Exports of earlier releases may have none."""
+    """The prefix that was exported, in the same line as `total`. Exports of earlier releases may lack it."""
     prefix_base64: _Text = UNSET
 
 
@@ -53,7 +53,7 @@ _EMPTY = _Line()
 
 
 class ExportWriter:
-    """Returns the parts of one export."""
+    """Encodes one export piece by piece: call `begin`, then `add` for each batch of items, then `end`."""
 
     def __init__(self, *, as_csv: bool) -> None:
         self._as_csv = as_csv
@@ -115,7 +115,7 @@ class ExportReader:
     """Reads one export in either format, or a file of Consul or etcd. Methods raise InvalidDocument."""
 
     def __init__(self, lines: Iterable[str], consul_prefix: Callable[[], bytes]) -> None:
-        """`lines`: with their `\\n`. `consul_prefix`: is only called for a file of Consul."""
+        """`lines` must include their `\\n`. `consul_prefix` is only called if the file is an export of Consul."""
         self._lines = iter(lines)
         self._consul_prefix = consul_prefix
         self._total: int | None = None
@@ -123,9 +123,11 @@ class ExportReader:
         self.keys = 0
         self.is_csv = False
         self.ends_in_row = False
-        """Whether CSV ends without a line break. It may be cut, but editors save whole files so, too."""
+        """Whether the CSV ends without a line break. It may be truncated, but some editors save complete
+        files so, too.
+        """
         self.number = 0
-        """Of the line at which the last item begins, or the document that has it."""
+        """The number of the line at which the last item begins, or at which the JSON document with that item begins."""
 
     def items(self) -> Iterator[Item | None]:
         """Yields the items, and None for other lines, so that the caller can pause."""
@@ -146,7 +148,10 @@ class ExportReader:
             raise InvalidDocument(reason, self.number) from None
 
     def check_total(self, *, required: bool) -> None:
-        """To be called after the last item. `required`: an export must have its last line."""
+        """Checks the number of keys against the last line of the export. Call it after the last item.
+
+        With `required`, it is an error if an export lacks that line.
+        """
         required = required and not self.coverage.is_foreign
         if self._total != self.keys and (required or self._total is not None):
             raise InvalidDocument(
@@ -203,7 +208,7 @@ class ExportReader:
         return [None]
 
     def _read_csv(self, lines: Iterable[str], delimiter: str) -> Iterator[Item | None]:
-        # The limit is one of the process, and by default less than a value may have.
+        # The csv module's limit applies to the whole process, and its default is less than a value may have.
         csv.field_size_limit(max(csv.field_size_limit(), CELL_LENGTH_MAX))
         rows = csv.reader(map(self._note_end, lines), delimiter=delimiter, strict=True)
         first = self.number
@@ -238,7 +243,7 @@ def _line_of_row(cells: dict[str, str]) -> _Line:
         if not (line.value or line.value_base64):
             line.value = ""
     elif details and not (line.folder or line.folder_base64):
-        line.folder = ""  # That of keys without a slash.
+        line.folder = ""  # The root folder, which holds the keys without a slash.
     return line
 
 

@@ -1,7 +1,7 @@
-"""What a subtree consists of: keys, and the folders that they are in.
+"""The items that a subtree consists of: keys, and the folders that contain them.
 
-A folder is a prefix up to a slash. It is no key, but has the sequence counters for its children, and among znodes the
-ACL of their parent, which says who may list, create and delete them.
+A folder is a prefix that ends with a slash. It is not a key, but it has the sequence counters for its children. Among
+znodes it also has the ACL of the parent znode, which says who may list, create and delete the children.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 HIDDEN = ":x"
-"""Ends the id in an ACL in place of the hash of a password, for users who may not see that; as in ZooKeeper."""
+"""The suffix that replaces the password hash in an ACL's id for users who may not see the hash, as in ZooKeeper."""
 UNKNOWN_AUTHOR = "(unknown)"
 DETAILS_SIZE_BYTES_MAX = 256 * 1024
 
@@ -30,10 +30,10 @@ class AclEntry(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
 
 
 class ZnodeDetails(Struct, frozen=True, gc=False, omit_defaults=True, forbid_unknown_fields=True):
-    """What ZooKeeper's clients see of a key or a folder."""
+    """The metadata of a key or a folder that ZooKeeper's clients see."""
 
     acl: tuple[AclEntry, ...] = ()
-    """Empty: everybody may do everything."""
+    """The access control list. An empty list means that everybody may do everything."""
     sequence: _Int32 = 0
     """The next sequence number of its children."""
     null: bool = False
@@ -46,23 +46,23 @@ class ZnodeDetails(Struct, frozen=True, gc=False, omit_defaults=True, forbid_unk
 
     @property
     def hidden(self) -> bool:
-        """Whether the ACL lacks hashes."""
+        """Whether password hashes in the ACL were replaced by `HIDDEN`."""
         return any(each.scheme == "digest" and each.id.endswith(HIDDEN) for each in self.acl)
 
 
 class Details(Struct, frozen=True, gc=False, omit_defaults=True, forbid_unknown_fields=True):
-    """All besides the value. Unknown fields are refused, as they could be restrictions."""
+    """The metadata of an item. Unknown fields are refused, because they could be restrictions that must not be lost."""
 
     flags: _Unsigned | None = None
-    """Consul's. None, as in files of earlier releases: an existing key keeps its own."""
+    """Consul's flags. If they are None, as in files of earlier releases, an existing key keeps its own flags."""
     lock_index: _Unsigned = 0
     sequence: Annotated[int, Meta(ge=0, le=10**10)] = 0
-    """Of a folder: the next number for a put with `sequence`."""
+    """For a folder, the next number that a put with `sequence` gets."""
     znode: ZnodeDetails | None = None
     author: str = ""
-    """Only for keys that act with the rights of their authors; see `kinds.acts_for_author`."""
+    """The key's author. It is only set for keys that act with their author's rights; see `kinds.acts_for_author`."""
     outlives_session: bool = False
-    """The key is one of Consul's locks, which the end of its session only releases."""
+    """Whether the key is one of Consul's locks, which is released rather than deleted when its session ends."""
 
     def __post_init__(self) -> None:
         if max(self.flags or 0, self.lock_index) >= 1 << 64:
@@ -80,9 +80,9 @@ class Item(Struct, frozen=True, gc=False):
     value: bytes | None
     details: Details = NO_DETAILS
     session: int = 0
-    """Signed, as clients see it."""
+    """The id of the session that owns the key, as the signed number that clients see; 0 if there is none."""
     revision: int = 0
-    """Of the last write to the key, in the cluster from which it was read."""
+    """The revision of the last write to the key, in the cluster from which the item was read."""
 
     @property
     def is_folder(self) -> bool:
@@ -90,7 +90,7 @@ class Item(Struct, frozen=True, gc=False):
 
     @property
     def place(self) -> tuple[bytes, bool]:
-        """Items are in ascending order of this. So each comes after the folders that it is in."""
+        """The sort key of items. In this order, each item comes after the folders that contain it."""
         return self.key, self.value is None
 
     def renamed(self, old: bytes, new: bytes) -> Item:
@@ -99,7 +99,7 @@ class Item(Struct, frozen=True, gc=False):
         return Item(key, self.value, self.details, self.session, self.revision)
 
     def without_session(self) -> Item | None:
-        """Returns what is left of the item when its session ends; None: nothing."""
+        """Returns the item as it is after its session has ended; None if it is deleted with the session."""
         if not self.details.outlives_session:
             return None if self.session else self
         details = msgspec.structs.replace(self.details, outlives_session=False)

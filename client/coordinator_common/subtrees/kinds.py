@@ -1,6 +1,7 @@
 """The kinds of keys, and what the tools that copy, move and restore keys do with each.
 
-The server refuses what a row forbids. A tool reads the row to leave a key out, instead of being refused.
+`TABLE` has a row for each kind. The server refuses any operation that the row forbids. The tools read the same row, so
+that they can leave a key out instead of being refused.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from coordinator_common.validation import json_object
 
 
 class Kind(enum.Enum):
-    """The values name the kinds in messages and in the manual."""
+    """A kind of key. The values are the names of the kinds in messages and in the manual."""
 
     DATA = "plain data"
     OWNED = "a definition that acts for its owner"
@@ -28,18 +29,18 @@ class Kind(enum.Enum):
 
 
 class Row(NamedTuple):
-    """What may happen to a key of one kind."""
+    """The operations that are allowed on a key of one kind."""
 
     copied: bool
-    """`export`, `import`, `cp` and `diff` take it, without its session. Otherwise they leave it out."""
+    """Whether `export`, `import`, `cp` and `diff` include the key, without its session. If not, they leave it out."""
     replaced: bool
-    """`import`, `cp` and `mv` write over it. Otherwise they refuse."""
+    """Whether `import`, `cp` and `mv` may overwrite the key. If not, they refuse."""
     pruned: bool
-    """`import --delete` deletes it if the file lacks it. Otherwise it stays."""
+    """Whether `import --delete` deletes the key if the file lacks it. If not, the key stays."""
     removed: bool
-    """`mv` takes it away, and so does the `undo` of its creation. Otherwise they refuse."""
+    """Whether `mv`, or the `undo` of its creation, may remove the key. If not, they refuse."""
     returns: bool
-    """`undo` brings it back after its deletion. Otherwise that leaves it out."""
+    """Whether `undo` restores the key after its deletion. If not, `undo` leaves it out."""
 
 
 TABLE = {
@@ -91,9 +92,11 @@ _RECIPE = re.compile(
 )
 _ROUND = re.compile(rb"/double-barriers/[^/]+/open")
 _ZNODE_CONTENDER = re.compile(rb".*[0-9]{10}|[0-9a-f]{32}")
-"""The name of a sequential znode, or of a lease of kazoo's semaphore."""
+"""Matches the name of a sequential znode, or of a lease of kazoo's semaphore."""
 _CONSUL_SEMAPHORE = 0xE0F69A2BAA414DE0
-"""The flags of the keys of a semaphore. One of them lists the holders, and has no session."""
+"""The flags with which Consul marks the keys of a semaphore. One of these keys lists the holders, and has no
+session.
+"""
 
 
 def kind_of(item: Item) -> Kind:
@@ -113,7 +116,8 @@ def kind_of(item: Item) -> Kind:
         details.lock_index
         or reserved in (Kind.RECORD, Kind.ACL_TEXT)
         or _RECIPE.match(key)
-        or (name == b"%x" % item.session and not key.startswith(b"/services/"))  # As in etcd.
+        # etcd's lock keys are named after their lease.
+        or (name == b"%x" % item.session and not key.startswith(b"/services/"))
         or (details.znode is not None and _ZNODE_CONTENDER.fullmatch(name))
     )
     if contends:
@@ -127,7 +131,7 @@ def row_of(item: Item) -> Row:
 
 
 def copy_of(item: Item) -> Item | None:
-    """Returns what an export or a copy has of an item; None: it is left out."""
+    """Returns an item as an export or a copy contains it; None if the item is left out."""
     return item.without_session() if row_of(item).copied else None
 
 
@@ -138,12 +142,13 @@ def _reserved(key: bytes) -> Kind:
 
 
 def acts_for_author(key: bytes, value: bytes, curator: bytes = b"/zk/services/") -> bool:
-    """Returns whether the rights of a key's author decide what it does, so that a copy by another user could do more.
+    """Returns whether a key takes effect with its author's rights, so that a copy by another user could do more.
 
-    These are webhooks, the records of machines, and instances with alias checks or Eureka's further names. So is an
-    instance that can't be decoded here, as another decoder may find more in it.
+    Such keys are webhooks, the records of machines, and instances that have alias checks or were registered through
+    Eureka, which can give them further names. An instance that can't be decoded here counts too, because another
+    decoder may find more in it.
 
-    `curator`: the prefix of the znodes that become instances if their authors may register them.
+    `curator` is the prefix of the znodes that become instances if their authors may register them.
     """
     if _reserved(key) is Kind.OWNED:
         return True
@@ -160,6 +165,6 @@ def acts_for_author(key: bytes, value: bytes, curator: bytes = b"/zk/services/")
 
 
 def named_owner(key: bytes, value: bytes) -> str:
-    """Returns the owner in the value of a webhook, or nothing. It counts only if the cluster itself wrote the key."""
+    """Returns the owner named in a webhook's value; empty if none. It is only trusted if the cluster wrote the key."""
     owner = (json_object(value) or {}).get("owner") if key.startswith(WEBHOOKS) else None
     return owner if isinstance(owner, str) else ""

@@ -1,4 +1,4 @@
-"""Items as the messages of the service `coordinator.v1.Subtrees`."""
+"""Converts items to and from the protobuf messages of the service `coordinator.v1.Subtrees`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which keys an import or a copy may delete because its source lacks them; for `coordctl` and the HTTP API."""
+"""Decides which keys an import or a copy may delete because its source lacks them, for `coordctl` and the HTTP API."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from coordinator_common.subtrees.items import Item
 from coordinator_common.subtrees.kinds import copy_of
 
 EVERYTHING = (b"", b"/")
-"""The prefixes that an unset variable of the shell leaves of `$NAME` and `$NAME/`."""
+"""The prefixes that `$NAME` and `$NAME/` expand to if the shell variable is unset."""
 
 
 @dataclass
 class Coverage:
-    """What a file of any format shows about the keys that were exported."""
+    """The evidence in an export file, of any format, about which range of keys was exported."""
 
     stated: bytes | None = None
-    """The prefix of which the file says that it has all keys."""
+    """The prefix that the file says it covers completely; None if the file doesn't say."""
     is_foreign: bool = False
-    """The file is one of Consul or etcd."""
+    """Whether the file was written by the tools of Consul or etcd."""
     common: bytes | None = None
-    """What all items begin with; None: the file has none."""
+    """The longest common prefix of all items; None if the file has no items."""
     copies_keys: bool = False
     """Whether any key is of a kind that is copied."""
 
@@ -32,10 +32,11 @@ class Coverage:
     def reach(
         self, prefix: bytes, selected: bytes | None = None, *, renamed: bool = False
     ) -> bytes | None:
-        """Returns the part of a prefix in which keys that the file lacks may be deleted; None: no part.
+        """Returns the part of `prefix` in which keys that the file lacks may be deleted; None if no key may be deleted.
 
-        `selected`: what the items with the prefix begin with, if the file may have others, too.
-        `renamed`: the keys get another prefix, whose neighbours the file knows nothing about.
+        `selected` is the common prefix of the items under `prefix`, for a file that may have other items, too.
+        `renamed` says that the keys are imported under another prefix, whose neighbouring keys the file knows nothing
+        about.
         """
         stated, common = self.stated, selected if self.common is None else self.common
         if common is None and stated is not None:
@@ -56,12 +57,12 @@ class Coverage:
 
 
 def in_consul(name: bytes, consul_prefix: bytes) -> bytes:
-    """Returns the key that a name means beside a file of Consul: without a leading slash, it is one of Consul's."""
+    """Returns the key that a name means when a Consul file is imported. Without a leading slash, it is a Consul key."""
     return name if name.startswith((b"/", consul_prefix)) else consul_prefix + name
 
 
 def common_start(key: bytes, other: bytes) -> bytes:
-    """Returns what two keys begin with."""
+    """Returns the longest common prefix of two keys."""
     while not key.startswith(other):
         other = other[:-1]
     return other

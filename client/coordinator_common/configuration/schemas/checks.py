@@ -25,15 +25,15 @@ from coordinator_common.configuration.yaml_text import scalar
 
 COMPILED_MAX = 16
 HIDDEN = "the value"
-"""What errors contain in place of values: whoever writes a schema may not be allowed to read the document."""
+"""The text that replaces values in errors, because the author of a schema may not be allowed to read the document."""
 
 
 class Unfit(Exception):
-    """A document does not fit its schema, or one of both is invalid; the message says where."""
+    """A document does not fit its schema, or the document or the schema is invalid. The message says where."""
 
 
 def check(key: bytes, document: bytes | None, schema: bytes) -> None:
-    """Raises Unfit if a document does not fit its schema. None: checks only the schema."""
+    """Raises Unfit if a document does not fit its schema. If `document` is None, only the schema is checked."""
     compiled = _compile(schema)
     if document is not None and key.endswith(NEXT.encode()):
         following = read_next(document)
@@ -94,7 +94,8 @@ def _validate(compiled: _Compiled, place: Place, content: bytes) -> None:
         document = Binder(merged).document(shape_of_schema(compiled.schema, text_only))
         faults = _faults(validator, document)
         if text_only and faults:
-            # All values are text there: where text does not fit, it may stand for a number.
+            # In these formats all values are text. Read a text that doesn't fit as a number or boolean, and check
+            # again.
             for fault in faults:
                 _read_text(document, fault.instance_path)
             faults = _faults(validator, document)
@@ -105,7 +106,7 @@ def _validate(compiled: _Compiled, place: Place, content: bytes) -> None:
 def _faults(
     validator: jsonschema_rs.Validator, document: Any
 ) -> list[jsonschema_rs.ValidationError]:
-    """Returns what does not fit. Values with placeholders do, as only programs know what they stand for."""
+    """Returns the validation errors. Values with placeholders pass, because only programs know what they become."""
     return [
         fault
         for fault in validator.iter_errors(document)
@@ -114,7 +115,7 @@ def _faults(
 
 
 def _find(document: Any, path: Sequence[str | int]) -> Any:
-    """Returns the value at the path of a fault; None if there is none. The path has a key of digits as a number."""
+    """Returns the value at the path of an error, or None. The validator reports a key of digits as an integer."""
     for part in path:
         if isinstance(document, dict):
             document = document.get(str(part))

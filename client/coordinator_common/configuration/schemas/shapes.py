@@ -1,4 +1,4 @@
-"""What a JSON Schema expects of a document, so that it checks the values that a program with such a type gets."""
+"""Derives a `Shape` from a JSON Schema, so that the schema checks the values that a program with such a type gets."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _SINGLE = ("string", "number", "integer", "boolean")
 
 
 def shape_of_schema(schema: dict[str, Any], text_only: bool) -> Shape:
-    """Returns the shape of a valid schema. `text_only`: the document has only text, so `a,b` can be a list."""
+    """Returns the shape of a valid schema. With `text_only`, all values are text, so `a,b` can stand for a list."""
     return _Schema(schema, text_only).shape(schema, 0)
 
 
@@ -28,7 +28,7 @@ class _Schema:
         if "$ref" in schema and schema.keys() <= {"$ref", "title", "description", "default"}:
             return self.shape(self._referred(schema["$ref"]), depth + 1)
         if id(schema) not in self._known:
-            # A schema may contain itself: such places get the object that is completed here.
+            # A schema may refer to itself. Register an empty shape first, for such references, and then fill it in.
             found = self._known[id(schema)] = Shape()
             vars(found).update(vars(self._build(schema, depth + 1)))
         return self._known[id(schema)]
