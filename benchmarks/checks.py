@@ -130,7 +130,7 @@ async def wait_passing(client: aio.Client, count: int, timeout_s: float) -> floa
 
 
 def cpu_s(cluster: Cluster) -> float:
-    """Returns the processor time that all nodes have used so far, in seconds."""
+    """Returns the CPU time that all nodes have used so far, in seconds."""
     total = 0
     for node in cluster.nodes:
         fields = Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split()

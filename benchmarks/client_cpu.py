@@ -1,7 +1,8 @@
-"""Measures the processor time that the client library takes for a call: `python benchmarks/client_cpu.py`.
+"""Measures the CPU time that the client library takes for a call: `python benchmarks/client_cpu.py`.
 
-The node runs in a process of its own. Only the time of this process counts, with all its threads. Other programs on the
-machine make it longer, so it is measured in short slices, of which the fastest tenth counts. The transports take turns.
+The node runs in a separate process, so only the client's CPU time counts, over all its threads. Other programs on the
+machine inflate that time, so it is measured in short slices, and only the fastest tenth of the slices counts. The
+transports are measured in alternation.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ ROUNDS = 4
 
 
 class Slices:
-    """The processor time of this process for each call, without the warm-up."""
+    """The CPU time of this process for each call, without the warm-up."""
 
     def __init__(self, seconds: float, callers: int) -> None:
         self._size = max(SLICE, ROUNDS * callers)

@@ -1,11 +1,11 @@
-"""Shows which parts of the nodes and of a client take the processor time of a call: `python benchmarks/cpu_profile.py`.
+"""Shows which parts of the nodes and of a client take the CPU time of a call: `python benchmarks/cpu_profile.py`.
 
-This program runs a workload of `make bench` on three nodes. The operating system reports how much processor time each
-process took, in the kernel and outside it. py-spy samples the threads that hold the interpreter's lock, and the time
-outside the kernel is divided accordingly. A sample counts for the innermost frame that belongs to a part. The time of
-h2load is not included. py-spy pauses a process for each sample, and on a virtual machine it often stops at the next
-system call, so parts that make system calls appear somewhat larger than they are.
-To install py-spy: `pip install -e '.[bench]'`.
+This program runs a workload of `make bench` on three nodes. The operating system reports how much CPU time each process
+took, in the kernel and outside it. py-spy samples the threads that hold the interpreter's lock, and the time outside
+the kernel is divided among the parts in proportion to their samples. Each sample is assigned by the innermost stack
+frame that belongs to a known part. The time of h2load is not included. py-spy pauses a process for each sample, and on
+a virtual machine it often stops at the next system call, so parts that make system calls appear somewhat larger than
+they are. To install py-spy: `pip install -e '.[bench]'`.
 """
 
 from __future__ import annotations
@@ -134,7 +134,7 @@ def count_samples(text: str) -> Counter[str]:
 
 
 def record(roles: dict[int, str], seconds: float, folder: Path) -> dict[str, dict[str, float]]:
-    """Returns the processor time of each role by part, in seconds."""
+    """Returns the CPU time of each role by part, in seconds."""
     before = {pid: cpu_times_s(pid) for pid in roles}
     recorders = [
         subprocess.Popen(
@@ -163,7 +163,7 @@ def record(roles: dict[int, str], seconds: float, folder: Path) -> dict[str, dic
 
 
 def print_table(title: str, found: dict[str, dict[str, float]]) -> None:
-    """Prints each part's share of the processor time of all processes."""
+    """Prints each part's share of the CPU time of all processes."""
     total = sum(sum(times.values()) for times in found.values())
     print(f"\n| {title} | " + " | ".join(ROLES) + " |\n|---|" + "---:|" * len(ROLES))
     rows = [

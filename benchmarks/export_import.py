@@ -1,7 +1,7 @@
-"""Checks that export and import grow linearly, with little memory: `python benchmarks/export_import.py`.
+"""Checks that export and import take linear time and little memory: `python benchmarks/export_import.py`.
 
-For each size, `coordctl` imports a file into an empty node and exports it again. What counts is the processor time of
-both together, which other programs on the machine hardly change.
+For each size, `coordctl` imports a file into an empty node and exports it again. The measure is the CPU time of
+`coordctl` and the node together, which other programs on the machine hardly change.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ MEMORY_BYTES_MAX = 200 * 10**6
 
 
 def measure(keys: int, folder: Path) -> tuple[float, int]:
-    """Returns the processor time of a round trip in seconds, and the most memory that `coordctl` took."""
+    """Returns the CPU time of a round trip in seconds, and the most memory that `coordctl` took."""
     source, copy = folder / "source.jsonl", folder / "copy.jsonl"
     with source.open("w") as file:
         for number in range(keys):

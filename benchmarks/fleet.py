@@ -1,12 +1,14 @@
 """The fleet study: `python benchmarks/fleet.py` runs 10,000 programs on three nodes, and then on three members of etcd.
 
 `comparison/programs.py` describes the programs. They run in two processes, on the same machine as the nodes. The study
-measures their cost at rest, and the time until all have seen a new instance, with the processor time that the nodes and
-the programs each need for that. Then the leader is killed, the leader is paused, all connections break at once, and
-all three nodes are killed and started. Each fault is followed at once by a change. The study reports the time from the
-fault until all programs have seen it, and counts the live instances that are removed, or marked by the guard.
-It exits with 1 if Coordinator removes one, and prints why the leader did, and what the program did meanwhile.
-It also fails if a program does not see a change within two minutes.
+measures their cost at rest, and the time until all have seen a new instance, with the CPU time that the nodes and
+the programs each need for that. Then the leader is killed, the leader is paused, all connections break at once, and all
+three nodes are killed and started. Each fault is followed at once by a change. The study reports the time from the
+fault until all programs have seen it, and counts the live instances that are removed, or marked by the guard
+(self-preservation).
+
+The study exits with 1 if Coordinator removes a live instance. It then prints the leader's reason, and what the program
+did meanwhile. It also fails if a program does not see a change within two minutes.
 
     --reconnects   instead: 100 programs with a disconnect grace of 0.25 s, whose connections are broken 10,000 times
 """

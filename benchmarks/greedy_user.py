@@ -1,7 +1,7 @@
-"""Measures what one user can do to the others: `python benchmarks/greedy_user.py`.
+"""Measures how much one user can disturb the others: `python benchmarks/greedy_user.py`.
 
 Three nodes run with a memory cap. A quiet user writes at a steady rate and keeps instances registered: first on a calm
-cluster, and then while a greedy one, in a process of its own, repeats everything in `HABITS` on all nodes. There must
+cluster, and then while a greedy user, in a process of its own, repeats everything in `HABITS` on all nodes. There must
 be no election, no call of the quiet user may fail, and none of its instances may be removed. Linux only.
 """
 

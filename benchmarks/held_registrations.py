@@ -1,7 +1,7 @@
 """Compares held registrations with those of the client library: `python benchmarks/held_registrations.py`.
 
 Each program has a connection of its own, and registers one instance with default settings. There is a cluster for each
-way to register. All run side by side, so the processor time of their nodes at rest is measured in the same slices.
+way to register. All run side by side, so the CPU time of their nodes at rest is measured in the same slices.
 Then the leader of each is killed, and the instances that were removed are counted.
 """
 

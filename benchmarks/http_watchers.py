@@ -1,7 +1,7 @@
 """Measures how soon clients hear of a change over HTTP: `python benchmarks/http_watchers.py`.
 
 Clients on all nodes watch a key as Server-Sent Events. Another one writes it, as a page does. The time is measured from
-the beginning of that request until the last client has the event. Another figure is the processor time that all nodes
+the beginning of that request until the last client has the event. Another figure is the CPU time that all nodes
 take for a change.
 """
 

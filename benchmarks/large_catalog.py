@@ -1,9 +1,9 @@
-"""A large catalog on three nodes: `python benchmarks/large_catalog.py`.
+"""Measures a large catalog of services on three nodes: `python benchmarks/large_catalog.py`.
 
-Each client registers 100 instances, and each service has 100. The study prints the cost at rest, what a killed leader
-and a restarted node do to the catalog, and the cost of deploying a service that 20 programs follow. It exits with 1 if
-a live instance was removed, a write waited for more than a second without a fault, or a view was more than a second
-behind the deployment.
+Each client registers 100 instances, and each service has 100 instances. The study prints the cost at rest, what a
+killed leader and a restarted node do to the catalog, and the cost of deploying a service that 20 programs follow. It
+exits with 1 if a live instance was removed, a write waited for more than a second without a fault, or a view was more
+than a second behind the deployment.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""What learners take from the voters: `python benchmarks/learners.py`.
+"""Measures how much load learners take off the voters: `python benchmarks/learners.py`.
 
-Programs with a client each register instances and follow three services. They have the addresses of three voters and
-two learners, which join one after the other. The study prints the processor time of each role with no, one and two
-learners: at rest, and beyond that for a change of a service that all programs follow. It exits with 1 if the
-programs don't move to the learners, or if one loses its session or misses a change.
+Programs, each with its own client, register instances and follow three services. They have the addresses of three
+voters and two learners, which join one after the other. The study prints the CPU time of each role with no, one
+and two learners: at rest, and the additional time for a change of a service that all programs follow. It exits with 1
+if the programs don't move to the learners, or if one loses its session or misses a change.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Measures how soon programs follow a change of their configuration: `python benchmarks/live_config.py`.
 
-Many clients, each with its own connection, have a live object of a dataclass. They are spread over some processes and
-three nodes on this machine. The time is measured from when the change is sent to each client's call of `on_change`.
+Many clients, each with its own connection, follow the configuration as a dataclass object that is kept current. They
+are spread over some processes and three nodes on this machine. The time is measured from when the change is sent to
+each client's call of `on_change`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Offers the leader of three nodes more than it can do, on each port: `python benchmarks/overload.py`.
+"""Offers the leader of three nodes more load than it can serve, on each port: `python benchmarks/overload.py`.
 
 For each kind of load, the study starts a cluster with live instances, and measures the leader's capacity with a few
 callers. Two floods follow:
@@ -7,7 +7,7 @@ callers. Two floods follow:
 - Impatient callers begin requests at three times the capacity, whatever becomes of them. A request with a socket of its
   own is given up when too many newer ones wait.
 
-All rates are per second of the leader's processor time, since the load comes from a process on the same machine.
+All rates are per second of the leader's CPU time, since the load comes from a process on the same machine.
 `share` is the served rate divided by the capacity. The study exits with 1 if that is under a half, if there is an
 election, if a live instance is removed, or if a node is still slow five seconds later.
 """

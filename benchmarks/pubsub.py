@@ -1,8 +1,8 @@
 """Publishes to many subscribers on three nodes, and on a Redis server: `python benchmarks/pubsub.py`.
 
 Both are used through Redis's protocol by the same program, which shares the machine with them. First one message at a
-time is sent, and the time until each subscriber has it is measured. Then as many as possible are sent, with a limited
-number that is not answered yet. Redis is left out if there is no `redis-server`.
+time is sent, and the time until each subscriber has it is measured. Then as many as possible are sent, with a limit on
+the number of unanswered messages. Redis is left out if there is no `redis-server`.
 """
 
 from __future__ import annotations

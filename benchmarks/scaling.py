@@ -1,7 +1,7 @@
 """Measures how a cluster scales: `python benchmarks/scaling.py`.
 
 It varies the number of nodes, keys, watchers and sessions, and the size of values, and prints a table for each.
-Clients and nodes share the machine, so with more nodes, each has less processor time.
+Clients and nodes share the machine, so with more nodes, each has less CPU time.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class Bench:
         return aio.connect([*self.endpoints[at:], *self.endpoints[:at]], shuffle=False)
 
     def cpu_s(self) -> float:
-        """Returns the processor time that all nodes have used so far, in seconds."""
+        """Returns the CPU time that all nodes have used so far, in seconds."""
         return cpu_s(self.pids)
 
     def memory_mib(self) -> float:

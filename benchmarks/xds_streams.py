@@ -1,9 +1,9 @@
-"""What a change costs the nodes for xDS streams, beside views of the library: `python benchmarks/xds_streams.py`.
+"""Compares the nodes' cost of xDS streams and of the library's views: `python benchmarks/xds_streams.py`.
 
-One cluster has the streams, which grpcio opens and which acknowledge each update, and another has the views. Each has a
-connection of its own. The service of the two clusters changes in alternating slices, so that a busy machine affects
-both alike. The study prints the processor time of all nodes for one change, beyond that of a cluster without
-changes. It exits with 1 if streams cost over twice as much as views.
+One cluster serves xDS streams, which grpcio opens and which acknowledge each update. Another cluster serves the
+library's views of a service. Each stream or view has its own connection. The service changes in the two clusters in
+alternating time slices, so that a busy machine affects both alike. The study prints the CPU time of all nodes for one
+change, minus the time of a cluster without changes. It exits with 1 if streams cost over twice as much as views.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class Side:
         await asyncio.sleep(0.5)
 
     def change_ms(self, idle_cores: float) -> float:
-        """Returns the processor time for one change, beyond that of an idle cluster."""
+        """Returns the CPU time for one change, beyond that of an idle cluster."""
         return 1000 * (self.busy_s - idle_cores * self.busy_for_s) / self._changes
 
 

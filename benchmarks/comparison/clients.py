@@ -1,4 +1,4 @@
-"""The interface of clients that the workloads use, and Coordinator's client."""
+"""The client interface that the workloads use, and its implementation for Coordinator."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Writes the results of a run into the manual: headline figures, a summary with two plots, and the full table.
 
-Each has its place in a written page, between the comments `BEGIN` and `END`. The table of crashed programs begins with
-`BEGIN_CRASHES` and states its own run, so that it can be measured and written alone.
+Each of these is inserted into a hand-written page, between the comments `BEGIN` and `END`. The table of crashed
+programs begins with `BEGIN_CRASHES` and names the run that it comes from, so that it can be measured and written alone.
 """
 
 from __future__ import annotations

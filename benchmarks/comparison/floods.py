@@ -1,4 +1,4 @@
-"""Clients that begin requests whether or not earlier ones were answered, at little cost to themselves.
+"""Open-loop clients, which send requests whether or not earlier ones were answered, and use little CPU time.
 
 They send bytes that were encoded once, and read only as much of a reply as shows whether it was served or refused.
 """

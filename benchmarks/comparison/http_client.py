@@ -1,4 +1,4 @@
-"""A minimal client of HTTP/1.1, which takes a fraction of the processor time of a complete one."""
+"""A minimal client of HTTP/1.1, which takes a fraction of the CPU time of a complete one."""
 
 from __future__ import annotations
 

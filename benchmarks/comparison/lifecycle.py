@@ -1,4 +1,4 @@
-"""Measures a cluster's start, processor time while idle, memory use with many keys, and the recovery of a node."""
+"""Measures a cluster's start, CPU time while idle, memory use with many keys, and the recovery of a node."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ async def first_write(system: System, began_s: float) -> Sample:
 
 
 async def idle(system: System, calm_s: float, seconds: float) -> Sample:
-    """The result is the processor time of all servers without requests, in percent of a core."""
+    """The result is the CPU time of all servers without requests, in percent of a core."""
     await asyncio.sleep(calm_s)
     before, began = cpu_s(system.processes), time.perf_counter()
     await asyncio.sleep(seconds)

@@ -1,4 +1,4 @@
-"""Closed loops of callers that share one client."""
+"""Closed-loop workloads: callers share one client, and each sends its next request when the previous is answered."""
 
 from __future__ import annotations
 

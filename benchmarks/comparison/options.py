@@ -1,4 +1,4 @@
-"""The command line of a study."""
+"""Parses the command line of a study, which is one of the programs in `benchmarks/`."""
 
 from __future__ import annotations
 

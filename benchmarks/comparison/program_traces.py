@@ -1,6 +1,6 @@
-"""Records what the programs of the fleet study did to stay registered and current, and when their process was behind.
+"""Records how the fleet study's programs kept their registrations and views alive, and when their process lagged.
 
-That tells a fault of the cluster or the library from a program that sent nothing for lack of processor time.
+The record distinguishes a fault of the cluster or the library from a program that sent nothing for lack of CPU time.
 """
 
 from __future__ import annotations

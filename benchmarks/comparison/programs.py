@@ -1,10 +1,10 @@
 """The programs of the fleet study, and the processes that run thousands of them.
 
 Each program has a client of its own, registers an instance, and follows three services. Programs for Coordinator use
-its client library. Those for etcd do the same with a lease, two keys and four watches (a registration watches its own
-key), on the library's HTTP/2 transport. Like a view, they read the existing instances, decode each one, and wake a task
-for a change. They go to a random other member at once when their connection fails, or when a keep-alive has no answer
-within the TTL.
+its client library. Programs for etcd do the same with a lease, two keys and four watches (a registration watches its
+own key), on the library's HTTP/2 transport. Like the library's view of a service, they read the existing instances,
+decode each one, and wake a task for a change. They go to a random other member at once when their connection fails, or
+when a keep-alive has no answer within the TTL.
 """
 
 from __future__ import annotations

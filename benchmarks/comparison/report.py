@@ -19,7 +19,7 @@ class Sample:
     p50_ms: float | None = None
     p99_ms: float | None = None
     cpu_us: float | None = None
-    """Processor time of all servers together, per operation or event."""
+    """CPU time of all servers together, per operation or event."""
     conflicts: float | None = None
     """Conflicts per successful operation."""
     at_least: bool = False

@@ -1,4 +1,4 @@
-"""The record of a run. Rounds, systems and workloads can be measured apart, and joined later."""
+"""The record of a benchmark run. Rounds, systems and workloads can be measured separately, and joined later."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Measures calls of etcd's API with one operation each, on etcd and Coordinator, with `grpc.aio` and h2load.
 
-h2load (a C program of nghttp2) needs less processor time than any Python client, so its results mainly depend on the
+h2load (a C program of nghttp2) needs less CPU time than any Python client, so its results mainly depend on the
 server. It does not know gRPC. So the number of its writes is compared with the state of the cluster afterwards.
 """
 

@@ -1,4 +1,4 @@
-"""Processor time and memory of processes, as reported by the operating system."""
+"""CPU time and memory of processes, as reported by the operating system."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 def cpu_s(processes: list[int]) -> float:
-    """Returns the processor time that processes have used, in seconds."""
+    """Returns the CPU time that processes have used, in seconds."""
     return sum(sum(cpu_times_s(pid)) for pid in processes)
 
 
 def cpu_times_s(pid: int) -> tuple[float, float]:
-    """Returns the processor time that a process has used in its own code and in the kernel, in seconds."""
+    """Returns the CPU time that a process has used in its own code and in the kernel, in seconds."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     ticks_per_s = os.sysconf("SC_CLK_TCK")
     return int(fields[11]) / ticks_per_s, int(fields[12]) / ticks_per_s
@@ -35,7 +35,7 @@ def peak_resident_mib(pid: int) -> float:
 
 
 async def used_s(pids: list[int], act: Awaitable[None]) -> tuple[list[float], float]:
-    """Returns the processor time of each process during `act`, and how long that took."""
+    """Returns the CPU time of each process during `act`, and how long that took."""
     before_s, began = {pid: cpu_s([pid]) for pid in pids}, time.monotonic()
     await act
     return [cpu_s([pid]) - before_s[pid] for pid in pids], time.monotonic() - began

@@ -1,4 +1,4 @@
-"""Measures what users cost: the same calls on the same cluster, with authentication off and on.
+"""Measures the cost of authentication, by making the same calls on the same cluster with it off and on.
 
 Both settings alternate, so that changes of the machine affect them equally.
 """

@@ -1,4 +1,4 @@
-"""The rows in which the same ZooKeeper client calls ZooKeeper and Coordinator."""
+"""The workloads in which the same ZooKeeper client calls both ZooKeeper and Coordinator."""
 
 from __future__ import annotations
 

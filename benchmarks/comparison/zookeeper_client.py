@@ -1,6 +1,6 @@
 """A minimal asyncio client for ZooKeeper, on one connection that all callers share.
 
-It only supports what the benchmarks need. So it needs less processor time than a complete client, and leaves more for
+It only supports what the benchmarks need. So it needs less CPU time than a complete client, and leaves more for
 the servers.
 """
 

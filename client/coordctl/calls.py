@@ -1,4 +1,4 @@
-"""Calls for which the client library has no method."""
+"""Makes the gRPC calls for which the client library has no method."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command `cert`."""
+"""The command `cert`, which revokes certificates and lists the revoked ones."""
 
 from __future__ import annotations
 

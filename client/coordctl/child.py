@@ -1,8 +1,9 @@
-"""Runs a command until it and all that it has started have ended, and passes signals on to them.
+"""Runs a command until it and all processes that it has started have ended, and passes signals on to them.
 
-The command stays in the caller's process group, so that the terminal and the shell treat it as they would without
-coordctl. It gets a group of its own, and `job_control`, if an interactive shell would have given it one, if SIGTERM
-must not reach it at once, or if the system has no other way to find its children.
+The command normally stays in the caller's process group, so that the terminal and the shell treat it as they would
+without coordctl. It gets a process group of its own, which `job_control.py` manages, in three cases: if an interactive
+shell would have given it one, if SIGTERM must not reach it at once, or if the system has no other way to find its
+children.
 """
 
 from __future__ import annotations

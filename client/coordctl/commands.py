@@ -1,4 +1,4 @@
-"""The command group `coordctl`."""
+"""The root command group of `coordctl`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command `config`: documents with the settings of programs."""
+"""The command `config`, which manages the documents that hold the settings of programs."""
 
 from __future__ import annotations
 

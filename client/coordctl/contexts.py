@@ -1,4 +1,4 @@
-"""The commands `coordctl context`."""
+"""The command `context`, which stores the endpoints, certificates and user of a cluster under a name."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds and signals all that a command has started: on Linux its descendants, elsewhere its process group."""
+"""Finds and signals the processes that a command has started: its descendants on Linux, else its process group."""
 
 from __future__ import annotations
 

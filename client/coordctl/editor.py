@@ -1,4 +1,4 @@
-"""The command `coordctl edit`."""
+"""The command `coordctl edit`, which opens the value of a key in a text editor."""
 
 from __future__ import annotations
 

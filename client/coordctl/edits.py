@@ -1,4 +1,7 @@
-"""A person who changes the value of a key does not mean to take it out of its session, as a plain put does."""
+"""Writes that keep a key in its session, or warn when they take it out.
+
+A plain put detaches a key from its session, which a person who only changes the value does not intend.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Asks several endpoints at once, as to find out whether they belong to one cluster."""
+"""Queries several endpoints in parallel, for example to find out whether they belong to one cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps what coordctl and Python add to the environment from the commands that coordctl runs."""
+"""Keeps the environment variables that coordctl and Python set for themselves away from the commands coordctl runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A command and all that it starts, run by a `keeper`. They do not outlive this process."""
+"""A job: a command and all processes that it starts. A keeper process (`keeper.py`) ends them if coordctl dies."""
 
 from __future__ import annotations
 

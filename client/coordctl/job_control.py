@@ -1,8 +1,8 @@
 """Shares the terminal with a command that runs in another process group.
 
-Only the foreground group may read a terminal, and only it gets Ctrl-C and Ctrl-Z. If a user has started this process
-alone, the command becomes that group at once. A script or the rest of a pipeline needs the terminal too, so there the
-command only gets it once it tries to use it.
+Only the foreground process group may read a terminal, and only that group gets Ctrl-C and Ctrl-Z. If a user has started
+coordctl on its own, the command's group moves to the foreground at once. If coordctl is part of a script or a pipeline,
+which needs the terminal too, the command only gets the terminal when it tries to use it.
 """
 
 from __future__ import annotations

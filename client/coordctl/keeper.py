@@ -1,11 +1,11 @@
-"""The process between coordctl and a command. It ends the command's descendants if coordctl can't.
+"""The keeper: a process between coordctl and a command, which ends the command's descendants if coordctl can't.
 
-It kills them when its socket to coordctl closes, which the kernel does however coordctl dies. It also ends them at a
-deadline that coordctl must keep extending. It blocks signals and leaves coordctl's process group, so it is not stopped
-or killed along with that. It runs without site-packages.
+The keeper kills them when its socket to coordctl closes, which happens however coordctl dies. It also ends them at a
+deadline that coordctl must keep extending. The keeper blocks signals and leaves coordctl's process group, so it is not
+stopped or killed together with that group. It runs without site-packages.
 
-Messages are lines of JSON. coordctl sends the times for SIGTERM and SIGKILL, at first followed by the arguments of
-`_start`. The keeper sends pairs of an event and a number.
+Messages are lines of JSON. coordctl sends the times at which SIGTERM and SIGKILL are due; its first message also has
+the arguments of `_start`. The keeper sends pairs of an event and a number.
 """
 
 from __future__ import annotations

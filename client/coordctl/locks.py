@@ -1,4 +1,4 @@
-"""The command `lock`."""
+"""The command `lock`, which runs another command while it holds a lock."""
 
 from __future__ import annotations
 

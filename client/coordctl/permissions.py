@@ -1,6 +1,7 @@
-"""Permissions as operators write them, and as the key ranges that the cluster knows.
+"""Converts between permissions as operators write them and the key ranges that the cluster stores.
 
-`coordctl role get` prints permissions as the arguments of `coordctl role grant`, so that they can be passed on.
+`coordctl role get` prints permissions as the arguments of `coordctl role grant`, so that its output can be reused in a
+grant.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The names of services for people. Keys and fields for programs have the portable ones, which may be a hash."""
+"""Finds the readable names of services. Keys and machine-readable fields have portable names, which may be hashes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command `coordctl du`."""
+"""The command `coordctl du`, which shows how much space the keys below a prefix take."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Asks all members of a cluster at once, for `coordctl status` and `coordctl doctor`. That needs no leader."""
+"""Queries all members of a cluster in parallel, for `coordctl status` and `coordctl doctor`. It needs no leader."""
 
 from __future__ import annotations
 

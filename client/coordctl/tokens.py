@@ -1,4 +1,4 @@
-"""The command `token`."""
+"""The command `token`, which creates, lists and revokes tokens."""
 
 from __future__ import annotations
 

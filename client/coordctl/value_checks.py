@@ -1,4 +1,7 @@
-"""Checks an edited value as the command of its feature would. The nodes check schemas, on every write."""
+"""Validates an edited value in the same way as the command of the feature that owns the key.
+
+Schemas are not checked here, because the nodes check them on every write.
+"""
 
 from __future__ import annotations
 

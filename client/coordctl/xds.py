@@ -1,4 +1,4 @@
-"""The command `coordctl xds bootstrap`, which prints the file that leads gRPC's xDS clients to a cluster."""
+"""The command `coordctl xds bootstrap`, which prints the bootstrap file that points gRPC's xDS clients at a cluster."""
 
 from __future__ import annotations
 

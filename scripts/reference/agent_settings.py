@@ -1,4 +1,4 @@
-"""Lists the settings and flags of Consul's agent, with what ours does with them."""
+"""Lists the settings and flags of Consul's agent, and says how Coordinator's agent treats each."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Where the Python API describes each public name: the pages, their sections, and the order within them.
+"""The layout of the Python API reference: the page, section and position of each public name.
 
-A class is described with its methods, except `Client`, whose methods stand with their topics.
+A class is described together with its methods, except `Client`, whose methods appear under their topics.
 """
 
 TOPICS: dict[str, dict[str, str]] = {

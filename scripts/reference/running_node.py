@@ -1,4 +1,4 @@
-"""Asks a real node for what it publishes about itself."""
+"""Fetches the descriptions that a running node serves about itself, for the reference pages."""
 
 from __future__ import annotations
 

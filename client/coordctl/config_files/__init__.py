@@ -1,1 +1,1 @@
-"""Documents as files: the commands `config push` and `config pull`, and what `config put` shares with them."""
+"""Configuration documents as local files: `config push`, `config pull`, and the code they share with `config put`."""

@@ -1,7 +1,8 @@
-"""Which file of a Spring Cloud Config repository is which document. No I/O.
+"""Maps the files of a Spring Cloud Config repository to configuration documents, without I/O.
 
-Spring decides what `orders-api.yml` is when a program asks: the application `orders-api`, or the profile `api` of
-`orders`. Here it must be one of both, so the other files and the stored documents decide.
+A name such as `orders-api.yml` is ambiguous: it can be the application `orders-api`, or the profile `api` of `orders`.
+Spring decides that when a program asks. Coordinator must store the file under one key, so it decides from the other
+files and from the stored documents.
 """
 
 from __future__ import annotations

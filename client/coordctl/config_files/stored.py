@@ -1,4 +1,4 @@
-"""Reads the configuration in a cluster, as far as the user may."""
+"""Reads the configuration that is stored in a cluster, as far as the user's permissions allow."""
 
 from __future__ import annotations
 

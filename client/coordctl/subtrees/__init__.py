@@ -1,1 +1,1 @@
-"""Moves subtrees of any size, a page at a time: `sources` yield items, and the `mover` writes them to a cluster."""
+"""Copies and moves subtrees of any size, page by page. `sources.py` yields the items, and `mover.py` writes them."""

@@ -1,7 +1,7 @@
-"""Writes items to a cluster, in pages of one revision each.
+"""Writes items to a cluster in pages. Each page is written as one revision.
 
-Every page is safe to repeat, and items that are there already are not written again. So whatever stops a run, the next
-one goes on where it ended.
+Every page is safe to repeat, and items that the cluster already has are not written again. So if a run is interrupted
+for any reason, the next run continues where it ended.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tells how far a command is, what it did, and what it left undone."""
+"""Reports the progress of a command, the changes that it made, and the changes that it left undone."""
 
 from __future__ import annotations
 

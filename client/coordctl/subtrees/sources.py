@@ -1,4 +1,4 @@
-"""Where items come from: a cluster at a revision, an export, or a backup."""
+"""The sources of items (keys and folders): a cluster at a revision, an export, or a backup."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Copies and moves a source to its destination."""
+"""Copies or moves the items of a source to their destination."""
 
 from __future__ import annotations
 
