@@ -87,7 +87,7 @@ class CheckRunner:
         )
         self._schedule: Schedule[ScheduledCheck] = Schedule()
         self._timer: asyncio.TimerHandle | None = None
-        self._paced = 0.0
+        self._next_first_run = 0.0
         self._next_warning = 0.0
         self._slots: list[dict[InstanceId, None]] = [{} for _ in range(SLOTS)]
         """The instances with checks in each slot, also in those of other nodes."""
@@ -232,10 +232,10 @@ class CheckRunner:
     def _new_check(self, instance: Instance, name: str, now: float) -> ScheduledCheck:
         known = self._catalog.result(instance.service, instance.id, name)
         scheduled = ScheduledCheck(instance, name, known, self._limits)
-        self._paced = max(now, self._paced)
-        scheduled.plan_first(now, self._paced, scheduled.counter.status is not None)
-        if scheduled.due == self._paced:
-            self._paced += 1 / FIRST_RUNS_PER_S
+        self._next_first_run = max(now, self._next_first_run)
+        scheduled.plan_first(now, self._next_first_run, scheduled.counter.status is not None)
+        if scheduled.due == self._next_first_run:
+            self._next_first_run += 1 / FIRST_RUNS_PER_S
         return scheduled
 
     def _drop(self, pair: InstanceId) -> None:

@@ -174,12 +174,12 @@ class ScheduledCheck:
         ]
         return min(times, default=None)
 
-    def plan_first(self, now: float, paced: float, known: bool) -> None:
-        """Sets the first run to a random time within the interval; `paced` is the latest if no result is known."""
+    def plan_first(self, now: float, latest: float, known: bool) -> None:
+        """Sets the first run to a random time within the interval; `latest` is the latest if no result is known."""
         if self.periodic:
             interval_s = self.check.interval_s if self.check is not None else RECHECK_S
             spread = now + random.random() * interval_s
-            self.due = spread if known else min(spread, paced)
+            self.due = spread if known else min(spread, latest)
 
     def hurry(self, now: float) -> None:
         """Makes the next run begin as soon as possible."""

@@ -52,9 +52,9 @@ class Body:
         if self.size_bytes <= WHOLE_SIZE_BYTES_MAX:
             return web.Response(body=b"".join(self.parts()), status=status, headers=headers)
         headers = {**headers, hdrs.CONTENT_LENGTH: str(self.size_bytes)}
-        return web.Response(body=self._paced(user), status=status, headers=headers)
+        return web.Response(body=self._parts_in_slices(user), status=status, headers=headers)
 
-    async def _paced(self, user: str) -> AsyncIterator[bytes]:
+    async def _parts_in_slices(self, user: str) -> AsyncIterator[bytes]:
         # Writing never waits for a client that reads as fast.
         slicer = TimeSlicer(user)
         for part in self.parts():

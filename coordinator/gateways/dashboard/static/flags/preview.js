@@ -26,7 +26,7 @@ export async function confirmDefinition(flag, changes, title, remark = "") {
   let when = flag.state === "DISABLED" ? "Once the flag is enabled:" : "Within milliseconds:";
   if (flag.switched_off) when = "Once the flag is switched on:";
   const answer = await showDialog(title, (close) => [
-    remark && h("p", { class: "doubt" }, remark),
+    remark && h("p", { class: "warning-text" }, remark),
     h("p", null, when),
     h("div", null, showGroups(groups)),
     h(

@@ -191,7 +191,7 @@ export class Editor {
         this.newer &&
           h(
             "span",
-            { class: "doubt" },
+            { class: "warning-text" },
             this.newer.author ? inLine(this.newer.author) : "Somebody",
             " has changed this key meanwhile. You will see both versions when you save.",
           ),
@@ -205,7 +205,7 @@ export class Editor {
         hidden.length > 0 && h("span", null, "Contains characters that can't be seen: ", hidden),
         looksLikeJson &&
           (fault
-            ? h("span", { class: "doubt" }, `No valid JSON: ${fault}`)
+            ? h("span", { class: "warning-text" }, `No valid JSON: ${fault}`)
             : h("span", null, "Valid JSON")),
       ),
       this.#fault(),
@@ -249,7 +249,7 @@ export class Editor {
       verdict?.line && !this.isHex
         ? showLine(this.text, verdict.line)
         : showChanges(this.base?.bytes ?? NOTHING, this.bytes ?? NOTHING),
-      verdict?.warnings.map((warning) => h("p", { class: "doubt" }, "Warning: ", inLine(warning))),
+      verdict?.warnings.map((warning) => h("p", { class: "warning-text" }, "Warning: ", inLine(warning))),
       verdict?.groups && [h("h3", null, "While the flag is on"), showGroups(verdict.groups)],
       this.#fault(),
       h(

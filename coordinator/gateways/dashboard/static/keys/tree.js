@@ -54,7 +54,7 @@ export class Tree {
     this.root = new Item(null, "", "");
     this.root.open = true;
     /** Folders that may have become empty. */
-    this.doubtful = /** @type {Set<Item>} */ (new Set());
+    this.maybeEmpty = /** @type {Set<Item>} */ (new Set());
     this.checking = false;
     /** Whether the user may read only some keys, which then stand at the top. */
     this.limited = !mayReadAll("");
@@ -227,7 +227,7 @@ export class Tree {
     const child = this.#towards(folder, key);
     if (!child) return;
     if (child.path === key) child.isKey = false;
-    else this.doubtful.add(child);
+    else this.maybeEmpty.add(child);
     if (child.isFolder) touched.add(folder);
     this.#prune(child);
   }
@@ -247,8 +247,8 @@ export class Tree {
   async #check() {
     if (this.checking) return;
     this.checking = true;
-    for (const folder of this.doubtful) {
-      this.doubtful.delete(folder);
+    for (const folder of this.maybeEmpty) {
+      this.maybeEmpty.delete(folder);
       try {
         const page = await read("/children", { path: keyToUrl(folder.prefix), limit: 1 });
         if (page.children.length) continue;

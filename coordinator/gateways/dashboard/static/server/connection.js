@@ -8,7 +8,7 @@ import { hasFewConnections } from "./slots.js";
 const CHECK_MS = 2000;
 const CHECK_MS_MAX = 8000;
 /** A restart that takes less is not worth a word. */
-const PATIENCE_MS = 700;
+const LOST_AFTER_MS = 700;
 const ANSWER_MS = 1500;
 const QUEUED =
   "the node responds, but this page's requests wait. A browser has only six connections to a node, so close other pages of it.";
@@ -38,7 +38,7 @@ class ConnectionState extends Observable {
     );
     /** Streams that keep failing, with the reason. */
     this.interrupted = /** @type {Map<unknown, string>} */ (new Map());
-    this.patience = 0;
+    this.lostTimer = 0;
     this.checking = /** @type {Promise<void> | null} */ (null);
   }
 
@@ -69,15 +69,15 @@ class ConnectionState extends Observable {
         if (this.value.state === "lost") this.set({ ...this.value, state: "connecting" });
         this.interrupt(this, QUEUED);
       } else if (status === 0 || status >= 500) {
-        this.#doubt();
+        this.#reportLostSoon();
       }
     }
     if (this.value.state === "stale" || this.value.state === "lost") this.#search();
   }
 
   #take(cluster) {
-    clearTimeout(this.patience);
-    this.patience = 0;
+    clearTimeout(this.lostTimer);
+    this.lostTimer = 0;
     const { outage } = cluster;
     const ageS = outage ? outage.age_s : 0;
     const state = outage ? "stale" : "live";
@@ -99,7 +99,7 @@ class ConnectionState extends Observable {
 
   /** Notes that a request got a response. */
   gain() {
-    if (this.patience || this.value.state === "lost") this.check();
+    if (this.lostTimer || this.value.state === "lost") this.check();
   }
 
   /** Notes that a request got no response. */
@@ -120,13 +120,13 @@ class ConnectionState extends Observable {
     if (interruption !== this.value.interruption) this.set({ ...this.value, interruption });
   }
 
-  #doubt() {
-    if (this.value.state === "lost" || this.patience) return;
-    this.patience = setTimeout(() => {
-      this.patience = 0;
+  #reportLostSoon() {
+    if (this.value.state === "lost" || this.lostTimer) return;
+    this.lostTimer = setTimeout(() => {
+      this.lostTimer = 0;
       this.set({ ...this.value, state: "lost", reachable: [] });
       this.#search();
-    }, PATIENCE_MS);
+    }, LOST_AFTER_MS);
   }
 
   /** Finds out which other members this browser can reach; of a node without a leader, only those that it misses. */
