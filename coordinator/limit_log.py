@@ -1,7 +1,7 @@
 """Logs the connections that are closed because of a limit, for all protocols.
 
-Most of them can't tell their client why, and the client connects again at once. So the operator must learn it here,
-and the lines have a rate limit.
+Most protocols can't tell the client why it was disconnected, and the client reconnects at once. So the log is the only
+place where the operator can learn the reason, and its lines need a rate limit.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Changes of users and roles, as the native API and the HTTP API make them. All functions raise RequestError."""
+"""Changes users and roles, for both the native API and the HTTP API. All functions raise RequestError."""
 
 from __future__ import annotations
 

@@ -1,12 +1,14 @@
-"""Keeps the pages of other sites in a browser from using this API.
+"""Protects the HTTP API against requests that a foreign web page makes a browser send (CSRF).
 
-A browser sends requests of any page to any address, also to those that only its own machine can reach. Two rules stop
-the pages of others:
+A web page can make a browser send requests to any address, even to one that only the browser's machine can reach. Two
+rules stop foreign pages:
 
-- A request that may change something needs a header with the page token. Only pages of this node can read the token,
-  and a browser asks first before it lets a page send such a header to another site. This API never permits it.
-- Under a name that its owner points at our address (DNS rebinding), such a page would count as ours. So where neither
-  a log-in nor TLS is needed, browsers may only use names that can't belong to an attacker.
+- A request that may change something needs a header with the page token (a CSRF token). Only pages of this node can
+  read the token. Also, a browser asks a site for permission before it lets a foreign page send such a header, and this
+  API never gives that permission.
+- An attacker can point a host name of their own at our address (DNS rebinding), and the browser then takes the
+  attacker's page for one of ours. So if the node requires neither a login nor TLS, browsers may only use host names
+  that can't belong to an attacker.
 """
 
 from __future__ import annotations

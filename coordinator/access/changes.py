@@ -1,4 +1,7 @@
-"""Describes administrative calls and refusals for the audit log. Passwords, their hashes and secrets stay out."""
+"""Builds the audit log's events for administrative calls and for denied requests.
+
+The events never contain passwords, password hashes or other secrets.
+"""
 
 from __future__ import annotations
 
@@ -132,9 +135,9 @@ def describe_member_change(command: MemberChange, names: dict[int, str], *, forc
 
 
 def denial(user: str, need: Need | None) -> Event:
-    """Returns a refusal. `need`: the access that is missing; None: the role root, or a log-in."""
+    """Returns the event for a denied request. `need` is the missing access; None means the role root, or a login."""
     if need is None:
-        # Without a user, it was the log-in that was missing.
+        # Without a user, it was the login that was missing.
         return Event(kind=DENIED, user=user, action="administer" if user else "")
     end = b"" if need.high is None else need.high
     return Event(

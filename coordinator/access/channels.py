@@ -1,8 +1,8 @@
-"""The rights to channels: those to a key with the channel's name.
+"""Access control for pub/sub channels: a channel needs the same rights as the key `/channels/<name>`.
 
 A user may publish to the channel `news` with the right to write the key `/channels/news`, and subscribe to it with the
-right to read that key. A pattern needs the right to read all keys that begin like the names that it can match. So roles
-need no permissions of another kind. The keys don't have to exist.
+right to read that key. Subscribing to a pattern needs the right to read the whole prefix with which all matching names
+begin. So roles need no separate kind of permission for channels. The keys don't have to exist.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Creates what each user gets in place of the node: a `UserNode`, a `UserCatalog`, and services that know no more."""
+"""Creates the objects through which a user reaches the node: a `UserNode`, a `UserCatalog` and gRPC services.
+
+The services are built on the user's `UserNode`, so they can't see more than the user may.
+"""
 
 from __future__ import annotations
 

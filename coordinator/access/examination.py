@@ -1,4 +1,7 @@
-"""Limits an examination of the cluster to what a user may know, and adds the quotas that it may see."""
+"""Adapts the cluster's health report (`Examine`) to the user who asks for it.
+
+Details that the user may not know are removed, and the quotas that the user may see are added.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds out who makes a call: the user of its token, or of its connection's client certificate."""
+"""Identifies the user who makes a call, by the call's token or by the connection's client certificate."""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
-"""The queue in which passwords wait to be checked: at a limited rate, and in turns between addresses and names.
+"""The queue in which login attempts wait for their password check.
 
-A turn is only used up by a slow check. So attempts that are abandoned while they wait cost nothing, and neither do
-passwords that are known to be right. But no attempt is looked at before its turn, so that no state of the queue tells
-right passwords from wrong ones faster.
+Checks run at a limited rate, and client addresses and user names take turns. Only a slow check (hashing the password)
+uses up a turn. So an attempt that is abandoned while it waits costs nothing, and neither does a password that is
+already known to be right. But no attempt is examined before its turn. Otherwise an attacker could tell right passwords
+from wrong ones faster than the rate allows.
 """
 
 from __future__ import annotations
@@ -38,10 +39,13 @@ class _Attempt:
     result: asyncio.Future[Any]
     source_turn: int
     name_turn: int
-    """The last turns that its source and its name have had; at first, the last turn before it arrived."""
+    """The numbers of the last turns that the attempt's source and its user name have had.
+
+    Both start as the number of the queue's last turn before the attempt arrived.
+    """
 
     def place(self) -> list[int]:
-        """Lower ones go first: those whose source and name have both waited longest."""
+        """Returns the sort key. Attempts whose source and name have both waited longest for a turn go first."""
         return sorted((self.source_turn, self.name_turn), reverse=True)
 
 
@@ -84,7 +88,7 @@ class LoginQueue:
             self._waiting.pop(attempt, None)
 
     def _refuse_one(self) -> None:
-        """Refuses the newest attempt of the source or name with the most."""
+        """Refuses the newest attempt of the source or user name that has the most waiting attempts."""
         sources = Counter(each.source for each in self._waiting)
         names = Counter(each.name for each in self._waiting)
 
@@ -97,7 +101,7 @@ class LoginQueue:
         error = RequestError(
             Status.RESOURCE_EXHAUSTED,
             "TOO_MANY_LOGINS",
-            f"{most} log-ins are waiting; try again",
+            f"{most} logins are waiting; try again",
             {"limit": str(most), "applied": "no"},
         )
         if not refused.result.done():

@@ -1,4 +1,4 @@
-"""Passwords: hashed with argon2 on a thread, when one is set and at log-in only."""
+"""Checks logins and hashes passwords. Hashing (argon2) runs on a thread, only at login or when a password is set."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ ResultT = TypeVar("ResultT")
 REMEMBERED_MAX = 10_000
 """Passwords that were right, and need not be hashed with argon2 again."""
 SUSPENDED_S = 1.0
-"""How long after a wrong password the log-ins of its name and address have to use the queue."""
+"""How long after a wrong password the logins of its name and address have to use the queue."""
 LASTING_MS = 100 * 365 * 86_400_000
 
 
@@ -40,9 +40,9 @@ def login_failed() -> RequestError:
 
 
 def authentication_off() -> RequestError:
-    """Returns the error for a log-in while there is nothing to log in to."""
+    """Returns the error for a login while there is nothing to log in to."""
     return RequestError(
-        Status.FAILED_PRECONDITION, "AUTHENTICATION_OFF", "authentication is off: no log-in needed"
+        Status.FAILED_PRECONDITION, "AUTHENTICATION_OFF", "authentication is off: no login needed"
     )
 
 
@@ -53,7 +53,7 @@ def hash_password(password: str) -> str:
     """Returns what is stored of a password. It takes long, so a node calls it on a thread."""
     import argon2
 
-    # With more threads, log-ins would take all processors of a small machine, and not only one.
+    # With more threads, logins would take all processors of a small machine, and not only one.
     return argon2.PasswordHasher(parallelism=1).hash(password)
 
 
@@ -152,17 +152,17 @@ class Logins:
             return self._issue(name, user.epoch, LASTING_MS)
 
     async def in_turn(self, name: str, check: Callable[[], Awaitable[ResultT]]) -> ResultT:
-        """Runs the check of another kind of log-in within the limits for passwords. Raises RequestError."""
+        """Runs the check of another kind of login within the limits for passwords. Raises RequestError."""
         return await self._queue.run(_source(), name, check)
 
     def last_token(self, name: str, password: str) -> str:
-        """Returns the lasting token of this client's last log-in; empty: it must log in."""
+        """Returns the lasting token of this client's last login; empty: it must log in."""
         login = self._shortcut(name, password)
         return "" if login is None else login.token
 
     @contextmanager
     def _recorded(self, name: str) -> Iterator[None]:
-        """Refuses log-ins that need no check, and records the result."""
+        """Refuses logins that need no check, and records the result."""
         result = "CANCELLED"
         try:
             accounts = self._node.state.accounts
@@ -190,7 +190,7 @@ class Logins:
         return login
 
     def _recall(self, name: str, password: str) -> _Login | None:
-        """Returns the log-in with this password, if there was one and it is still valid."""
+        """Returns the login with this password, if there was one and it is still valid."""
         login = self._remembered.get(self._proof(name, password))
         accounts = self._node.state.accounts
         return login if login and self._verifier.user_of(accounts, login.token) == name else None

@@ -1,4 +1,4 @@
-"""What a connection has opened as one user, and must not keep as another."""
+"""Tracks a connection's watches and subscriptions, so that they can be ended when its user changes."""
 
 from __future__ import annotations
 
@@ -11,22 +11,22 @@ from coordinator.errors import RequestError, Status
 ItemT = TypeVar("ItemT")
 
 USER_CHANGED = "USER_CHANGED"
-"""The reason with which subscriptions to channels end."""
+"""The error reason with which subscriptions to channels end when the connection's user changes."""
 
 
 def user_changed() -> RequestError:
-    """Returns the error for the subscriptions of the previous user."""
+    """Returns the error that ends the subscriptions of a connection's previous user."""
     return RequestError(Status.ABORTED, USER_CHANGED, "the connection has another user now")
 
 
 class Opened:
-    """Watches and subscriptions. Those that nothing uses any more are forgotten."""
+    """The open watches and subscriptions of one connection. Items are held weakly, so unused items drop out."""
 
     def __init__(self) -> None:
         self._ends: WeakKeyDictionary[Any, Callable[[Any], None]] = WeakKeyDictionary()
 
     def add(self, item: ItemT, end: Callable[[ItemT], None]) -> None:
-        """Notes an item, and the function that ends it."""
+        """Adds a watch or a subscription, with the function that ends it."""
         self._ends[item] = end
 
     def end(self) -> None:

@@ -1,7 +1,8 @@
-"""Replaces the permissions of a role, the roles of a user or a token, so that nobody sees the middle of the change.
+"""Replaces a role's permissions, a user's roles or a token, without exposing a half-finished change.
 
-That is one command. Until an upgrade to REPLACEMENTS_VERSION is finalized, it takes steps: first all that give, then
-all that take. So each key always has at least the access that both ends allow, and at most what one of them allows.
+Normally a replacement is a single command in the log. Until an upgrade to REPLACEMENTS_VERSION is finalized, it takes
+several commands: first all that grant rights, then all that revoke rights. So at every moment, access that both the old
+and the new state allow is allowed, and access that neither allows is denied.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""A member that may have missed a new token, password or right leaves the refusal to the other members.
+"""Turns a stale member's authentication and permission errors into errors that clients retry elsewhere.
 
-Clients give up after a refusal, but go on to another member after `NotCurrent`. A caller who asks for the state of this
-very member has nowhere else to go, so the interfaces let its refusal stand.
+A stale member may have missed a new token, password or right, so its refusal may be wrong. Clients give up after a
+refusal, but try another member after `NotCurrent`. The exception is a caller who asks for the state of this very
+member: that caller has nowhere else to go, so the APIs send it the original refusal.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ _ABOUT_MEMBER = frozenset(
 
 
 class StaleRefusal(NotCurrent):
-    """Takes the place of a refusal that other members might not give."""
+    """A retryable error that replaces a stale member's refusal, because other members might allow the request."""
 
     def __init__(self, refusal: RequestError, *, behind: bool) -> None:
         super().__init__(behind=behind)
@@ -27,19 +28,19 @@ class StaleRefusal(NotCurrent):
 
 
 def retryable_if_stale(error: RequestError, freshness: Freshness) -> RequestError:
-    """Returns the error that a client should get: `StaleRefusal`, or the same one."""
+    """Returns a `StaleRefusal` if `error` is a refusal that may be due to stale state, or else `error` itself."""
     if error.reason in _REFUSALS and freshness.may_have_missed_changes():
         return StaleRefusal(error, behind=freshness.behind)
     return error
 
 
 def asks_this_member(request: Any) -> bool:
-    """Returns whether a gRPC request, ours or etcd's, asks for the member's own state or status."""
+    """Returns whether a gRPC request, of the native API or of etcd's, asks for this member's own state or status."""
     if type(request).__name__ in _ABOUT_MEMBER:
         return not getattr(request, "linearizable", False)
     if hasattr(request, "local"):
         return bool(request.local)
-    # In a transaction of etcd, each range has its own flag.
+    # In an etcd transaction, each range has its own flag `serializable`.
     ops = (*getattr(request, "success", ()), *getattr(request, "failure", ()))
     reads = [getattr(op, "request_range", None) for op in ops] or [request]
     return all(getattr(read, "serializable", False) for read in reads)

@@ -1,7 +1,7 @@
-"""Tokens of users: signed with a secret of the cluster, so that each member can check one without having issued it.
+"""Users' login tokens. They are signed with a secret of the cluster, so any member can check any token.
 
-A token is a signature, the user, its epoch and the time at which the token expires, in base64. It becomes invalid with
-the password that it was issued for, as a new one raises the user's epoch (`model.User`).
+A token consists of a signature, the user's name, the user's epoch and the expiry time, in base64. Setting a new
+password raises the user's epoch (`model.User`), and so invalidates all earlier tokens.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The services that each user may see: those whose keys it may read."""
+"""The service catalog as one user sees it: only the services whose keys the user may read."""
 
 from __future__ import annotations
 

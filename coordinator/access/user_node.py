@@ -1,8 +1,9 @@
-"""A node as one user may use it: the one place in which every interface is checked.
+"""Wraps the node for one user and checks that user's rights. All APIs are authorized in this one place.
 
-Services get a `UserNode` for each caller in place of the node, so that none can forget a check. Only parts that serve
-no user's data, such as metrics, get the node itself. Reads and watches are checked here. Writes are, too, to refuse
-them at once; what decides is the check when they are applied, by the rights at that place in the log.
+Services get a `UserNode` for each caller in place of the node, so no service can forget a check. Only parts that serve
+no user's data, such as metrics, get the node itself. Reads and watches are checked here. Writes are checked here too,
+but only to refuse them early: the deciding check happens when a write is applied, with the rights in force at that
+position of the log.
 """
 
 from __future__ import annotations
@@ -278,7 +279,7 @@ class UserNode:
         return self._refusal(denial(self._user, None), error, client)
 
     def refusal(self, need: Need | None) -> RequestError:
-        """Returns the error for a missing right, and records it. None: the role root, or a log-in."""
+        """Returns the error for a missing right, and records it. None means that root or a login is needed."""
         return self._lacking(need, CLIENT.get())
 
     def _lacking(self, need: Need | None, client: str) -> RequestError:

@@ -1,4 +1,4 @@
-"""The quotas and the usage as one user may see and change them, for all interfaces."""
+"""Lets a user see and change quotas and see usage, within that user's rights. All APIs use this module."""
 
 from __future__ import annotations
 

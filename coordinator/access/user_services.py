@@ -1,4 +1,4 @@
-"""Serves each call with the services of its user, which were given that user's node."""
+"""Dispatches each gRPC call to the service objects of its user, which are built on that user's `UserNode`."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Ends streams and long waits when their credentials do: with the token, the password or the user.
+"""Ends streams and long waits when their token expires or is revoked, the password changes, or the user is deleted.
 
-A call is checked when it begins. But a stream can last for days, so it is checked again after each change of the
-accounts, and when its token expires.
+A call's credentials are checked when it begins. But a stream can last for days, so they are checked again after each
+change of the accounts, and when the token expires.
 """
 
 from __future__ import annotations

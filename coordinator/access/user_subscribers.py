@@ -1,8 +1,9 @@
-"""Who uses a service, gathered from all members, as far as one user may know it.
+"""Gathers the subscribers of a service from all members, and filters them by the rights of the user who asks.
 
-Only a user who operates a service learns of its subscribers: one who may both discover it and register it. Of other
-users' programs it gets the interface, and their own service if it may discover that. Names and addresses of other users
-need the role root. Both answers are made from the same rows, which are reduced to this first.
+Only a user who operates a service, meaning that it may both discover and register the service, is told its subscribers.
+About another user's program, that user only learns which API the program uses, and which service the program belongs to
+if the user may discover that service. Seeing the names and addresses of other users needs the role root. The list of
+subscribers and the dependency graph are both built from the same rows, after this filtering.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ class Subscriber(Struct, kw_only=True, gc=False):
 
     user: Annotated[
         str | None,
-        Meta(description="Empty: no log-in. null: another user, whom only the role root may know."),
+        Meta(description="Empty: no login. null: another user, whom only the role root may know."),
     ]
     address: Annotated[str | None, Meta(description="null: likewise.")]
     interface: Annotated[

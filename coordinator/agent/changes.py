@@ -1,4 +1,4 @@
-"""The endpoints `agent/…` that change the services and checks of the host."""
+"""The agent's endpoints `agent/…` that change the services and checks of its host."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command `coordinator agent`. Options that Consul has are spelled with one dash, too."""
+"""The command `coordinator agent`. Consul's options are also accepted with a single dash, as Consul spells them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the answers to the host's DNS queries: from a node, from a recursor, or from what a node last said."""
+"""Answers the host's DNS queries: from a cluster node, from a recursor, or from a node's remembered answer."""
 
 from __future__ import annotations
 

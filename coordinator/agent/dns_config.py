@@ -1,4 +1,4 @@
-"""Consul's `dns_config`, and what it asks of a node for each query."""
+"""Consul's setting `dns_config`, and the parameters that the agent derives from it for each DNS query to a node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides which of the cluster's events the watches of an agent get."""
+"""Decides which of the cluster's user events (Consul's `event/fire`) are passed to the agent's watches."""
 
 from __future__ import annotations
 

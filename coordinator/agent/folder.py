@@ -1,4 +1,4 @@
-"""What an agent keeps in its data folder."""
+"""Reads and writes the files in the agent's data folder."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The host that an agent stands for: applies changes to its registry, checks, data folder and the catalog."""
+"""The host that an agent manages: applies each change to the agent's registry, checks and data folder.
+
+The changes also go to the cluster's catalog.
+"""
 
 from __future__ import annotations
 

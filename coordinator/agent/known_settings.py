@@ -1,4 +1,4 @@
-"""What an agent does with each setting and flag of Consul up to 1.22. The reference is generated from this."""
+"""Lists how the agent treats each setting and flag of Consul up to 1.22. The manual's reference is made from it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The answers that an agent has last seen, for an outage of the cluster."""
+"""Remembers the cluster's latest answers, so that the agent can serve them during an outage."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an agent serves while it can't ask the cluster: Consul's `down_policy`, and the limits on old answers."""
+"""Decides what the agent may serve while the cluster is unreachable: Consul's `down_policy`, and age limits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps the agent in one cluster, even if its nodes belong to several."""
+"""Makes the agent use a single cluster, even if the nodes in its configuration belong to different clusters."""
 
 from __future__ import annotations
 

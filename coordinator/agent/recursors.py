@@ -1,4 +1,4 @@
-"""Looks up the host names of instances at the agent's recursors."""
+"""Resolves the host names of instances through the agent's recursors (upstream DNS servers)."""
 
 from __future__ import annotations
 

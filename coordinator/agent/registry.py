@@ -1,4 +1,4 @@
-"""The services and checks of a host, from its files and from its API."""
+"""The agent's local list of its host's services and checks, from configuration files and from API calls."""
 
 from __future__ import annotations
 

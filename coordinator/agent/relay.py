@@ -1,4 +1,4 @@
-"""Passes the requests that are not about the host on to the cluster."""
+"""Forwards to the cluster all requests that are not about the agent's own host."""
 
 from __future__ import annotations
 
@@ -129,7 +129,7 @@ class Relay:
         except ConsulError:
             if not response.prepared:
                 raise
-            # Otherwise, the caller would take what it has for the whole.
+            # Break the connection, or the caller would mistake the part that it has received for the whole.
             if request.transport is not None:
                 request.transport.abort()
         return response if response.prepared else _response(reply)
@@ -137,7 +137,11 @@ class Relay:
     async def _stale(
         self, question: tuple[str, ...], target: str, index: str, wait_s: float, kept_s: float
     ) -> web.Response:
-        """Answers a read that accepts old data. In an outage, a caller that has the last answer waits for its end."""
+        """Answers a read that accepts stale data.
+
+        During an outage, the read gets the remembered answer. If the caller's index shows that it already has that
+        answer, the read first waits for the outage to end, for at most `wait_s`.
+        """
         clock = asyncio.get_running_loop().time
         ends_at = clock() + wait_s
         while True:

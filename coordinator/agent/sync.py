@@ -1,4 +1,4 @@
-"""Keeps the host alive in the catalog, and makes the catalog agree with the agent."""
+"""Sends the host's keep-alives to the cluster, and updates the catalog to match the agent's registry."""
 
 from __future__ import annotations
 

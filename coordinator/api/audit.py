@@ -1,4 +1,4 @@
-"""The method `Audit` of `coordinator.v1.Auth`."""
+"""The method `Audit` of the gRPC service `coordinator.v1.Auth`: searches this node's audit log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The service `coordinator.v1.Auth`: log-in, users, roles and their permissions."""
+"""The service `coordinator.v1.Auth`: login, users, roles and their permissions."""
 
 from __future__ import annotations
 
@@ -90,7 +90,7 @@ class AuthService:
         login = Unary("Login", pb.LoginRequest, pb.LoginResponse, self.login, logs_in=True)
         return Service("coordinator.v1.Auth", (login, *(Unary(*method) for method in methods)))
 
-    # --- log-in -----------------------------------------------------------------------------------------
+    # --- login ------------------------------------------------------------------------------------------
 
     async def login(self, call: Call, request: pb.LoginRequest) -> pb.LoginResponse:
         """Returns a token for a user name and a password."""

@@ -1,4 +1,4 @@
-"""The service `coordinator.v1.Channel`."""
+"""The gRPC service `coordinator.v1.Channel`: publishing to pub/sub channels, and subscribing to them."""
 
 from __future__ import annotations
 

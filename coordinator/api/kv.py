@@ -1,4 +1,4 @@
-"""The service `coordinator.v1.KV`."""
+"""The gRPC service `coordinator.v1.KV`: reads, writes, transactions, compaction and the history of keys."""
 
 from __future__ import annotations
 
@@ -50,13 +50,16 @@ from coordinator_client.pb.common_pb2 import ResponseHeader, Selector
 
 PAGE_KEYS = 500
 PAGE_KEYS_IN_COLUMNS = 2_000
-"""Keys of a reply that are encoded in one step: about a millisecond."""
+"""How many keys of a reply are encoded in one step, which takes about a millisecond."""
 
 CACHED_KEYS_MIN = 2
-"""A single key is always encoded again, which takes as long as the cache, and does not evict the keys of ranges."""
+"""Replies with fewer keys bypass the cache of encoded keys.
+
+Encoding a single key is as fast as looking it up, and caching it would evict the keys of ranges.
+"""
 
 COLUMNS_KEYS_MIN = 32
-"""Fewer keys are not sent in columns, because these are encoded for whole runs of neighbouring keys."""
+"""Replies with fewer keys don't use the column format, which is encoded for whole runs of neighbouring keys."""
 
 QueryT = TypeVar("QueryT", Range, Txn)
 
@@ -72,14 +75,14 @@ class KVService:
     """Reads and writes of keys."""
 
     def __init__(self, node: Node, encoded_keys: EncodedKeyCache | None = None) -> None:
-        """`encoded_keys`: a cache that several services share."""
+        """`encoded_keys` is a cache that several services share; if it is None, this service creates its own."""
         self._node = node
         self._convert = Converter(node.limits)
         self._scheduler = current_scheduler()
         self._timing = node.timing
         self._encoded_keys = encoded_keys or EncodedKeyCache(node.limits.encodings_size_bytes_max)
         self._no_cache = EncodedKeyCache(0)
-        """For keys without values, which are made anew for each range."""
+        """A cache that stores nothing, for keys-only ranges, whose records are created anew for each request."""
 
     def service(self) -> Service:
         """Returns the service for a gRPC server."""
@@ -185,7 +188,7 @@ class KVService:
     def _begin_txn(
         self, call: Call, request: kv_pb2.TxnRequest | TooDeeplyNested
     ) -> Awaitable[Outcome | _Read[Txn]]:
-        """Runs a transaction. One that only reads does not go through the log."""
+        """Runs a transaction. A read-only transaction without a request id does not go through the log."""
         if isinstance(request, TooDeeplyNested):
             raise self._convert.too_deep()
         self._convert.check_size(request)
@@ -222,7 +225,7 @@ class KVService:
         return kv_pb2.CompactResponse(header=render.header(self._node, outcome.revision))
 
     async def history(self, call: Call, request: kv_pb2.HistoryRequest) -> kv_pb2.HistoryResponse:
-        """Returns the versions of a key, or of documents or flags with a prefix, the newest first."""
+        """Returns the versions of one key, or of the documents or flags below a prefix, newest first."""
         node = self._node
         if request.limit < 0 or request.before_revision < 0:
             raise invalid("limit", "and before_revision must not be negative")
@@ -241,7 +244,7 @@ class KVService:
         )
 
     async def sizes(self, call: Call, request: kv_pb2.SizesRequest) -> kv_pb2.SizesResponse:
-        """Returns a page of the sizes of prefixes."""
+        """Returns one page of the total sizes of keys, grouped by prefix."""
         self._convert.check_size(request)
         self._convert.selector("prefix", Selector(key=request.prefix, prefix=True))
         self._scheduler.admit(self._node.user, reads=True)
@@ -271,7 +274,7 @@ async def _encode_large(
 
 
 def _range_message(result: RangeResult, header: ResponseHeader, kvs: list[bytes]) -> Message:
-    """Returns the message of a range with encoded keys."""
+    """Returns the reply to a range request, given its already encoded keys."""
     rest = RangeResult((), result.children, result.more, result.count)
     return PartlyEncoded(render.range_response(rest, header), kvs)
 

@@ -34,11 +34,14 @@ from coordinator.work.scheduler import READ_WAIT_S_MAX, Kind, current_scheduler,
 from coordinator_client.pb import pipeline_pb2
 
 QUIET_S = 0.1
-"""A stream that must end does so when there have been no calls for this long, or after `END_S`."""
+"""A stream that must end is closed after this long without a new call, or after `END_S` at the latest."""
 END_S = 10.0
 
 MESSAGE_SIZE_BYTES = 64 * 1024
-"""Replies are collected for one message up to this size, so that clients read large ones while others are made."""
+"""The size up to which replies are batched into one message.
+
+The limit lets a client read one large reply while the next replies are being built.
+"""
 
 CALLS = {
     "range": "coordinator.v1.KV/Range",
@@ -54,7 +57,10 @@ CALLS = {
 """The methods that can be called, by the name of the field that holds the request and its reply."""
 
 _READS = ("range", "txn", "session_get")
-"""Once these have begun, a refusal is final: either they are local, or a majority has confirmed the state."""
+"""The calls whose refusal is final once their wait is over, so that it is never turned into a `StaleRefusal`.
+
+Either the client asked for a local read, or a majority has confirmed that the state is current.
+"""
 _RESULTS = pipeline_pb2.PipelineResponse.DESCRIPTOR.fields_by_name["results"].number
 _RESULT = {f.name: f.number for f in pipeline_pb2.PipelineResult.DESCRIPTOR.fields}
 _ID = _RESULT["id"]
@@ -64,7 +70,7 @@ log = structlog.get_logger()
 
 
 class PipelineService:
-    """Calls the methods of other services."""
+    """Serves pipelines, by passing each call to the method of another service."""
 
     def __init__(self, services: Sequence[Service], node: Node) -> None:
         """`services` must contain the methods of `CALLS`; others are ignored."""
@@ -118,17 +124,19 @@ class _PipelineCall:
 
 
 _FinishedCall = tuple[int, str, int, asyncio.Future[Any], float]
-"""A call whose work is done, but whose reply has not been made yet: its number, kind, size and result, and
-`Scheduler.worked_s` at that time.
+"""A call whose work is done, but whose reply has not been built yet.
+
+The fields are the call's id, its kind, the size of its request, its result, and the value of `Scheduler.worked_s` when
+the work was done.
 """
 
 
 class _Pipeline:
     """One stream, with the calls in progress and the replies that wait to be sent.
 
-    While too many calls are in progress, no further ones are read, so a client that sends too fast has to wait. Replies
-    are made only when they are sent. So if a client doesn't read them, the node only keeps the results, which are
-    small.
+    While too many calls are in progress, no further calls are read, so a client that sends too fast has to wait.
+    Replies are built only when they can be sent. So if a client doesn't read its replies, the node only keeps the
+    results, which are small.
     """
 
     def __init__(
@@ -145,10 +153,10 @@ class _Pipeline:
         self._loop = asyncio.get_running_loop()
         self._scheduler = current_scheduler()
         self._open: set[asyncio.Future[Any]] = set()
-        """The futures of all calls without a reply so far."""
+        """The futures of all calls that have no reply yet."""
         self._open_size_bytes = 0
         self._ready: deque[_FinishedCall] = deque()
-        """Finished calls, in order."""
+        """The calls that wait for their reply to be built, in the order in which they finished."""
         self._replies: deque[bytes] = deque()
         self._replies_size_bytes = 0
         self._wake_writer = asyncio.Event()
@@ -157,13 +165,13 @@ class _Pipeline:
         """Set when a call has ended, or replies were sent."""
         self._ended = False
         self._stopping: RequestError | None = None
-        """Why the stream ends soon."""
+        """The reason why the stream must end soon; None while it may go on."""
         self._last_call = 0.0
         self._leader = ""
         """The leader's address that was last sent to the client."""
 
     async def run(self) -> None:
-        """Serves the stream until its end. Raises RequestError when the member stops, or the user may not go on."""
+        """Serves the stream until it ends. Raises RequestError when the member stops or the user loses access."""
         ending = self._loop.create_task(self._stop())
         reading = self._loop.create_task(self._read())
         writing = self._loop.create_task(self._write())
@@ -176,7 +184,7 @@ class _Pipeline:
         finally:
             for task in (*parts, *self._open):
                 task.cancel()
-            # The stream is gone, so their results and errors can't be sent.
+            # The stream is gone, so the results and errors of the open calls can't be sent.
             await asyncio.gather(*parts, *self._open, return_exceptions=True)
 
     # --- calls ----------------------------------------------------------------------------------
@@ -194,7 +202,7 @@ class _Pipeline:
                         await scheduler.turn(user, Kind.REQUESTS)
                     self._begin(call)
                 if len(message.calls) > 1:
-                    # The other members get to work on these calls while this one reads the next message.
+                    # Yield, so that the other members can work on these calls while this member reads the next message.
                     await scheduler.turn(user, Kind.REQUESTS)
         finally:
             self._ended = True
@@ -249,7 +257,7 @@ class _Pipeline:
         self._ready.append((number, kind, size, ended, self._scheduler.worked_s))
 
     async def _finish(self) -> None:
-        """Makes the replies to finished calls, until they fill a message or the time is up."""
+        """Builds the replies to finished calls, until they fill a message or the scheduler's time is used up."""
         scheduler = self._scheduler
         if self._ready and self._is_out_of_time():
             reads = self._ready[0][1] == "range"
@@ -258,11 +266,12 @@ class _Pipeline:
             number, kind, size, ended, ready_at = self._ready.popleft()
             try:
                 result = ended.result()
-                # The scheduler sees only one piece of work for each pipeline, however many ranges wait here.
+                # The scheduler sees only one piece of work for each pipeline, however many ranges wait here. So the
+                # limit on how long a read may wait is enforced here.
                 if kind == "range" and scheduler.worked_s - ready_at > READ_WAIT_S_MAX:
                     raise overloaded(round(1000 * READ_WAIT_S_MAX))
                 reply = self._methods[kind].finish(result)
-                if isinstance(reply, (EncodedMessage, PartlyEncoded)):  # As most are.
+                if isinstance(reply, (EncodedMessage, PartlyEncoded)):  # The usual case.
                     self._queue_reply(number, kind, reply.parts())
                 else:
                     self._queue_reply(number, kind, parts_of(await complete_reply(reply)))
@@ -275,7 +284,10 @@ class _Pipeline:
         self._wake_reader.set()
 
     def _is_out_of_time(self) -> bool:
-        """Whether the next reply has to wait for a turn. That of a put is quick, and its call has had one."""
+        """Returns whether the next reply has to wait for a turn of the scheduler.
+
+        The reply to a put never waits: it is quick to build, and the put had a turn when it began.
+        """
         return self._ready[0][1] != "put" and not self._scheduler.has_time()
 
     def _fail(self, number: int, kind: str, error: Exception, *, final: bool) -> None:
@@ -297,10 +309,10 @@ class _Pipeline:
         self._wake_writer.set()
 
     def _queue_reply(self, number: int, kind: str, reply: Sequence[bytes]) -> None:
-        """Queues a reply, which is given in parts."""
+        """Queues a reply, which is given as a sequence of encoded parts."""
         size = sum(map(len, reply))
         head = varint_field(_ID, number) + field_head(_RESULT[kind], size)
-        # Joined at once, because each copy of a large reply costs more than everything else here.
+        # Join everything in one step, because each copy of a large reply costs more than all else here.
         encoded = b"".join((field_head(_RESULTS, len(head) + size), head, *reply))
         self._replies.append(encoded)
         self._replies_size_bytes += len(encoded)
@@ -318,7 +330,7 @@ class _Pipeline:
                 self._wake_reader.set()
 
     def _leader_change(self) -> pipeline_pb2.PipelineResponse:
-        """Returns a message with the leader's address, if that has changed."""
+        """Returns a message with the leader's address if the address has changed, or else an empty message."""
         leader = self._node.leader_client_address
         if not leader or leader == self._leader:
             return _SAME_LEADER
@@ -326,7 +338,7 @@ class _Pipeline:
         return pipeline_pb2.PipelineResponse(leader=leader)
 
     def _take(self) -> list[bytes]:
-        """Returns replies for one message: up to the size limit, or a single larger one."""
+        """Dequeues the replies for one message: as many as fit the size limit, or a single larger reply."""
         if self._replies_size_bytes <= self._message_size_max:
             taken = list(self._replies)
             self._replies.clear()
@@ -341,18 +353,19 @@ class _Pipeline:
     # --- the end --------------------------------------------------------------------------------
 
     async def _stop(self) -> None:
-        """When the stream must end: refuses new calls, and ends it once it is idle."""
+        """Waits until the stream must end, then refuses new calls, and ends the stream once it is idle."""
         self._stopping = reason = await self._stream.stopping()
         self._last_call = self._loop.time()
         ends_at = self._last_call + END_S
         while self._busy():
             if self._loop.time() > ends_at:
-                # Not the reason, which would tell the client that no call was carried out.
+                # Don't raise `reason`: it tells the client that no open call was carried out, and some calls may have
+                # been.
                 raise RequestError(Status.ABORTED, "CLIENT_STALLED", "the client read no replies")
             await asyncio.sleep(QUIET_S / 5)
         raise reason
 
     def _busy(self) -> bool:
-        """Whether calls or replies are on their way."""
+        """Returns whether calls are in progress, replies are unsent, or a call arrived within `QUIET_S`."""
         quiet_s = self._loop.time() - self._last_call
         return bool(self._open or self._replies_size_bytes) or quiet_s < QUIET_S

@@ -1,4 +1,4 @@
-"""The service `coordinator.v1.Quotas`."""
+"""The gRPC service `coordinator.v1.Quotas`: shows and sets quotas, and reports usage."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""All services of the native API."""
+"""Builds the list of all gRPC services of the native API."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The service `coordinator.v1.Session`."""
+"""The gRPC service `coordinator.v1.Session`: opens, renews and closes sessions, the counterpart of etcd's leases."""
 
 from __future__ import annotations
 

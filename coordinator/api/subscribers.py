@@ -1,4 +1,4 @@
-"""The service `coordinator.v1.Subscribers`."""
+"""The gRPC service `coordinator.v1.Subscribers`: reports which programs follow which services."""
 
 from __future__ import annotations
 

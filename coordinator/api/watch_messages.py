@@ -1,4 +1,4 @@
-"""Puts the events of many watches of a stream into few messages, and encodes each event only once."""
+"""Packs the events of all watches on one stream into few messages, and encodes each event only once."""
 
 from __future__ import annotations
 

@@ -1,0 +1,1 @@
+"""The audit log, in which each node records logins, denied requests and administrative calls."""

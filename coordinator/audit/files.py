@@ -1,4 +1,4 @@
-"""The files of the audit log: the current one, and older ones with the endings `.1` (the newest) and up.
+"""The files of the audit log: the current file, and rotated files with the suffixes `.1` (the newest) and up.
 
 All methods may block, so the node calls them on a thread of their own. Each write opens the file again, so it does no
 harm if an operator moves or deletes it.

@@ -1,8 +1,8 @@
-"""The audit log of this node: log-ins, denials and administrative calls.
+"""The audit log of this node: logins, denied requests and administrative calls.
 
-The event loop only puts entries into a queue; a thread writes them. Log-ins and denials may be as frequent as clients
-like: the first one is written at once, and equal ones are then counted for a while. Of those that differ, only a
-limited number is written in that time, and the others are counted.
+The event loop only puts entries into a queue; a thread writes them. Clients can cause any number of logins and denials,
+so these are limited per period. The first entry is written at once, and identical entries in the same period are only
+counted. The number of distinct entries in a period is limited too; further ones are only counted.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from coordinator.errors import RequestError, Status
 from coordinator.settings.core import Limits
 
 PERIOD_S = 60.0
-"""For how long equal log-ins and denials are counted together."""
+"""For how long equal logins and denials are counted together."""
 QUEUE_MAX = 10_000
 """Entries that wait for a slow disk; further ones are lost, and counted."""
 END_S = 1.0
@@ -56,7 +56,7 @@ class AuditLog:
         self._lost = 0
         self._writing: asyncio.Future[bool] | None = None
         self._recent: defaultdict[str, dict[Event, _Repeats]] = defaultdict(dict)
-        """The log-ins and denials of this period, by their kind."""
+        """The logins and denials of this period, by their kind."""
         self._period: asyncio.TimerHandle | None = None
         self._closed = False
 

@@ -1,1 +1,1 @@
-"""Certificates of members, servers and clients: which one names a member, how they are created, read and renewed."""
+"""TLS certificates of members, servers and clients: their names, validity and revocation, and reloading them."""

@@ -1,4 +1,4 @@
-"""The names in certificates.
+"""The names in certificates, and how a certificate identifies a member of the cluster.
 
 The certificate of a member contains a URI with its name, `coordinator://member/n1`, as a subject alternative name.
 Other certificates don't, so a client can't pretend to be a member, whatever its common name is. Members ignore the

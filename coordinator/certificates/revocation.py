@@ -1,7 +1,7 @@
-"""Revoked certificates, which are listed in the file of the authorities.
+"""Reads the certificate revocation lists (CRLs) in the CA file, and checks certificates against them.
 
-OpenSSL could check them by itself. But then it would refuse all certificates of an authority without a list, or with an
-expired one, so an authority could hardly be replaced.
+OpenSSL could do this check itself. But it would then refuse all certificates of a CA that has no list, or an expired
+list, which would make it very hard to replace a CA.
 """
 
 from __future__ import annotations

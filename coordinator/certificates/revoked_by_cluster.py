@@ -1,4 +1,4 @@
-"""The certificates that the cluster has revoked, as one node knows them, and the file in which it remembers them."""
+"""One node's view of the certificates that the cluster has revoked, and the file in which the node stores it."""
 
 from __future__ import annotations
 

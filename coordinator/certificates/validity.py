@@ -1,4 +1,4 @@
-"""Until when the certificates in a file are valid, for which hosts, and which they are."""
+"""Describes the certificates in a file: which certificates they are, when they expire, and for which hosts."""
 
 from __future__ import annotations
 

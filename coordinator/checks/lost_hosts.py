@@ -1,6 +1,7 @@
-"""The rule of the guard (`catalog/guard.py`) for the instances on hosts whose agents have fallen silent.
+"""Applies the guard (self-preservation, `catalog/guard.py`) to instances on hosts whose agents have fallen silent.
 
-These instances are not deleted, so the guard only marks them: clients use them while no instance is healthy.
+Such instances are never deleted, so the guard only has to mark them. Clients use marked instances while the service has
+no healthy instance.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reduces the head of a response to what a check needs, before aiohttp parses it.
+"""Strips the head of an HTTP response down to the parts that a health check needs, before aiohttp parses it.
 
 aiohttp refuses long, numerous, repeated and oddly named headers that browsers accept, and can't limit their total size.
 """

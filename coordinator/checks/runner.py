@@ -1,7 +1,8 @@
 """Runs the health checks that are assigned to this node, and writes their results.
 
-The checks come from the catalog, and which of them this node runs from `assignment`. Both may be outdated; then the
-transactions that write results fail (see `transactions`).
+The checks come from the catalog. They are divided into slots, and each slot is assigned to one node
+(`node/serving/slots.py`). This node's view of both the catalog and the assignment may be outdated; the transactions
+that write results then fail (see `transactions.py`).
 """
 
 from __future__ import annotations

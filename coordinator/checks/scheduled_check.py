@@ -175,7 +175,7 @@ class ScheduledCheck:
         return min(times, default=None)
 
     def plan_first(self, now: float, latest: float, known: bool) -> None:
-        """Sets the first run to a random time within the interval; `latest` is the latest if no result is known."""
+        """Sets the first run to a random time within the interval; if no result is `known`, not after `latest`."""
         if self.periodic:
             interval_s = self.check.interval_s if self.check is not None else RECHECK_S
             spread = now + random.random() * interval_s

@@ -1,4 +1,4 @@
-"""When the checks of a node are due, and how many of them run at the same time."""
+"""Tracks when each health check of this node is due, and limits how many checks run at the same time."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Product features that are built on keys. They run on the same host as the protocols in `gateways/`."""
+"""Product features that are built on keys. They plug into a node in the same way as the protocols in `gateways/`."""

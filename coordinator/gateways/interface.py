@@ -1,18 +1,22 @@
-"""What a gateway is, and what the host does for it.
+"""The interface between gateways and the host, the part of the node that runs them.
 
 A gateway serves a protocol or a feature. It declares its settings, and its `setup` registers endpoints, tasks and
 metrics with the host. The host binds addresses, encrypts, limits connections, identifies clients, restarts tasks and
-stops everything in order, so a gateway can't forget any of it. A gateway never gets the node itself, only a `UserNode`,
-which checks the rights of one user.
+stops everything in order, so a gateway can't forget any of this. A gateway never gets the node itself, only a
+`UserNode`, which checks the rights of one user.
 
-The host also sends clients away while the member is *stale* (`node/health/freshness.py`). If it is *behind*, which
-means that it knows that the others go on, waits, streams and connections end at once. Otherwise they end with its
-*patience*, and single requests may still get the last state, marked. Writes and linearizable reads fail on a stale
-member, unless their deadline is `StaleWaitDeadline`. Over HTTP and gRPC, the host also
-replaces the refusals that other members might not give (`access/stale_refusals.py`). A gateway with a protocol of its
-own passes its errors to `retryable_if_stale` itself.
+The host also sends clients away while the member is *stale*, that is, while its state may be out of date
+(`node/health/freshness.py`). A stale member is *behind* if it knows that the other members are making progress without
+it. On a member that is behind, waits, streams and connections end at once. On any other stale member, they end after
+the *stale wait*, the time for which the member holds requests in case the break is short. Single requests may still get
+that member's last state, marked as stale. Writes and linearizable reads fail on a stale member, unless their deadline
+is a `StaleWaitDeadline`.
 
-`coordinator serve --help` needs this module, so it imports the rest only for type checks.
+A stale member may wrongly refuse a token, a password or a right. Over HTTP and gRPC, the host replaces such a refusal
+by an error that makes the client try another member (`access/stale_refusals.py`). A gateway with a protocol of its own
+must pass its errors to `retryable_if_stale` itself.
+
+`coordinator serve --help` needs this module and must start quickly, so other modules are imported only for type checks.
 """
 
 from __future__ import annotations
@@ -48,9 +52,9 @@ if TYPE_CHECKING:
 SharedT = TypeVar("SharedT")
 
 STALE = "X-Coordinator-Stale"
-"""The header of all HTTP responses with data from a stale member; its value is `yes`."""
+"""The header that marks every HTTP response with data from a stale member; its value is `yes`."""
 ANONYMOUS_SIZE_BYTES_MAX = 16 * 1024
-"""The largest request that is parsed for a caller without a log-in."""
+"""The largest request that is parsed for a caller without a login."""
 
 
 @dataclass(frozen=True)
@@ -58,13 +62,13 @@ class Gateway:
     """An entry in the list of gateways, `server/gateways.py`."""
 
     name: str
-    """For messages."""
+    """The gateway's name in log and error messages."""
     setup: str | Callable[[Host], None]
-    """The function that registers the gateway with the host, or the name of a module that has it as `setup`."""
+    """The function that registers the gateway with the host, or the name of a module with such a function `setup`."""
     settings: type[Any] | None = None
     """A dataclass of settings; see `settings/fields.py`."""
     switch: str = ""
-    """The setting that turns the gateway on when it has a value; empty: it is always on."""
+    """The name of the setting that turns the gateway on when it has a value; empty if the gateway is always on."""
 
     def is_on(self, settings: Settings) -> bool:
         """Returns whether a node with this configuration runs the gateway."""
@@ -78,7 +82,7 @@ class Gateway:
 
 
 class User(Protocol):
-    """The member as one user may use it."""
+    """One user's access to this member: the node and the catalog, both limited to the user's rights."""
 
     @property
     def node(self) -> UserNode: ...
@@ -92,8 +96,9 @@ class User(Protocol):
 class Caller(User, Protocol):
     """The client of a TCP connection or of an HTTP request; implements `rpc.Call`.
 
-    Its user is the one who logged in, or else the one in its certificate. `node` and `catalog` raise RequestError if
-    this node does not serve the client at all. Ask for them for each request, as they change with a log-in.
+    The client acts as the user who logged in, or else as the user named in its certificate. `node` and `catalog` raise
+    RequestError if this node does not serve the client at all. Read both properties anew for each request, because a
+    login changes them.
     """
 
     @property
@@ -117,20 +122,26 @@ class Caller(User, Protocol):
 
     @property
     def known(self) -> bool:
-        """Whether the client is one of the users, or authentication is off. Accept only small requests from others."""
+        """Whether the client is authenticated as a user, or authentication is off.
+
+        If this is false, accept only small requests from the client.
+        """
         ...
 
     async def log_in(self, user: str, password: str) -> None:
         """Makes the client act as a user. Raises RequestError, with the reason LOGIN_FAILED for a wrong password.
 
-        While authentication is off, any password is accepted, and the connection ends when it is turned on.
+        While authentication is off, any password is accepted, and the connection ends when authentication is turned on.
         If the client was another user before, its watches are revoked, and its subscriptions fail with the reason
-        USER_CHANGED; so do they in `log_out`.
+        USER_CHANGED. `log_out` ends watches and subscriptions in the same way.
         """
         ...
 
     async def log_in_with(self, user: str, proves: Callable[[model.User], bool]) -> None:
-        """Like `log_in`, for protocols that don't send the password. `proves` checks the proof, and must be quick."""
+        """Like `log_in`, for protocols in which the client sends a proof instead of the password.
+
+        `proves` returns whether the client's proof is valid for the user, and must be quick.
+        """
         ...
 
     def log_out(self) -> None:
@@ -138,12 +149,15 @@ class Caller(User, Protocol):
         ...
 
     def check(self) -> None:
-        """Raises RequestError if the client's credentials have become invalid: for the steps of a long request."""
+        """Raises RequestError if the client's credentials have become invalid.
+
+        Call this between the steps of a long request.
+        """
         ...
 
 
 class Site(Protocol):
-    """The routes of a gateway on an HTTP server. Paths are patterns of aiohttp; the method `*` stands for all."""
+    """The routes of a gateway on an HTTP server. Paths are aiohttp patterns; the method `*` matches all methods."""
 
     def route(
         self,
@@ -156,9 +170,12 @@ class Site(Protocol):
     ) -> None:
         """Registers a handler, which gets the result of `caller_of` and may raise RequestError.
 
-        It reads the state linearizably, unless the caller asks for stale data. `own_reads`: it awaits
-        `node.read` itself. With `*` as method and path, it gets all requests to the site's address.
-        `public`: the paths, as they are sent, for which `caller_of` gets `public`.
+        Before the handler runs, the host waits until the state is current, so the handler's reads are linearizable. The
+        host skips this if the caller asks for stale data, or if `own_reads` is set; with `own_reads`, the handler must
+        await `node.read` itself.
+
+        With `*` as both method and path, the handler gets all requests to the site's address. `public` has the paths,
+        exactly as clients send them, for which `caller_of` is called with `public=True`.
         """
         ...
 
@@ -168,7 +185,10 @@ class Site(Protocol):
         path: str,
         handler: Callable[[web.Request], Awaitable[web.StreamResponse]],
     ) -> None:
-        """Registers a handler that serves no data of users, or that calls `caller_of` itself."""
+        """Registers a handler for which the host does not identify the caller.
+
+        The handler must either serve no user's data, or call `caller_of` itself.
+        """
         ...
 
     async def caller_of(
@@ -180,35 +200,40 @@ class Site(Protocol):
         public: bool = False,
         stale: bool = False,
     ) -> Caller:
-        """Returns the client of a request, by its token, password or certificate.
+        """Returns the client of a request, identified by its token, password or certificate.
 
-        Raises RequestError if these are not valid, if the request lacks TLS where that is required, or if a page of
-        another site may have made a browser send it. `reads`: the request changes nothing, whatever its method is, so
-        any page may send it. `user`: for credentials of the gateway's own. It returns their user or raises
-        RequestError, and is called again when the credentials of that user change.
+        Raises RequestError if these credentials are not valid, if the request lacks TLS where TLS is required, or if a
+        page of another site may have made a browser send the request.
 
-        A caller without a log-in is refused if it sends a body, unless the request is `public`. A member that is behind
-        refuses all requests but those that ask for stale data, and those with `stale`: for what describes the member.
+        Set `reads` if the request changes nothing, whatever its method is; any web page may then send it. `user` is for
+        gateways with their own kind of credentials. It returns the user of those credentials or raises RequestError,
+        and is called again when that user's credentials change.
+
+        A caller without a login is refused if it sends a body, unless `public` is set. A member that is behind refuses
+        the request, unless the client asks for stale data or `stale` is set. Set `stale` for requests that ask about
+        the member itself.
         """
         ...
 
     async def body_of(self, request: web.Request) -> bytes:
-        """Returns the body of a request. Raises RequestError if it is too large or takes too long.
+        """Returns the body of a request. Raises RequestError if it is too large or takes too long to arrive.
 
         Unless `caller_of` has found a `known` caller, the limit is ANONYMOUS_SIZE_BYTES_MAX. Check the rights that the
-        path needs before.
+        path needs before you read the body.
         """
         ...
 
     def waiting(
         self, caller: Caller, *, for_state: bool = True, stale_wait: StaleWait | None = None
     ) -> AbstractContextManager[None]:
-        """Returns a context for a long poll or a stream. Their number is limited, so that connections are left.
+        """Returns a context in which to run a long poll or a stream.
 
-        Raises RequestError in the block when the caller's credentials become invalid; includes `until_stopped`.
-        If it waits `for_state`, it also raises NotCurrent once the member is out of patience. For a caller who asked
-        for stale data, that happens as soon as the member becomes stale, and it may begin to wait again.
-        `stale_wait`: for a protocol that promises to end the wait earlier.
+        The number of these contexts is limited, so that connections remain for other requests. The context raises
+        RequestError in its block when the caller's credentials become invalid, and it includes `until_stopped`.
+
+        With `for_state`, the context also raises NotCurrent when the member is stale and its stale wait is over. If the
+        caller asked for stale data, NotCurrent is raised as soon as the member becomes stale, and the caller may then
+        begin a new wait. `stale_wait` shortens the stale wait, for a protocol that promises to end the wait earlier.
         """
         ...
 
@@ -220,31 +245,32 @@ class Site(Protocol):
 class Background(Protocol):
     """Runs the background work of a gateway.
 
-    When the node stops, tasks are cancelled and callbacks are called in the reverse order of their registration. That
-    is before the node gives up its leadership, so they can still write.
+    When the node stops, tasks are cancelled and callbacks are called in the reverse order of their registration. This
+    happens before the node gives up its leadership, so the tasks and callbacks can still write.
     """
 
     def task(
         self, name: str, run: Callable[[], Awaitable[None]], *, leader_only: bool = False
     ) -> None:
-        """Runs a task from the start of the node. If it fails or returns, it is started again after a pause.
+        """Runs a task from the start of the node. If the task fails or returns, it is started again after a pause.
 
-        `leader_only`: it runs while this member leads. Two members may briefly both believe that they do.
+        With `leader_only`, the task runs only while this member is the leader. Two members may briefly both believe
+        that they are the leader.
         """
         ...
 
     def on_stop(self, callback: Callable[[], Awaitable[None] | None]) -> None:
-        """Registers what to do when the node stops."""
+        """Registers a function that is called when the node stops."""
         ...
 
 
 class Host(Background, Protocol):
-    """What the `setup` of a gateway gets.
+    """The node's services for gateways. Each gateway's `setup` receives the host as its argument.
 
-    Addresses and limits are given by the names of the gateway's settings. An address must be declared with `address`,
-    so that the `insecure` rule covers it, and is encrypted unless it is declared with `tls=False`. A limit of
-    connections must be declared with `descriptors=True`, so that the process has enough file descriptors. Clients are
-    served as soon as the member has caught up with the cluster.
+    Addresses and limits are passed as the names of the gateway's settings. An address setting must be declared with
+    `fields.address`, so that the rule of the setting `insecure` covers it. The address uses TLS unless it is declared
+    with `tls=False`. A limit on connections must be declared with `descriptors=True`, so that the process has enough
+    file descriptors. Clients are served as soon as the member has caught up with the cluster.
     """
 
     @property
@@ -252,7 +278,7 @@ class Host(Background, Protocol):
 
     @property
     def node(self) -> UserNode:
-        """The node without a user, for what everybody may know: limits, members, the revision."""
+        """The node without any user's rights, for facts that everybody may know: limits, members, the revision."""
         ...
 
     @property
@@ -262,16 +288,16 @@ class Host(Background, Protocol):
 
     @property
     def waiting(self) -> str:
-        """What the node waits for before it serves all clients; empty: nothing."""
+        """Describes the condition that the node waits for before it serves all clients; empty if there is none."""
         ...
 
     def addresses(self) -> Iterable[tuple[str, str]]:
-        """Yields the addresses of all gateways: the name of the setting without `_address`, and its value."""
+        """Yields a pair for each address of each gateway: the setting's name without `_address`, and its value."""
         ...
 
     @property
     def logins(self) -> Logins:
-        """For protocols that hand out tokens or set passwords; others use `Caller.log_in`."""
+        """The password checker, for protocols that issue tokens or set passwords. Others use `Caller.log_in`."""
         ...
 
     @property
@@ -282,11 +308,14 @@ class Host(Background, Protocol):
 
     @property
     def workers(self) -> Workers:
-        """For long work that can't be split into steps (`work/steps.py`)."""
+        """The worker processes, for long work that can't be split into steps (`work/steps.py`)."""
         ...
 
     def acting_as(self, user: str) -> User:
-        """Returns the member for work that no client has asked for; `SYSTEM` may do everything."""
+        """Returns a user's access to this member, for work that no client has asked for.
+
+        The user `SYSTEM` may do everything.
+        """
         ...
 
     def tcp(
@@ -303,16 +332,20 @@ class Host(Background, Protocol):
     ) -> None:
         """Serves each connection to an address with the protocol that `accept` returns.
 
-        Connections beyond `limit` get `refusal` and are closed. A connection is also closed if its client's credentials
-        become invalid, or if it is not `known` after `client_greeting_ms`; `log_in=False` lets it stay. When the
-        node stops, connections are closed early, so that clients go to another node. With `drain`, they are closed
-        last, after it was called with the seconds that are left to finish requests.
+        Connections beyond `limit` are sent `refusal` and closed. A connection is also closed if its client's
+        credentials become invalid. A client that is not `known` after `client_greeting_ms` is disconnected, unless
+        `log_in` is False.
 
-        A stale member closes new connections, and all once it is out of patience. With `last_state`, it only does
-        both if it is behind, so the protocol must mark or hold back what it reads meanwhile.
+        When the node stops, connections are closed early, so that clients go to another node. If `drain` is given, they
+        are closed last instead, after `drain` was called with the seconds that are left to finish requests.
 
-        The protocol reads the state linearizably, as it gets a client's bytes only after a majority has confirmed the
-        state. With `last_state` or `own_reads` it gets them at once, and calls `node.read` where it needs that.
+        A stale member closes new connections at once, and existing connections when its stale wait is over. With
+        `last_state`, the member closes connections only if it is behind. The protocol must then mark or withhold the
+        data that it reads while the member is stale.
+
+        The protocol's reads are linearizable, because it gets a client's bytes only after a majority has confirmed that
+        the state is current. With `last_state` or `own_reads`, the protocol gets the bytes at once, and must call
+        `node.read` itself where it needs a linearizable read.
         """
         ...
 
@@ -325,7 +358,8 @@ class Host(Background, Protocol):
     ) -> None:
         """Serves datagrams to an address, with one protocol for each socket.
 
-        While the member is behind, each datagram gets the result of `refusal` instead; None: no reply.
+        While the member is behind, each datagram is answered with the result of `refusal` instead. If that result is
+        None, no reply is sent.
         """
         ...
 
@@ -338,11 +372,16 @@ class Host(Background, Protocol):
         token_of: Callable[[web.Request], str | None] | None = None,
         asks_for_stale: Callable[[web.Request], bool] | None = None,
     ) -> Site:
-        """Returns a site on the client port and `http_address`, or else on an `address` of its own, with a `limit`.
+        """Returns a site, on which a gateway registers its HTTP routes.
 
-        `token_of`: returns the token of a request, for protocols that don't only use the header Authorization.
-        If it returns None, that header is ignored, too.
-        `asks_for_stale`: returns whether the client of a request accepts stale data; None: the protocol can't say so.
+        By default, the site is served on the client port and at `http_address`. If `address` is given, the site is
+        served there instead, with `limit` as its limit on connections.
+
+        `token_of` returns the token of a request, for protocols that also send tokens outside the header Authorization.
+        If it returns None, the header Authorization is ignored, too.
+
+        `asks_for_stale` returns whether the client of a request accepts stale data. Omit it if the protocol has no way
+        to ask for stale data.
         """
         ...
 
@@ -352,22 +391,26 @@ class Host(Background, Protocol):
         errors: Callable[[RequestError, Call], RequestError],
         waits_while_stale: Callable[[Call], bool] = lambda call: False,
     ) -> Sequence[Service]:
-        """Adds services to the client port; `build` makes them for each user, and `errors` translates refusals.
+        """Adds gRPC services to the client port.
 
-        Returns the services as clients reach them, which identify the user of each call, and end streams and waiting
-        calls on a stale member: at once, or, where `waits_while_stale` returns True, once it is out of patience.
+        `build` creates the services for each user, and `errors` translates the host's refusals to the protocol's
+        errors.
+
+        Returns the services wrapped as clients reach them. The wrappers identify the user of each call. On a stale
+        member, they end streams and waiting calls at once, or only after the stale wait if `waits_while_stale` returns
+        True for the call.
         """
         ...
 
     def require_user(self, call: Call) -> None:
-        """Raises RequestError unless a call is from one of the users, or authentication is off.
+        """Raises RequestError unless a call comes from an authenticated user, or authentication is off.
 
-        For gateways that parse large requests for the services of `grpc` themselves.
+        Use this in a gateway that parses large requests itself before it passes them to the services from `grpc`.
         """
         ...
 
     def metrics(self, collector: Collector) -> None:
-        """Adds to `/metrics`."""
+        """Adds a collector to `/metrics`."""
         ...
 
     def collect(self) -> Iterable[Metric]:
@@ -375,5 +418,5 @@ class Host(Background, Protocol):
         ...
 
     def shared(self, make: Callable[[Host], SharedT]) -> SharedT:
-        """Returns the one result of `make` on this node: for what several gateways build on."""
+        """Returns the result of `make`, which is called only once per node, so that gateways can share an object."""
         ...

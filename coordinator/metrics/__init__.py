@@ -1,1 +1,1 @@
-"""What the parts of a node measure, and how that becomes metrics."""
+"""The measurements that the parts of a node take, and their conversion to Prometheus metrics."""

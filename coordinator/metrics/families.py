@@ -1,4 +1,4 @@
-"""Metric families of prometheus_client, made from the figures of a node."""
+"""Builds prometheus_client's metric families from a node's measurements."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What a node measures of itself while it runs, for `/metrics`. The parts that do the work update these figures.
+"""The counters and histograms that a running node keeps for `/metrics`. The parts that do the work update them.
 
-An observation takes a fraction of a microsecond, so it may be made for each write. Figures that can be read when they
-are asked for, such as the number of keys, are not here.
+An observation takes a fraction of a microsecond, so it may be made for each write. Values that can be read on demand,
+such as the number of keys, are not kept here.
 """
 
 from __future__ import annotations

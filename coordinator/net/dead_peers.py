@@ -1,4 +1,4 @@
-"""Lets the kernel break a connection whose other machine is gone."""
+"""Sets socket options so that the kernel closes a connection when the machine at the other end is gone."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TLS for the connections of clients: the node's certificate, and the authorities that sign those of clients."""
+"""TLS for client connections: the node's certificate, and the CAs that sign the clients' certificates."""
 
 from __future__ import annotations
 

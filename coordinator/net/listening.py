@@ -1,4 +1,4 @@
-"""Sockets that listen on every address of a host: `localhost` is 127.0.0.1 and ::1."""
+"""Opens listening sockets on every address of a host name: for `localhost`, on both 127.0.0.1 and ::1."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The check of a document, as a worker process runs it."""
+"""The job that validates a document against a schema. It runs in a worker process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Checks the documents in writes against their schemas, and adds proofs that they fit."""
+"""Validates the documents in a write against their schemas, and attaches proofs of that validation to the write."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from coordinator.state.schemas import DOCUMENTS, NEXT, SCHEMAS, Get, pairs_in, s
 from coordinator.work.workers import TOO_MUCH_WORK, Workers
 
 CHECK_S = 2.0
-"""How much processor time one check may take."""
+"""How much CPU time one check may take."""
 
 
 class Prover:

@@ -1,8 +1,8 @@
-"""Finds out which member of which cluster this node is: from its data folder, the configuration, or the cluster.
+"""Determines this node's cluster and member id, from its data folder, its configuration or a running cluster.
 
-If the data folder was used before, it alone decides: `identity.json` has the cluster as it was when the member first
-started, and the log has the present members. With an empty folder, the node is one of the first members of the cluster
-that the configuration lists, or joins a running cluster to which it was added.
+If the data folder was used before, it alone decides: `identity.json` describes the cluster at the member's first start,
+and the log has the present members. With an empty folder, the node either is a founding member of the cluster that the
+configuration lists, or joins a running cluster to which it was added.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Who the client of a TCP connection or of an HTTP request is."""
+"""Identifies the client of a TCP connection or of an HTTP request, and handles its login."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from coordinator.net.rpc import Call
 from coordinator.state.model import User
 
 CATCH_UP_S = 1.0
-"""How long a log-in waits to learn of changed accounts. Then it uses those that this member knows, so that clients can
+"""How long a login waits to learn of changed accounts. Then it uses those that this member knows, so that clients can
 log in without a majority. If the password turns out to be outdated, they are cut off."""
 
 ExtraInfo = Callable[[str], Any]
@@ -47,7 +47,7 @@ class Client:
         user: Callable[[], str] | None = None,
         changed: Callable[[], None] = lambda: None,
     ) -> None:
-        """`user`: see `Site.caller_of`. `changed`: called after a log-in or log-out."""
+        """`user`: see `Site.caller_of`. `changed`: called after a login or log-out."""
         self._access = access
         self._extra_info = extra_info
         self._token = token
@@ -125,7 +125,7 @@ class Client:
             self._use(await self._access.logins.login_with(user, proves))
 
     async def _prepare_login(self) -> bool:
-        """Returns whether a log-in is needed, and if so, waits for changes of the accounts."""
+        """Returns whether a login is needed, and if so, waits for changes of the accounts."""
         node = self.node
         if not node.state.accounts.enabled:
             self._claimed = True
@@ -137,7 +137,7 @@ class Client:
         return True
 
     async def resume(self, user: str, password: str) -> None:
-        """Like `log_in`, for clients that send their password with each request: only the first one is a log-in."""
+        """Like `log_in`, for clients that send their password with each request: only the first one is a login."""
         if token := self._access.logins.last_token(user, password):
             self._use(token)
         else:

@@ -1,4 +1,4 @@
-"""Warns of settings that have less effect than their values say, because others are lower."""
+"""Warns when a setting can't take full effect because another setting is lower."""
 
 from __future__ import annotations
 

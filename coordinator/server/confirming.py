@@ -1,4 +1,4 @@
-"""Makes the reads of a TCP gateway linearizable without its help."""
+"""Makes the reads of a TCP gateway linearizable, by delaying a client's bytes until the state is confirmed current."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a new node or cluster does by itself, so that no operator has to: `auth_from_start` and `rejoin`."""
+"""The steps that a new node or cluster takes without an operator, for the settings `auth_from_start` and `rejoin`."""
 
 from __future__ import annotations
 

@@ -2,12 +2,14 @@
 
 A full collection visits every session and every key with old versions, and meanwhile nothing else runs: for 12 ms with
 100,000 such keys, for 400 ms with ten thousand watches on streams of their own. So when the state has doubled, or many
-watches were added, all present objects are exempted from collections (`gc.freeze`), right after a full collection, so
-that no garbage is kept. With a large state, the same is done whenever many other objects have survived, such as the
-caches of gateways. Frozen objects that become garbage in a reference cycle stay, so their number is limited.
+watches were added, all present objects are exempted from collections (`gc.freeze`). That happens right after a full
+collection, so that no garbage is frozen. With a large state, objects are also frozen whenever many other objects have
+survived, such as the caches of gateways. A frozen object that later becomes garbage in a reference cycle is never
+freed, so the number of objects frozen for this reason is limited.
 
-They can only be collected all at once. So when most watches have ended, that is only done if their objects have stayed.
-A connection has about as many objects as a watch, and counts as one.
+Frozen objects can only be unfrozen and collected all at once, which is slow. So after most watches have ended, that is
+only done if the number of frozen objects shows that the watches' objects were not freed. A connection has about as many
+objects as a watch, and is counted as a watch.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The list of all gateways. It imports only their settings; the code of each is imported if it is turned on."""
+"""The list of all gateways. Only their settings are imported here; a gateway's code is imported if it is enabled."""
 
 from coordinator.checks.settings import CheckSettings
 from coordinator.features.backups.settings import BackupSettings

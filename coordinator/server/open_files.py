@@ -1,4 +1,4 @@
-"""Raises the limit of open files of this process, or lowers the connection limits to fit it."""
+"""Raises this process's limit on open files, or else lowers the connection limits to fit it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The sockets of gateways: binding, TLS, and what happens to every connection before and while a gateway serves it."""
+"""The TCP and UDP sockets of gateways: binding, TLS, and the checks and limits that apply to every connection."""
 
 from __future__ import annotations
 
@@ -321,7 +321,7 @@ class _Connection(asyncio.Protocol):
 
     def _cut_off(self, transport: asyncio.Transport) -> None:
         most = round(self._port.greeting_s * 1000)
-        excess = Excess("milliseconds without a log-in", most, most, "client_greeting_ms")
+        excess = Excess("milliseconds without a login", most, most, "client_greeting_ms")
         report_closed(self._peer, excess)
         transport.abort()
 

@@ -1,6 +1,7 @@
-"""Gives the role root and a new password to a user, at the request of whoever can write to a node's data folder.
+"""Gives a user the role root and a new password, at the request of whoever can write to a node's data folder.
 
-That person can read the secret that signs tokens there anyway. The request is a file, so nothing listens for it.
+This gives that person no new power, as the data folder contains the secret that signs tokens. The request is a file in
+the folder, so no network port accepts it.
 """
 
 from __future__ import annotations

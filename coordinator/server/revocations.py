@@ -1,7 +1,8 @@
-"""Follows the keys of revoked certificates, and makes each revocation last.
+"""Watches the keys that list revoked certificates, and makes sure that no revocation is ever lost.
 
-A node also remembers them in its data folder. So it refuses the certificates before it has read its log, and writes a
-key again that has disappeared, by a delete of all keys or by the restore of an older backup.
+A node also stores the revocations in its data folder. So it refuses the certificates even before it has read its log.
+It also rewrites a revocation's key if that has disappeared, for example because all keys were deleted or an older
+backup was restored.
 """
 
 from __future__ import annotations

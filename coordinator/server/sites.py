@@ -1,4 +1,4 @@
-"""What every HTTP gateway needs: who sends a request, whether that is allowed, and limits for bodies and long polls."""
+"""The part that all HTTP gateways share: identifies and admits callers, and limits bodies and long polls."""
 
 from __future__ import annotations
 
@@ -186,7 +186,7 @@ class HttpSite:
             await self._scheduler.turn(client.node.user, Kind.REQUESTS)
         client.accepts_stale = stale
         if request.body_exists and not client.known:
-            # No share limits these, so a burst of log-ins would run in one iteration of the loop.
+            # No share limits these, so a burst of logins would run in one iteration of the loop.
             await TimeSlicer("").pause()
         _IDENTIFIED.set(client)
         if request.body_exists and not public:
@@ -298,14 +298,14 @@ class HttpSite:
 
 
 async def _small_body(request: web.Request) -> bytes:
-    """Returns the body of a caller without a log-in. Raises RequestError if it is too large."""
+    """Returns the body of a caller without a login. Raises RequestError if it is too large."""
     most = ANONYMOUS_SIZE_BYTES_MAX
     try:
         await request.content.readexactly(most + 1)
     except asyncio.IncompleteReadError as whole:
         return whole.partial
     size = max(request.content_length or 0, most + 1)
-    raise too_many_bytes("without a log-in, the size of the body", size, most)
+    raise too_many_bytes("without a login, the size of the body", size, most)
 
 
 def _protected(response: web.StreamResponse) -> web.StreamResponse:

@@ -165,7 +165,7 @@ class Limits(Section):
     )
     logins_max: int = limit(
         200,
-        "Waiting log-ins and requests that set a password. Beyond it, those of the address or name with the most are "
+        "Waiting logins and requests that set a password. Beyond it, those of the address or name with the most are "
         "refused.",
     )
     account_name_size_bytes_max: int = limit(256, "Size of the name of a user or role.")
@@ -180,13 +180,13 @@ class Limits(Section):
     )
     audit_entries_per_min_max: int = limit(
         200,
-        "Distinct log-ins and, separately, distinct denials that the audit log records in full per minute; others are "
+        "Distinct logins and, separately, distinct denials that the audit log records in full per minute; others are "
         "only counted.",
     )
     guard_share_percent: int = limit(
         50,
         "If more than this percentage of a service's instances are overdue or were lost within `guard_window_ms`, the "
-        "guard keeps them listed for a while.",
+        "guard (self-preservation) keeps them listed for a while.",
     )
     guard_instances_min: int = limit(
         4, "Services with fewer instances are not protected by the guard."
@@ -259,7 +259,7 @@ class Timing(Section):
     request_timeout_ms_default: int = timing(10_000, "Timeout of requests without a deadline.")
     token_ttl_ms: int = timing(
         30 * 86_400_000,
-        "How long the token of a log-in is valid. Clients of etcd that do not log in again need a long time.",
+        "How long the token of a login is valid. Clients of etcd that do not log in again need a long time.",
     )
     history_age_ms_max: int = timing(
         86_400_000, "Older history is compacted; 0: no limit on age.", least=0
@@ -490,7 +490,7 @@ class Settings(Section):
     grpc_host: str = choice(
         ("front", "grpcio"),
         "Which gRPC server to run (not a host name): `front`, Coordinator's own HTTP/2 server, which uses a fraction "
-        "of the processor time, or `grpcio`, the server of Google's library. Only `front` also answers HTTP on the "
+        "of the CPU time, or `grpcio`, the server of Google's library. Only `front` also answers HTTP on the "
         "client port, and takes a client's certificate as the name of a user.",
     )
     http_address: str = address(

@@ -1,4 +1,4 @@
-"""Reads and validates the settings of a node, from flags, the environment and a TOML file, in this precedence.
+"""Reads and validates a node's settings. Flags override the environment, which overrides the TOML file.
 
 Raises `errors.ConfigError`, whose message names the invalid setting and the valid values.
 """

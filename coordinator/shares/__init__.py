@@ -1,1 +1,1 @@
-"""Keeps one user from taking what others need: fair shares of the limits, and the quotas that operators set."""
+"""Keeps one user from taking the resources that others need: fair-share limits, and the quotas that operators set."""

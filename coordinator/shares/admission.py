@@ -1,8 +1,8 @@
-"""Refuses commands beyond the share or the quota of their author, before they enter the log.
+"""Refuses commands that would exceed their author's fair share or quota, before they enter the log.
 
-The member that receives a command decides, by its applied state and its own commands in progress. So commands that are
-in progress on other members can exceed a quota. In return, applying a command costs nothing more, and limits can be
-settings.
+The member that receives a command decides, from its applied state and its own commands in progress. It does not see
+commands in progress on other members, so together they can exceed a quota. In return, the check adds no cost to
+applying a command, and the limits can be settings of each node.
 """
 
 from __future__ import annotations

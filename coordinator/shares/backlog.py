@@ -1,7 +1,8 @@
-"""Shares the limits of writes in progress between users.
+"""Applies the fair-share rule to the limits on writes in progress.
 
-Writes are only counted for their users while half of a limit is taken, so that all others cost nothing. A user who
-floods a member therefore gets up to 90 % at first, and its share as soon as its earlier writes are done.
+Writes are only counted per user while at least half of a limit is in use, so that counting costs nothing under normal
+load. A user who floods a member therefore gets up to 90 % of the limit at first, and is held to its fair share as soon
+as its earlier, uncounted writes are done.
 """
 
 from __future__ import annotations

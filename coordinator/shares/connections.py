@@ -1,7 +1,8 @@
-"""Shares the connections of a server between users.
+"""Applies the fair-share rule to the connections of a server.
 
-Every connection begins without a log-in, so refusing anonymous clients would lock out all users. Instead, they may use
-whatever is free, and when the server is full, the oldest one beyond their share makes room for a new connection.
+Every connection begins without a login, so refusing anonymous clients would lock out all users. Instead, anonymous
+clients may use all free connections. When the server is full and they hold more than their share, the oldest anonymous
+connection is closed to make room for a new connection.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ class Connections:
             self._pool.give_back(user)
 
     def claim(self, connection: Connection, user: str) -> bool:
-        """Counts a connection for the first user who uses it; returns False for a caller without a log-in.
+        """Counts a connection for the first user who uses it; returns False for a caller without a login.
 
         Raises RequestError if the user holds its share.
         """

@@ -1,4 +1,4 @@
-"""What a command may add to the state, as far as that is known before it is applied."""
+"""Estimates how much a command may add to the state, before the command is applied."""
 
 from __future__ import annotations
 

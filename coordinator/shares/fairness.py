@@ -18,7 +18,7 @@ FACTOR = 4
 UNCONTESTED_SHARE = FACTOR / (FACTOR + 1)
 """While less of a limit is used, the rule refuses no user."""
 ANONYMOUS_SHARE = 0.05
-"""What all callers without a log-in may hold together."""
+"""What all callers without a login may hold together."""
 
 WATCHES = "watches"
 SUBSCRIPTIONS = "subscriptions"
@@ -27,7 +27,7 @@ STREAMS = "streams"
 
 
 def anonymous_max(limit: int) -> int:
-    """Returns how much of a limit callers without a log-in may hold."""
+    """Returns how much of a limit callers without a login may hold."""
     return max(int(limit * ANONYMOUS_SHARE), 1)
 
 
@@ -49,7 +49,7 @@ class Shares:
         return self.state.accounts.enabled
 
     def is_anonymous(self, user: str) -> bool:
-        """Returns whether a caller lacks a log-in that it needs."""
+        """Returns whether a caller lacks a login that it needs."""
         accounts = self.state.accounts
         return not accounts.rights(user).root and accounts.user(user) is None
 
@@ -76,7 +76,7 @@ class Shares:
                 raise self._refusal(
                     resource,
                     limit,
-                    f"callers without a log-in hold their share of the {resource}: log in",
+                    f"callers without a login hold their share of the {resource}: log in",
                 )
         elif total + more > UNCONTESTED_SHARE * limit and self.competes(user):
             before_last = more - 1

@@ -1,4 +1,4 @@
-"""The quotas as one member knows them, with the size of the keys below each prefix that has one."""
+"""One member's table of the quotas, with the current size of the keys below each prefix that has a quota."""
 
 from __future__ import annotations
 

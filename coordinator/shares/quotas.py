@@ -1,4 +1,7 @@
-"""The limits of quotas, and their refusals. `coordinator_common/quota_keys.py` has their format."""
+"""Formats the limits of quotas, and builds the error for an exceeded quota.
+
+`coordinator_common/quota_keys.py` defines how quotas are stored.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tells clusters apart that speak Consul's or Eureka's API, neither of which has an id for them."""
+"""Tells whether two Consul or Eureka servers belong to the same cluster. Neither API has a cluster id."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Identity(NamedTuple):
 
 
 def consul_identity(cluster_id: str, peers: object) -> Identity:
-    """`peers`: the answer of `status/peers`, which needs no token."""
+    """Returns the identity of a Consul server. `peers` is its answer to `status/peers`, which needs no token."""
     listed = peers if isinstance(peers, list) else ()
     return Identity(cluster_id, frozenset(each for each in listed if isinstance(each, str)))
 
@@ -44,7 +44,7 @@ def mismatched_pair(identities: Mapping[str, Identity]) -> tuple[str, str] | Non
 
 
 def mixed(name: str, one: str, other: str) -> str:
-    """Returns the message for two endpoints of a side that belong to different clusters."""
+    """Returns the error message for two endpoints that were both given as `name`, but belong to different clusters."""
     return f"{one} and {other} belong to different clusters: give {name} only the endpoints of one"
 
 

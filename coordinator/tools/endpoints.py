@@ -1,4 +1,4 @@
-"""Calls the cluster of a context of `coordctl`, for commands that run on the administrator's machine."""
+"""Calls the cluster that a `coordctl` context names, for commands that run on the administrator's machine."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ CALL_S = 10.0
 
 
 class Endpoints:
-    """The nodes that answer, which belong to one cluster. A certificate is the only log-in. All raises ConfigError."""
+    """The nodes of one cluster that answer. Only a certificate is used to log in. All methods raise ConfigError."""
 
     def __init__(self, context: str, advice: str) -> None:
         """`context`: as for `coordctl`. `advice`: what to do if the cluster can't be asked."""

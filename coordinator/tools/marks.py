@@ -1,4 +1,4 @@
-"""The names of the metadata by which imports and bridges know each other's copies, so that none is copied back."""
+"""The metadata names with which imports and bridges mark their copies, so that a copy is never copied back."""
 
 IMPORTED = "imported-from"
 """On the nodes that `import-consul` writes."""

@@ -1,4 +1,4 @@
-"""Messages between a node and a worker process: each after its size in four bytes."""
+"""The messages between a node and a worker process. Each message is preceded by its size in four bytes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class Job(msgspec.Struct, array_like=True):
     function: str
     arguments: list[msgspec.Raw]
     limit_s: float
-    """Of processor time."""
+    """The job's limit of CPU time."""
 
 
 class Answer(msgspec.Struct, array_like=True):

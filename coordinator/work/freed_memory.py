@@ -1,7 +1,8 @@
-"""Returns freed memory to the system, so that a member which took over snapshots needs no more than the others.
+"""Returns freed memory to the system, so that a member that has installed snapshots needs no more than the others.
 
-Each snapshot is built on another thread than most of the state that it replaces. The C library keeps a heap for each
-thread, and what is freed there stays with this process, which then holds up to three times the size of the state.
+The state from a snapshot is built on a different thread than most of the state that it replaces. The C library keeps a
+heap for each thread, and memory that is freed there stays with the process. Without this module, the process would hold
+up to three times the size of the state.
 """
 
 from __future__ import annotations

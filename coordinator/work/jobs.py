@@ -1,4 +1,4 @@
-"""Spreads work on many sessions or watches over the turns of the event loop, so that it never causes an election.
+"""Spreads work on many sessions or watches over several turns of the event loop, so that it never causes an election.
 
 This work doesn't wait in the scheduler, as clients must not be able to delay it.
 """

@@ -1,4 +1,4 @@
-"""Counts the values in JSON before it is parsed: each costs far more than a byte of text does."""
+"""Counts the values in a JSON text before it is parsed, because parsing costs far more per value than per byte."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The one measure of how late the event loop is: the delay of the member's regular timer."""
+"""Measures how far the event loop lags, by the delay of the member's periodic timer. All parts use this measure."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """A worker process. It reads jobs from standard input and writes answers to standard output, until the input ends.
 
-The system ends it when a job exceeds its processor time. Its argument is the limit of its memory in bytes.
+The operating system ends the process when a job exceeds its CPU time. The process's argument is its memory limit in
+bytes.
 """
 
 from __future__ import annotations

@@ -91,7 +91,10 @@ _BACKLOG_S = {
     Kind.READS: LAG_S,
     Kind.LONG: READ_WAIT_S_MAX / 2,
 }
-"""The waits from which the budget grows. Not for watches: when a crowd returns, its keep-alives come first."""
+"""The waiting times, by kind of work, above which the time budget grows.
+
+Waiting watches don't make it grow, because in a reconnect storm the clients' keep-alives must come first.
+"""
 
 
 class Turn(asyncio.Future[ValueT]):

@@ -1,6 +1,6 @@
-"""Counts the stalls of the event loop, and logs what it was doing.
+"""Counts the stalls of the event loop, and logs what the loop was doing during each.
 
-While the timer of `lateness.py` is overdue, a thread looks at the loop's stack.
+While the timer of `lateness.py` is overdue, a thread samples the loop's stack.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class StallMonitor:
         self._due_at = 0.0
         """When the timer is due, by the clock of the thread."""
         self._used_s = 0.0
-        """The processor time of the loop at the last tick."""
+        """The CPU time of the loop at the last tick."""
         self._samples: tuple[int, tuple[str, ...]] = (-1, ())
         """The tick before a stall, and where the loop was seen during it."""
         self._logged_at = self._logged_s = 0.0

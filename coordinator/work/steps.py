@@ -1,10 +1,10 @@
 """Splits long work on the event loop into slices, which wait for their turn in the scheduler.
 
-    pace = Pace(user)
+    slicer = TimeSlicer(user)
     for item in items:
         handle(item)
-        if pace.due:
-            await pace.pause()
+        if slicer.due:
+            await slicer.pause()
 
 With `asyncio.sleep(0)` instead, a hundred requests would run a hundred slices before Raft gets its next message.
 """

@@ -1,6 +1,6 @@
 """Runs work that can't be split into steps in other processes, which have limits of time and memory.
 
-A thread would not do: it competes with the event loop for the interpreter, and can't be ended.
+A thread would not do: it competes with the event loop for the interpreter, and can't be killed.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ MEMORY_BYTES_MAX = 1 << 30
 IDLE_S = 300.0
 """A process without work ends after this time."""
 WALL_TIME_FACTOR = 20
-"""A job is also ended when it has taken this many times its processor time, and a minute, by the clock."""
+"""A job is also ended when its wall-clock time exceeds this multiple of its CPU time limit, plus a minute."""
 TOO_MUCH_WORK = "TOO_MUCH_WORK"
 """The reason of the error for a job that was ended."""
 
@@ -111,7 +111,7 @@ class Workers:
     async def run(
         self, user: str, function: Callable[..., ResultT], *arguments: Any, limit_s: float
     ) -> ResultT:
-        """Returns the result of a function, which gets this much processor time. Raises RequestError.
+        """Returns the result of a function, which gets this much CPU time. Raises RequestError.
 
         The function must be at the top level of a module, which should import little. Its annotations say how msgspec
         decodes the arguments and the result. It may raise RequestError.

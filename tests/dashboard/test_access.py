@@ -96,10 +96,10 @@ def test_quotas_and_the_audit_log(page, root):
     row.wait_for(state="detached")
     page.get_by_role("link", name="Audit log").click()
     entries = rows(page, "Audit log")
-    entries.filter(has_text="log-in").first.wait_for()
+    entries.filter(has_text="login").first.wait_for()
     check_view(page, "audit")
     page.get_by_label("Prefix of keys").fill("/shop/c")
-    entries.filter(has_text="log-in").first.wait_for(state="detached")
+    entries.filter(has_text="login").first.wait_for(state="detached")
     assert "delete quota: keys with the prefix /shop/c" in entries.first.inner_text()
 
 
@@ -213,7 +213,7 @@ def test_last_known_state_without_a_majority(browser, root, nodes):
                 ("access/roles", "--discover mail"),
                 ("access/check?user=ann&name=/a", "ann may not read the key /a."),
                 ("access/quotas", "Usage"),
-                ("access/audit", "log-in"),
+                ("access/audit", "login"),
             ):
                 page.goto(f"/#/{view}")
                 page.locator("main").get_by_text(text).locator("visible=true").first.wait_for()

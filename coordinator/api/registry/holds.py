@@ -1,4 +1,4 @@
-"""The method Hold of `coordinator.v1.Registry`."""
+"""The method `Hold` of `coordinator.v1.Registry`: a registration that lasts as long as its call stays open."""
 
 from __future__ import annotations
 

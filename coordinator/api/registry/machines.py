@@ -1,4 +1,4 @@
-"""The methods of `coordinator.v1.Registry` for machines."""
+"""The methods of `coordinator.v1.Registry` that concern a whole machine with all its instances."""
 
 from __future__ import annotations
 

@@ -1,0 +1,1 @@
+"""Scheduled backups, which each node writes to a folder and verifies."""

@@ -1,7 +1,7 @@
-"""The files of backups: their names, how one is written and verified, and which ones are kept. Everything here blocks.
+"""The backup folder: names, writes and verifies backup files, and chooses which to keep. All functions block.
 
-A backup is a snapshot file named TIME-NODE-CLUSTER-rREVISION.snapshot. A node touches only those with its own name and
-cluster id. So nodes can share a folder, and an empty or restored cluster never removes the backups of an earlier one.
+A backup is a snapshot file named TIME-NODE-CLUSTER-rREVISION.snapshot. A node touches only files with its own name and
+cluster id. So nodes can share a folder, and an empty or restored cluster never removes an earlier cluster's backups.
 """
 
 from __future__ import annotations

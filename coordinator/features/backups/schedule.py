@@ -1,4 +1,4 @@
-"""Takes this node's backups when they are due. Each node has its own schedule, so no lost machine stops them all."""
+"""Takes this node's backups when they are due. Each node has its own schedule, so backups survive a lost node."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Loads a backup as a restore would, in a process of its own.
+"""Tests a backup by loading it as a restore would, in a separate process.
 
-A thread would compete with the event loop for the interpreter. The node's workers are for short jobs of users, and have
-less memory than a large state needs.
+A thread would compete with the event loop for the interpreter. The node's worker processes don't fit either: they are
+meant for users' short jobs, and have less memory than a large state needs.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Checks a document before it is written, as `coordctl config put` does."""
+"""Validates a configuration document before it is written, as `coordctl config put` does."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""The work on documents for the HTTP API.
+"""Jobs that parse, check and merge configuration documents for the HTTP API.
 
-A job is a function of bytes and plain values, so that it can run in a worker process; `reading.run` decides.
+A job is a function that takes only bytes and plain values, so that it can run in a worker process. `reading.run`
+decides whether it runs there or on the event loop.
 """
 
 from __future__ import annotations

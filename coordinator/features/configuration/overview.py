@@ -1,4 +1,4 @@
-"""A table of all applications, with what needs attention in each."""
+"""The table of all configured applications, with the problems of each that need an operator's attention."""
 
 from __future__ import annotations
 

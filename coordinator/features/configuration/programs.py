@@ -1,4 +1,4 @@
-"""Which version of their configuration running programs use, as they report it."""
+"""Lists the running programs with the version of the configuration that each reports to be using."""
 
 from __future__ import annotations
 

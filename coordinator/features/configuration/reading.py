@@ -1,4 +1,4 @@
-"""Reads configuration from the state of this member, and decides where the work on it is done."""
+"""Reads configuration documents from this member's state, and runs jobs on them here or in a worker process."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ ResultT = TypeVar("ResultT")
 INLINE_STEPS_MAX = 6000
 """A job that takes more is begun again in a worker process."""
 LIMIT_S = 30.0
-"""The processor time of a job there, above what the budget of documents allows."""
+"""The CPU time of a job there, above what the budget of documents allows."""
 
 
 @dataclass(frozen=True)

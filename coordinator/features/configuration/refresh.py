@@ -1,7 +1,8 @@
 """Tells Spring programs that their configuration has changed: `POST /actuator/refresh`.
 
-An instance of a service takes part if its metadata has `refresh`, the path of the request. The leader sends them. If it
-fails, the next one repeats those of the last seconds: to refresh twice does no harm.
+An instance of a service gets these requests if its metadata has the entry `refresh`, whose value is the request's path.
+The leader sends the requests. If the leader fails, the next leader repeats the requests of the last few seconds,
+because refreshing twice does no harm.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The bodies of the answers to Spring programs. These functions are jobs, see `jobs.py`."""
+"""Builds the response bodies for Spring programs. These functions may run in a worker process; see `jobs.py`."""
 
 from __future__ import annotations
 

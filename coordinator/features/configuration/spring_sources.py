@@ -1,15 +1,16 @@
-"""The property sources that Spring programs get.
+"""Turns configuration documents into the property sources that Spring programs receive.
 
-These habits of these programs decide what is listed:
+Three habits of Spring programs determine which sources an answer lists:
 
-- A refresh replaces sources by name, and never removes one. So the names depend only on the request, not on which
-  documents and parts exist: whatever was deleted is still listed, empty, by every node and for all time.
-- A program asks twice, first for the profile `default` and then for its own ones. Of two sources with the same name,
-  it keeps the first. So the source of a document has only the parts that apply to every program, and the values of
-  the other parts are in sources whose names differ between both answers.
-- Only the program's type says whether `codes[0]` is in a list, which hides the `codes[1]` of an earlier part, or in a
-  mapping, which doesn't. So what joining the parts has hidden is in a further source, with lower precedence. Its name
-  is the same in both answers: a new one would be placed above all sources of the first.
+- A refresh replaces sources by name, and never removes a source. So the names depend only on the request, not on which
+  documents and parts exist: a deleted document is still listed as an empty source, by every node and forever.
+- A program asks twice, first for the profile `default` and then for its own profiles. Of two sources with the same
+  name, it keeps the first. So a document's main source has only the parts that apply to every program. The values of
+  the other parts go into sources whose names differ between the two answers.
+- Only the program's own types say whether `codes[0]` belongs to a list or to a mapping. A list hides the `codes[1]` of
+  an earlier part, and a mapping doesn't. So the properties that were hidden by joining the parts go into an extra
+  source with lower precedence. That source has the same name in both answers, because Spring would place a source with
+  a new name above all sources of the first answer.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Dead services in the HTTP API."""
+"""The endpoints of the HTTP API that list and dismiss dead services."""
 
 from __future__ import annotations
 

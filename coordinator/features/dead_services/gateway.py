@@ -1,4 +1,4 @@
-"""Records the deaths of services, and reports them over HTTP, gRPC and in the metrics. `catalog/` finds them."""
+"""Records dead services, and reports them over HTTP, gRPC and in the metrics. `catalog/` detects them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The services that are dead or down."""
+"""Prometheus metrics about the services that are dead or down."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The service `coordinator.v1.DeadServices`."""
+"""The gRPC service `coordinator.v1.DeadServices`, which lists and dismisses dead services."""
 
 from __future__ import annotations
 

@@ -12,5 +12,5 @@ class DeadServiceSettings(Section):
     """The settings of the metrics about dead services."""
 
     metrics_name_services: bool = switch(
-        "Name dead and down services in `/metrics` even while authentication is on. Reading metrics needs no log-in."
+        "Name dead and down services in `/metrics` even while authentication is on. Reading metrics needs no login."
     )

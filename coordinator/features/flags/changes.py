@@ -1,4 +1,4 @@
-"""Changes a flag only if it is still as it was read."""
+"""Changes a feature flag by compare-and-swap: the write succeeds only if the flag is unchanged since it was read."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """The endpoints for feature flags: list, show, write, change, switch and delete.
 
-They check definitions before they are written. The keys can also be written directly, by those who may.
+The endpoints validate a definition before they write it. Users with the right to a flag's key can also write that key
+directly.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Work on flags that a worker process does."""
+"""The jobs for feature flags that run in a worker process, such as reading a file of flags."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from coordinator_common.flags.flagd import read_flagd
 
 INVALID_FLAG = "INVALID_FLAG"
 LIMIT_S = 30.0
-"""The processor time of a job, well above what the budgets of a file allow."""
+"""The CPU time of a job, well above what the budgets of a file allow."""
 
 
 def invalid_flag(fault: Fault) -> RequestError:

@@ -1,11 +1,12 @@
 """Evaluates flags for programs and browsers that use OpenFeature, by the OpenFeature Remote Evaluation Protocol 0.3.
 
-https://github.com/open-feature/protocol has its description. What its published clients need beyond that:
+The protocol (OFREP) is described at https://github.com/open-feature/protocol. Its published clients need more than that
+description says:
 
-- Python's needs `variant` and `reason` in every success, and `errorDetails` in every failure.
-- Python's and Java's refuse `1` where the program asks for a float, so it is sent as `1.0`.
-- JavaScript's ends for good on status 401 or 403 when it starts, and sends a tag back although attributes have changed.
-  So the tag is made of the whole answer.
+- The Python client needs `variant` and `reason` in every success, and `errorDetails` in every failure.
+- The Python and Java clients refuse `1` where the program asks for a float, so it is sent as `1.0`.
+- The JavaScript client stops for good if it gets status 401 or 403 when it starts. It also sends its last ETag even
+  after the user's attributes have changed, so the ETag is computed from the whole answer.
 """
 
 from __future__ import annotations

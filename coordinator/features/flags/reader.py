@@ -1,4 +1,4 @@
-"""Reads feature flags from the state of this node. Each definition is read once, not for each evaluation."""
+"""Reads feature flags from this node's state. Each definition is parsed once and cached for later evaluations."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class FlagReader:
     """Returns flags as they are in the state. Its methods pause, so the state may change meanwhile."""
 
     def __init__(self, node: Node) -> None:
-        """`node`: as its own members may use it."""
+        """`node` must have the rights of the system user, because the reader serves all users."""
         self._node = node
         self._known: dict[bytes, StoredFlag] = {}
 

@@ -1,7 +1,7 @@
-"""The shares of the users that really get each variant, with the rule, the rollout and the default together.
+"""Calculates which fraction of users gets each variant of a flag, from its rule, rollout and default together.
 
-They are calculated, not sampled. `fractional` and the rollout divide users by the same hash, so a part of the users is
-a range of hashes, written as fractions of all of them.
+The fractions are calculated, not sampled. The operator `fractional` and the rollout divide users by the same hash. So a
+group of users is a range of hash values, written as fractions of the whole range.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Notes which flags this node evaluates for others, as the client library does for those that a program evaluates."""
+"""Records when this node last evaluated each flag for a client, as the client library does for its own flags."""
 
 from __future__ import annotations
 

@@ -1,0 +1,1 @@
+"""The HTTP endpoints and the metrics for quotas. `shares/` enforces the quotas."""

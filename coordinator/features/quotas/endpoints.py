@@ -1,4 +1,4 @@
-"""The endpoints for quotas, and for who uses what."""
+"""The HTTP endpoints that show and set quotas, and report each user's usage."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class QuotaChanged(Struct, kw_only=True):
 class UserUsage(Struct, kw_only=True):
     """What a user holds."""
 
-    user: Annotated[str, Meta(description="Empty: all callers without a log-in.")]
+    user: Annotated[str, Meta(description="Empty: all callers without a login.")]
     keys: Annotated[int, Meta(description="Those that the user wrote last.")]
     sessions: int
     space_bytes: Annotated[

@@ -1,4 +1,4 @@
-"""The quotas, their use, and how often they and the fair shares refused a request."""
+"""Metrics for quotas: their limits, their usage, and how often a quota or a fair-share limit refused a request."""
 
 from __future__ import annotations
 

@@ -1,0 +1,1 @@
+"""Webhooks, which deliver changes of keys to HTTP servers."""

@@ -1,7 +1,7 @@
-"""The keys of webhooks: what each delivers and where, and how far it has come.
+"""The keys that store webhooks: each webhook's definition (which changes go to which URL) and its progress.
 
-Members write them. A key that a client wrote itself counts as a webhook of that client, so that no one can use the
-rights of others.
+Normally members write these keys. If a client writes such a key itself, the webhook counts as that client's, so that
+nobody can use another user's rights.
 """
 
 from __future__ import annotations

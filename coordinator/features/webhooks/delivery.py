@@ -1,7 +1,7 @@
-"""Delivers one webhook: all changes that its owner may read, in order, each until the target has accepted it.
+"""Delivers one webhook: sends all changes that its owner may read, in order, retrying until the target accepts.
 
-Its progress is saved about once per second, so that another node can continue there. It then repeats what was
-delivered since: at least once, not exactly once.
+The progress is saved about once per second, so that another node can take over. That node repeats the changes that were
+delivered after the last save, so delivery is at least once, not exactly once.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Serves the HTTP and gRPC APIs of webhooks, and delivers them if the operator has allowed some networks."""
+"""Serves the HTTP and gRPC APIs for webhooks, and starts delivery if the operator has allowed any target network."""
 
 from __future__ import annotations
 

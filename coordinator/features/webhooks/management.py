@@ -1,7 +1,7 @@
 """Creates, shows, changes, tests and deletes webhooks, for all interfaces.
 
-Users see and change their own webhooks, and the role root all of them. The keys are written by the member, so nobody
-else needs access to them. Methods raise RequestError.
+Users see and change their own webhooks; the role root sees and changes all. The member writes the webhooks' keys in its
+own name, so users need no access to those keys. Methods raise RequestError.
 """
 
 from __future__ import annotations

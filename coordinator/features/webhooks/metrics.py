@@ -1,4 +1,4 @@
-"""What a node measures of the webhooks that it delivers."""
+"""Prometheus metrics about the webhooks that this node delivers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Makes the requests of a webhook from changes, each with a body of limited size."""
+"""Turns changes of keys into the HTTP requests of a webhook, each with a body of limited size."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """Delivers the webhooks that are assigned to this node.
 
-The nodes divide them as they divide health checks. Progress is written in a transaction that compares the key of the
-slot, so a node that has lost a slot without knowing it can't set a webhook back.
+Like health checks, webhooks are divided into slots, and each slot is assigned to one node. Progress is written in a
+transaction that requires the slot's key to be unchanged. So a node that has lost a slot without knowing it can't move a
+webhook's progress back.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Sends the requests of a webhook, signed as in Standard Webhooks 1.0 (https://www.standardwebhooks.com).
 
 The host is resolved and checked by `Resolver`, and the connection goes to one of the addresses that it returned.
-Redirects are not followed, and proxies in the environment are ignored: both would lead elsewhere.
+Redirects are not followed, and proxies in the environment are ignored, because both would lead to unchecked addresses.
 """
 
 from __future__ import annotations

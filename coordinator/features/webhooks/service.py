@@ -1,4 +1,4 @@
-"""The service `coordinator.v1.Webhooks`."""
+"""The gRPC service `coordinator.v1.Webhooks`, which manages webhooks through `WebhookManager`."""
 
 from __future__ import annotations
 

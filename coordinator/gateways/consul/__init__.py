@@ -1,0 +1,1 @@
+"""The gateway that serves Consul's HTTP API. DESIGN.md describes it."""

@@ -1,4 +1,8 @@
-"""The keys with the rules and descriptions of policies, roles and auth methods. An edit writes key and account."""
+"""The keys that store the rules and descriptions of Consul's policies, roles and auth methods.
+
+Each of these objects is an account of the cluster (a role or a user), plus a key for the texts that accounts have no
+field for. An edit writes both the key and the account.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Blocking queries: requests that wait until their answer has another index, or another hash.
+"""Consul's blocking queries: requests that wait until the index or the hash of their answer changes.
 
-Requests of one user for the same thing share a query. It has one watch and one encoded answer, however many wait, and
-takes no processor time until one of its keys changes.
+Identical requests of one user share one query. A query has one watch and one encoded answer, however many requests
+wait, and takes no CPU time until one of its keys changes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Without an agent, the caller of a request stands for its node."""
+"""Finds the IP address of a request's caller, also behind trusted proxies.
+
+For callers without an agent, this address identifies the Consul node (the host) that a request is about.
+"""
 
 from __future__ import annotations
 

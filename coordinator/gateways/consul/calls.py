@@ -1,4 +1,4 @@
-"""A request as the endpoints get it, and their replies."""
+"""The request object that the Consul endpoints receive (`Call`), and helpers that build their replies."""
 
 from __future__ import annotations
 
@@ -223,7 +223,7 @@ class Call:
                 return 0.0
 
         async def read() -> int:
-            # Only a deadline that is patient lets the read go on while this member is stale.
+            # Only a `StaleWaitDeadline` lets the read keep waiting while this member is stale.
             held = not (local or self._stale) and isinstance(self.deadline, StaleWaitDeadline)
             with self.node.freshness.required(stale_wait_s) if held else nullcontext():
                 return await self.read(catalog=catalog, local=local)

@@ -1,4 +1,4 @@
-"""The same catalog below Consul's domain, with the names and the negative answers that Consul has.
+"""Serves the catalog in DNS below Consul's domain, with Consul's names and negative answers.
 
 [<tag>.]<service>.service[.<datacenter>[.dc]]
 _<service>._<tag or tcp>[.service[.<datacenter>[.dc]]]
@@ -9,7 +9,7 @@ _<query>._tcp.query[.<datacenter>[.dc]]
 
 As in our own domain, `instances` may take the place of `service`.
 
-The addresses of what Consul's clients have registered point to these names.
+Reverse lookups of the addresses that Consul's clients have registered return these names.
 """
 
 from __future__ import annotations

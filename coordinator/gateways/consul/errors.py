@@ -1,4 +1,4 @@
-"""Errors as Consul reports them: a status and a line of text, on both of which its clients branch."""
+"""Errors as Consul reports them: an HTTP status and a line of text. Consul's clients depend on both."""
 
 from __future__ import annotations
 
@@ -8,9 +8,12 @@ from coordinator.access.stale_refusals import StaleRefusal
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 
 NOT_APPLIED = "X-Coordinator-Not-Applied"
-"""The header of a node that can't serve a request, and has changed nothing: an agent may repeat it at another."""
+"""The response header by which a node says that it changed nothing, so an agent may retry at another node."""
 NO_HOLD = "X-Coordinator-No-Hold"
-"""The header of an agent's requests. A stale node refuses them at once, as the agent waits itself, at all nodes."""
+"""The header with which an agent asks a stale node to refuse a request at once, instead of holding it.
+
+The agent does the waiting itself, and tries all nodes meanwhile.
+"""
 NO_LEADER = "No cluster leader"
 LEADERSHIP_LOST = "leadership lost while committing log"
 UNKNOWN_TOKEN = "ACL not found"

@@ -1,4 +1,4 @@
-"""The endpoints `event/…`. The newest events are keys, so users need the rights to their prefix."""
+"""The endpoints `event/…`. The newest events are stored as keys, so users need rights to those keys' prefix."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The reply to `agent/metrics`, at a node and at an agent."""
+"""Builds the reply to `agent/metrics`, both on a cluster node and on an agent."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""For how long a query may wait on a member that lacks news, if it shows who holds a lock.
+"""Limits how long a stale member may keep a blocking query waiting, if the answer shows who holds a lock.
 
-The holder of a lock follows its key with blocking queries, and stops when they fail. So they must fail before the other
-members can give the lock to somebody else.
+The holder of a lock follows the lock's key with blocking queries, and stops working when they fail. So the queries must
+fail before the other members can give the lock to somebody else.
 """
 
 from __future__ import annotations

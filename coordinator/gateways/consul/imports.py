@@ -1,4 +1,7 @@
-"""The endpoint `coordinator/import`, which Consul lacks: what `import-consul` must know to rely on listings."""
+"""The endpoint `coordinator/import`, an addition to Consul's API.
+
+It tells `import-consul` whether the caller's listings of keys and services are complete, and how much data fits.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The endpoint `kv`."""
+"""Consul's endpoint `kv`: reads, writes and deletes entries of the key-value store."""
 
 from __future__ import annotations
 

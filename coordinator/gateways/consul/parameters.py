@@ -1,4 +1,4 @@
-"""Refuses the parameters and headers that ask for what does not exist here, at nodes and at agents alike."""
+"""Refuses query parameters and headers that ask for Consul features which don't exist here, on nodes and agents."""
 
 from __future__ import annotations
 

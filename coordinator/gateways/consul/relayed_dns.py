@@ -1,4 +1,4 @@
-"""The endpoint at which agents get the answers to DNS queries, so that these need no open DNS port on a node."""
+"""The HTTP endpoint through which agents relay DNS queries, so that nodes need no open DNS port for agents."""
 
 from __future__ import annotations
 

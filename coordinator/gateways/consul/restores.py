@@ -1,4 +1,4 @@
-"""`PUT snapshot`: makes Consul's data equal to that in an archive, by ordinary writes. DESIGN.md says which data."""
+"""`PUT snapshot`: restores Consul's data from an archive, by ordinary writes. DESIGN.md says which data."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ from coordinator_common.sizes import size_text
 
 ARCHIVE_SIZE_BYTES_MAX = 64 * 1024 * 1024
 READ_S = 60.0
-"""How much processor time reading an archive may take."""
+"""How much CPU time reading an archive may take."""
 _OTHER_WAY = "give the archive's state.bin to `coordinator restore`"
 _NOT_CONSULS = (ROOT, b"/system/")
 

@@ -1,4 +1,4 @@
-"""Finds what a restore writes, in an archive from `GET snapshot`. It runs in a worker process."""
+"""Reads an archive from `GET snapshot`, and extracts the data that a restore writes. Runs in a worker process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sessions that depend on health checks: they end when one of these is critical or gone."""
+"""Binds Consul sessions to health checks, and ends a session when one of its checks is critical or gone."""
 
 from __future__ import annotations
 

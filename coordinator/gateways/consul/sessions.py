@@ -42,7 +42,7 @@ LOCK_DELAY_DEFAULT = Duration(15 * SECOND)
 SECONDS_BELOW = 1000
 """A smaller lock delay is a number of seconds, not of nanoseconds."""
 DOCUMENT_SIZE_BYTES = 1024
-"""This much JSON is encoded in about the same time as a session."""
+"""The size that `LongList` assumes for each session: encoding a session takes about as long as this much JSON."""
 AT_ONCE_MAX = 1_000
 """Sessions that a list looks at without a pause."""
 
@@ -156,7 +156,8 @@ class Sessions:
             records = self._candidates(call, selector)
             if len(records) <= AT_ONCE_MAX:
                 return self._answer(selector, [*filter(shown, map(_found, records))])
-            # These are chosen while they are encoded, so the index also rises with the others, as in Consul.
+            # A long list is filtered only while it is encoded, so its index is computed from all records. The index
+            # therefore also rises when sessions change that the answer doesn't show, as in Consul.
             document = LongList(
                 records,
                 lambda kv: _document_of(found) if shown(found := _found(kv)) else None,

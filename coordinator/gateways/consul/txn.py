@@ -1,4 +1,4 @@
-"""The endpoint `txn`, for operations on keys."""
+"""Consul's endpoint `txn`: transactions of operations on keys."""
 
 from __future__ import annotations
 

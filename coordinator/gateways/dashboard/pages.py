@@ -1,4 +1,4 @@
-"""Serves the files of the dashboard, and lets a browser load nothing else into it."""
+"""Serves the dashboard's files, with headers that forbid the browser to load anything else into the page."""
 
 from __future__ import annotations
 

@@ -1,0 +1,1 @@
+"""The DNS server, which answers queries for services from the catalog."""

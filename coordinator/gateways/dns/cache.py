@@ -1,4 +1,4 @@
-"""A cache of values that are derived from a service, until the service changes."""
+"""Caches values that are derived from a service, until that service changes."""
 
 from __future__ import annotations
 

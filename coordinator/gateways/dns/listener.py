@@ -1,4 +1,4 @@
-"""How DNS messages arrive: in datagrams, and on TCP connections with any number of messages (RFC 7766)."""
+"""Receives DNS messages in UDP datagrams, and on TCP connections with any number of messages (RFC 7766)."""
 
 from __future__ import annotations
 

@@ -58,7 +58,7 @@ class DnsSettings(Section):
     )
     dns_allow_remote: bool = switch(
         "Allow a `dns_address` that other machines can reach, without `insecure`. DNS has neither encryption nor a "
-        "log-in, so they all see the services that the user `dns` may discover."
+        "login, so they all see the services that the user `dns` may discover."
     )
     dns_domain: str = text("coordinator.", "The DNS domain of the services.", metavar="DOMAIN")
     dns_consul_domain: str = text(

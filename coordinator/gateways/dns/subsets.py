@@ -1,8 +1,8 @@
-"""Chooses what a client gets if it can't get everything, by consistent hashing.
+"""Chooses a subset of the items for a client when not all fit into an answer, by consistent hashing.
 
-Items stand on a ring, in the order of their hashes, and a client gets those that follow its own hash. So it gets the
-same ones each time and from every node, an item that comes or goes changes at most one of them, and all clients
-together use all items.
+The items lie on a ring, in the order of their hashes, and a client gets the items that follow its own hash. So a client
+gets the same items each time and from every node. Adding or removing an item changes at most one item of a client's
+subset, and all clients together use all items.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The zone: answers queries about the domain from the catalog.
 
-Answers come from this node's applied state, and only contain usable endpoints. The records of a service are made once
-for each of its revisions. For a very large service, they are made for the client's part of its instances at each query,
-as no client can use all of them, and encoding them would block the event loop.
+Answers come from this node's applied state, and only contain usable endpoints. The records of a service are encoded
+once for each revision of the service. For a very large service, each query instead encodes only that client's subset of
+the instances: no client can use them all, and encoding them all would block the event loop.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The zones of a node: that of `dns_domain`, and those that other gateways add."""
+"""The DNS zones of a node: the zone of the setting `dns_domain`, and the zones that other gateways add."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from coordinator.net.naming import split_address
 from coordinator.node.interface import Node
 
 DNS_USER = "dns"
-"""DNS has no log-in: while authentication is on, it answers with what this user may read."""
+"""DNS has no login: while authentication is on, it answers with what this user may read."""
 
 
 class Zones:

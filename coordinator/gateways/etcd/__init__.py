@@ -1,0 +1,1 @@
+"""The gateway that serves etcd's v3 API, over gRPC and as JSON."""

@@ -1,4 +1,4 @@
-"""The service `etcdserverpb.Auth`: users, roles and permissions are those of the cluster."""
+"""The service `etcdserverpb.Auth`, which works on the cluster's own users, roles and permissions."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ class AuthService:
     async def _read(self, call: Call) -> None:
         await self._node.read(local=False, min_revision=0, deadline=self._deadline(call))
 
-    # --- log-in -----------------------------------------------------------------------------------------
+    # --- login ------------------------------------------------------------------------------------------
 
     async def authenticate(
         self, call: Call, request: pb.AuthenticateRequest
@@ -104,7 +104,7 @@ class AuthService:
         return pb.AuthenticateResponse(header=render.header(self._node), token=token)
 
     async def status(self, call: Call, request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
-        """Returns whether authentication is on. As in etcd 3.7, the caller needs no log-in."""
+        """Returns whether authentication is on. As in etcd 3.7, the caller needs no login."""
         await self._read(call)
         accounts = self._node.state.accounts
         return pb.AuthStatusResponse(

@@ -1,4 +1,4 @@
-"""The service `etcdserverpb.Cluster`."""
+"""etcd's gRPC service `etcdserverpb.Cluster`, which presents the cluster's members to etcd's clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The service `etcdserverpb.KV`."""
+"""etcd's gRPC service `etcdserverpb.KV`: reads, writes, transactions and compaction."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Reads the instances that registries built on etcd store. docs/clients/etcd-registries.md describes the layouts.
+"""Parses the service instances that etcd-based registries store. See docs/clients/etcd-registries.md.
 
-Each function of `LAYOUTS` takes the service and the id that a key names, and the key's value. It raises ValueError with
-the reason why that is no instance.
+Each function in `LAYOUTS` parses one registry's format. It takes the service and the instance id from the key, and the
+key's value. If these don't describe an instance, it raises ValueError with the reason.
 """
 
 from __future__ import annotations

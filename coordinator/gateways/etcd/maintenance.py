@@ -1,4 +1,4 @@
-"""The service `etcdserverpb.Maintenance`."""
+"""etcd's gRPC service `etcdserverpb.Maintenance`: status, alarms, hashes and snapshots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Range requests of etcd's API. Large ranges are read in pages between other tasks."""
+"""Range requests of etcd's API. Large ranges are read in pages, so that other tasks can run in between."""
 
 from __future__ import annotations
 

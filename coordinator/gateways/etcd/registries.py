@@ -1,4 +1,7 @@
-"""Copies into the catalog the instances below the prefixes that an operator has named in `/system/registries/`."""
+"""Copies the instances of etcd-based registries into the catalog.
+
+An operator names the key prefixes of these registries in `/system/registries/`.
+"""
 
 from __future__ import annotations
 

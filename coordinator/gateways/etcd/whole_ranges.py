@@ -1,6 +1,6 @@
-"""Remembers the ranges that clients read or delete in one call, to warn before these outgrow a limit.
+"""Remembers the ranges that clients read or delete in one call, to warn before such a range outgrows a limit.
 
-Many programs do that only when they start. Their keys then grow unnoticed, and the next start fails.
+Many programs read a whole range only when they start. The range then grows unnoticed, and the next start fails.
 """
 
 from __future__ import annotations

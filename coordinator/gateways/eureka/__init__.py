@@ -1,0 +1,1 @@
+"""The gateway that serves Eureka's REST API from the service catalog."""

@@ -1,4 +1,4 @@
-"""The fields of an instance that only Eureka has. The catalog stores them as the instance's `own`."""
+"""The fields of an instance that only Eureka has. They are stored in the field `own` of its definition."""
 
 from __future__ import annotations
 

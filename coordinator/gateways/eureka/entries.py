@@ -35,7 +35,10 @@ class ListedInstance(msgspec.Struct, gc=False):
 
     @classmethod
     def of(cls, state: State, instance: Instance, *, last_resort: bool = False) -> ListedInstance:
-        """`last_resort`: no instance of the service is healthy, so those that the guard keeps should be used."""
+        """`last_resort` means that the service has no healthy instance.
+
+        Clients should then use the instances that the guard (self-preservation) keeps listed.
+        """
         own = own_details(instance)
         details = permitted(state, instance, own or derived_details(instance))
         used = last_resort and instance.spare and details.ready

@@ -1,7 +1,7 @@
-"""Registers, renews, changes and cancels instances for Eureka's clients. A lease is a session of the instance.
+"""Registers, renews, changes and cancels instances for Eureka's clients. A Eureka lease is the instance's session.
 
-The functions take the node of the caller, which checks its rights, and the name of the application in upper case. They
-raise RequestError.
+The functions take the caller's `UserNode`, which checks the caller's rights, and the name of the application in upper
+case. They raise RequestError.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The instances that have changed lately, for deltas.
+"""Finds the instances that have changed recently, for Eureka's delta replies.
 
-They are read from the history of keys, with the times that the leader gave its revisions. So all members find the same
-ones, also a member that has just started.
+The changes are read from the history of keys, with the timestamps that the leader gave the revisions. So all members
+find the same changes, even a member that has just started.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The catalog as Eureka's registry: all replies to reads, each from one revision and encoded once for it.
+"""Presents the catalog as Eureka's registry. Each reply to a read shows one revision, and is encoded once for it.
 
 The registry is brought up to date when a client asks, so it costs nothing on a node without Eureka's clients. Only
 services that have changed are read again, and only instances that have changed are encoded again.

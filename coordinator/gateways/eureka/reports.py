@@ -1,7 +1,7 @@
-"""Parses what an instance sends to register, in JSON or XML.
+"""Parses the body of a Eureka registration request, in JSON or XML.
 
-Clients differ in their types: numbers and booleans come as text, too, and unset fields as null. Unknown fields are
-ignored.
+Clients differ in the types that they send: numbers and booleans may come as text, and unset fields as null. Unknown
+fields are ignored.
 """
 
 from __future__ import annotations

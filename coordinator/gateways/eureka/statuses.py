@@ -1,7 +1,7 @@
-"""Eureka's statuses and overrides, and how the state key of an instance holds them.
+"""Eureka's statuses and status overrides, and how they are stored in the state key of an instance.
 
-The override is in the note of the state. So whoever sets the state through another interface replaces the override,
-too, and the states that operators set there act as one.
+The override is stored in the state's note. So setting the state through another API also replaces the override, and a
+state that an operator sets through another API acts as an override.
 """
 
 from __future__ import annotations

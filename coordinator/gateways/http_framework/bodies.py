@@ -1,4 +1,7 @@
-"""Bodies that are collected and sent in parts. Joining or writing 100 MB at once would stop the node for 150 ms."""
+"""HTTP response bodies that are built and sent in parts.
+
+Joining or writing 100 MB at once would block the node's event loop for 150 ms.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from coordinator.work.steps import TimeSlicer
 
 PART_SIZE_BYTES = 256 * 1024
 WHOLE_SIZE_BYTES_MAX = 1024 * 1024
-"""A larger body is sent in parts. So a slow client holds no copy of it, either."""
+"""A larger body is sent in parts, which also avoids keeping a full copy in memory for each slow client."""
 
 
 class Body:
@@ -20,7 +23,11 @@ class Body:
     __slots__ = ("_last", "_last_size_bytes", "_parts", "_shares", "size_bytes")
 
     def __init__(self, *pieces: bytes, shares: bool = False) -> None:
-        """`shares`: the pieces stay in memory anyway, so they are only joined while they are sent."""
+        """Creates a body that begins with `pieces`.
+
+        Set `shares` if the pieces stay in memory anyway. The body then only refers to them, and joins them while it is
+        being sent, instead of storing a joined copy.
+        """
         self._shares = shares
         self._parts: list[Sequence[bytes]] = []
         self._last: list[bytes] = []
@@ -37,25 +44,28 @@ class Body:
             self.end_part()
 
     def end_part(self) -> None:
-        """Call it after the last piece, or else the pieces of the last part are joined for each client."""
+        """Completes the current part.
+
+        Call this after the last piece; otherwise the pieces of the last part are joined again for each client.
+        """
         if self._last:
-            # The garbage collector soon ignores a tuple of bytes, unlike a list.
+            # Use a tuple: the garbage collector soon stops tracking a tuple of bytes, but never a list.
             self._parts.append(tuple(self._last) if self._shares else (b"".join(self._last),))
             self._last, self._last_size_bytes = [], 0
 
     def parts(self) -> Iterator[bytes]:
-        """Yields the content."""
+        """Yields the content of the body, one part at a time."""
         return filter(None, map(b"".join, chain(self._parts, [self._last])))
 
     def response(self, user: str, headers: Mapping[str, str], status: int = 200) -> web.Response:
-        """Returns a response with this body. `user`: in whose turns it is sent."""
+        """Returns a response with this body. The scheduler counts the work of sending it for `user`."""
         if self.size_bytes <= WHOLE_SIZE_BYTES_MAX:
             return web.Response(body=b"".join(self.parts()), status=status, headers=headers)
         headers = {**headers, hdrs.CONTENT_LENGTH: str(self.size_bytes)}
         return web.Response(body=self._parts_in_slices(user), status=status, headers=headers)
 
     async def _parts_in_slices(self, user: str) -> AsyncIterator[bytes]:
-        # Writing never waits for a client that reads as fast.
+        # A fast reader causes no backpressure, so yield to the event loop explicitly.
         slicer = TimeSlicer(user)
         for part in self.parts():
             yield part

@@ -1,4 +1,4 @@
-"""A request as endpoints get it, and the member as the user of that request may use it."""
+"""The request object that HTTP endpoints receive, through which they reach the node with the caller's rights."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""An endpoint of the API: a method and a path, with the types from which requests are read and described.
+"""Declares an endpoint of the HTTP API: a method, a path, and the types that parse and document its requests.
 
 The handler is a function whose annotations say what it takes:
 
     async def read_range(call: HttpCall, query: RangeQuery) -> RangeReply
 
-`query` has a field for each parameter, in the path or after `?`; `body` is a JSON document, or bytes as they are.
+`query` has a field for each parameter, in the path or after `?`; `body` is a JSON document, or raw bytes.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class Endpoint:
     handler: Handler
     """Returns a struct for a JSON document, a `Reply` with one, or a response. Its docstring describes the endpoint."""
     public: bool = False
-    """Whether it needs no log-in, so that an invalid one does not matter."""
+    """Whether it needs no login, so that an invalid one does not matter."""
     about_node: bool = False
     """Whether it describes the node and not the state, so that a node that is behind serves it, too."""
     authorise: Callable[[UserNode, Any], object] | None = None

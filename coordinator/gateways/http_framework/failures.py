@@ -1,4 +1,4 @@
-"""The responses to requests that fail."""
+"""Turns errors into the HTTP API's error responses."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def failure(error: RequestError, request: web.Request) -> web.Response:
     if error.status is Status.UNAUTHENTICATED:
         response.headers["WWW-Authenticate"] = 'Bearer realm="coordinator"'
         if PAGE_TOKEN not in request.headers and "Origin" not in request.headers:
-            # A browser asks for the password itself, which pages with a log-in of their own don't want.
+            # A browser asks for the password itself, which pages with a login of their own don't want.
             response.headers.add("WWW-Authenticate", 'Basic realm="coordinator", charset="UTF-8"')
     if error.reason == REVISION_MISMATCH and (revision := error.details["revision"]) != "0":
         response.headers["ETag"] = f'"{revision}"'

@@ -1,4 +1,4 @@
-"""Finds the endpoint and the user of each request, and makes responses of results and errors."""
+"""Dispatches the HTTP API: finds each request's endpoint and user, and turns results and errors into responses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Many keys in one transaction."""
+"""Helpers for endpoints that read or write many keys in one transaction."""
 
 from __future__ import annotations
 

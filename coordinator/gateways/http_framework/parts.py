@@ -1,4 +1,4 @@
-"""Responses that are sent in parts, so that a long one takes little memory. A client that reads nothing is cut off."""
+"""Sends long responses in parts, so that they take little memory. A client that reads nothing is disconnected."""
 
 from __future__ import annotations
 

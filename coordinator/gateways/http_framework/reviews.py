@@ -1,4 +1,4 @@
-"""The result of checking a value before it is written, for the features that know its format."""
+"""The reply with which a feature reports whether a value is valid, before the value is written."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Parameters that several endpoints share, and the keys that they select."""
+"""The query parameters by which several endpoints select keys, and their conversion to a range of keys."""
 
 from __future__ import annotations
 

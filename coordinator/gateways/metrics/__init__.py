@@ -1,0 +1,1 @@
+"""The endpoint `/metrics` for Prometheus, and the collectors of the node's own metrics."""

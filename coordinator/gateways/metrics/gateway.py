@@ -1,4 +1,4 @@
-"""Serves `/metrics` for Prometheus. Each part of the node registers a collector for its own figures."""
+"""Serves `/metrics` for Prometheus. Each part of the node registers a collector for its own metrics."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The figures of a node under Coordinator's own names, `coordinator_…`. Their help texts are the manual's reference."""
+"""The node's metrics under Coordinator's own names, `coordinator_…`. Their help texts become the manual's reference."""
 
 from __future__ import annotations
 
@@ -145,7 +145,7 @@ class NodeCollector(Collector):
             (
                 "leader_changes",
                 "How often this member learned of a leader. Many changes point to a slow disk, a bad network or too "
-                "little processor time.",
+                "little CPU time.",
                 self._node.leader_changes,
             ),
             (
@@ -251,7 +251,7 @@ class NodeCollector(Collector):
     def _troubles(self) -> Metric:
         troubles = GaugeMetricFamily(
             PREFIX + "trouble",
-            "Whether this member has the trouble in the label `cause`.",
+            "Whether this member has the trouble (health condition) in the label `cause`.",
             labels=["cause"],
         )
         current = self._node.trouble

@@ -1,4 +1,4 @@
-"""The metrics of what needs an operator's regular care: certificates and backups."""
+"""Metrics about certificates and backups, which need an operator's regular attention."""
 
 from __future__ import annotations
 

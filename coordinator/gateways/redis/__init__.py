@@ -1,0 +1,1 @@
+"""The gateway that serves the cluster's pub/sub channels over Redis's protocol."""

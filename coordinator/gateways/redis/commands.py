@@ -1,4 +1,4 @@
-"""The commands: those for channels, and those that clients send when they connect."""
+"""The Redis commands that the gateway supports: pub/sub, and the commands that clients send when they connect."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class Command:
     summary: str = ""
     group: str = "connection"
     open: bool = False
-    """Whether it needs no log-in."""
+    """Whether it needs no login."""
     subscribed: bool = False
     """Whether clients of protocol 2 may use it while they are subscribed."""
     alone: bool = False

@@ -1,4 +1,4 @@
-"""Log-in, and who is logged in."""
+"""The HTTP endpoints for logging in, and for asking who is logged in."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Me(Struct, kw_only=True):
     user: Annotated[str | None, Meta(description="null: not known.")]
     roles: list[str]
     users_enabled: Annotated[
-        bool, Meta(description="Whether requests need a log-in and are limited by its rights.")
+        bool, Meta(description="Whether requests need a login and are limited by its rights.")
     ]
     may_read: Annotated[
         list[KeyRange], Meta(description="What the user may read; the first 1000 ranges.")

@@ -1,4 +1,4 @@
-"""The addresses at which a node serves each protocol."""
+"""The HTTP endpoint that lists the addresses at which a node serves each protocol."""
 
 from __future__ import annotations
 

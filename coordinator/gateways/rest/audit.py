@@ -1,4 +1,4 @@
-"""The audit log of this node, the newest entries first."""
+"""The HTTP endpoint that reads this node's audit log, newest entries first."""
 
 from __future__ import annotations
 
@@ -60,9 +60,9 @@ class AuditReader:
         self.endpoints = (Endpoint("GET", "/audit", self.search_audit_log, about_node=True),)
 
     async def search_audit_log(self, call: HttpCall, query: AuditQuery) -> AuditEntries:
-        """Returns log-ins, denials and administrative calls that this node has recorded. Needs the role root.
+        """Returns logins, denials and administrative calls that this node has recorded. Needs the role root.
 
-        Repeats of a log-in or a denial appear up to a minute late.
+        Repeats of a login or a denial appear up to a minute late.
         """
         call.node.require_root()
         wanted = Query(query.user, query.prefix, kind=query.event or "")

@@ -1,4 +1,4 @@
-"""Channels: publishing, subscribing with Server-Sent Events, and those that are in use."""
+"""The HTTP endpoints for pub/sub channels: publish, subscribe with Server-Sent Events, and list channels in use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The members of the cluster, and the figures of this one."""
+"""The HTTP endpoints that show the cluster's members and this member's status."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The endpoints that callers should use, as Server-Sent Events of which each has a whole list."""
+"""Streams the usable endpoints of services as Server-Sent Events. Each event has a complete list, not a change."""
 
 from __future__ import annotations
 

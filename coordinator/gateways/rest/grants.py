@@ -1,4 +1,4 @@
-"""The rights of a role as people think of them: purposes such as `app`, and the permissions that belong to none."""
+"""Presents a role's rights as purposes (permission presets, such as `app`), plus any remaining permissions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A registration that lasts as long as one HTTP request."""
+"""The HTTP endpoint for held registrations: an instance stays registered as long as its request stays open."""
 
 from __future__ import annotations
 

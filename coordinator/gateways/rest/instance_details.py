@@ -1,4 +1,4 @@
-"""One instance with all that is known of it, also after it was removed."""
+"""The HTTP endpoint that shows everything known about one instance, even after the instance was removed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The figures of the cluster once a second, and elections as they happen: collected once for all clients of a node."""
+"""Streams the cluster's statistics once a second, and elections as they happen.
+
+A node collects them once for all its clients.
+"""
 
 from __future__ import annotations
 

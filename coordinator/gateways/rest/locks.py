@@ -1,4 +1,4 @@
-"""Locks, semaphores and elections of all interfaces: who holds them, and who waits."""
+"""The HTTP endpoint that lists locks, semaphores and elections of all APIs, with their holders and waiters."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One machine: its instances, and draining them."""
+"""The HTTP endpoints for one machine: they list its instances, and drain them."""
 
 from __future__ import annotations
 

@@ -26,7 +26,10 @@ class TargetsQuery(Struct, kw_only=True):
 
     service: Annotated[str, Meta(description="Only instances of this service.")] = ""
     healthy: Annotated[
-        bool, Meta(description="Only healthy instances, or else those that the guard keeps.")
+        bool,
+        Meta(
+            description="Only healthy instances, or else those that the guard (self-preservation) keeps."
+        ),
     ] = False
     tag: Annotated[str, Meta(description="Only instances with this tag.")] = ""
     zone: Annotated[str, Meta(description="Only instances in this zone.")] = ""

@@ -1,4 +1,4 @@
-"""Many keys at once: ranges, and the children of a path."""
+"""The HTTP endpoints that read many keys at once: ranges, and the children of a path."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The field `display_names`, by which a reply gives the names for people of the services that it mentions."""
+"""Builds the reply field `display_names`, which gives the human-readable names of the services in a reply."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Services and their instances, as everybody finds them."""
+"""The HTTP endpoints for service discovery: they list services and their instances."""
 
 from __future__ import annotations
 

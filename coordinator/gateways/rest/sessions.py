@@ -1,4 +1,4 @@
-"""Sessions: leases that a client keeps alive, and with which its keys end."""
+"""The HTTP endpoints for sessions: leases that a client keeps alive, and whose keys are deleted when they end."""
 
 from __future__ import annotations
 

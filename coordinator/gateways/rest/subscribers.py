@@ -1,4 +1,4 @@
-"""Who uses a service, and the graph of all services."""
+"""The HTTP endpoints that show the subscribers of a service, and the dependency graph of all services."""
 
 from __future__ import annotations
 

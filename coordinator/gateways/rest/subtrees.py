@@ -1,4 +1,4 @@
-"""Many keys in one transaction: copy, rename and import; and their export."""
+"""The HTTP endpoints that copy, rename, restore or import many keys in one transaction, and that export keys."""
 
 from __future__ import annotations
 

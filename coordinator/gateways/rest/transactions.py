@@ -1,4 +1,4 @@
-"""Transactions as JSON."""
+"""The HTTP endpoint for transactions, and their JSON format."""
 
 from __future__ import annotations
 

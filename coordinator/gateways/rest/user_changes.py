@@ -1,4 +1,7 @@
-"""Changes of users, roles and API tokens. All need the role root. Names are parameters, as a path can't hold `..`."""
+"""The HTTP endpoints that change users, roles and API tokens. All need the role root.
+
+Names are passed as query parameters, because a URL's path can't contain a name such as `..`.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ class NewUser(Struct, kw_only=True, forbid_unknown_fields=True):
 class UserChange(Struct, kw_only=True, forbid_unknown_fields=True):
     """Exactly one of these."""
 
-    password: Annotated[str, Meta(description="Ends the user's log-ins.")] | UnsetType = UNSET
+    password: Annotated[str, Meta(description="Ends the user's logins.")] | UnsetType = UNSET
     grant_role: str | UnsetType = UNSET
     revoke_role: str | UnsetType = UNSET
 

@@ -1,4 +1,7 @@
-"""Users and roles, and whether a user may do something. Without the role root, a user learns only about itself."""
+"""The HTTP endpoints that show users and roles, and tell whether a user may do something.
+
+Without the role root, a user learns only about itself.
+"""
 
 from __future__ import annotations
 

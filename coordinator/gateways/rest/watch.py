@@ -1,4 +1,4 @@
-"""Changes of keys: as Server-Sent Events, or by long polling."""
+"""The HTTP endpoint that watches keys, with Server-Sent Events or by long polling."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Copies, moves and restores keys with all that belongs to them, for the HTTP API and for `coordctl`."""
+"""Copies, moves and restores keys together with their metadata, for the HTTP API and for `coordctl`."""

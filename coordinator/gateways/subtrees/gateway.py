@@ -1,4 +1,4 @@
-"""The service `coordinator.v1.Subtrees`."""
+"""The gRPC service `coordinator.v1.Subtrees`, which reads and writes keys together with their metadata."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Enforces the table of the kinds of keys, and finds in whose name a definition is written. Functions raise Refused."""
+"""Checks whether a key of a given kind may be moved, deleted or written. The checks raise Refused.
+
+The rules are in the table of `coordinator_common/subtrees/kinds.py`. This module also finds the user in whose name a
+definition is written.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads keys with all that belongs to them."""
+"""Reads pages of keys together with their metadata, such as their sessions and their ZooKeeper attributes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which keys are znodes or Consul's, and the state as the cluster itself sees it."""
+"""Classifies keys (as znodes, Consul's entries and so on), and reads the state without checking any user's rights."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes keys with all that belongs to them, or says why it can't."""
+"""Plans the transaction that writes keys together with their metadata, and reports why a key can't be written."""
 
 from __future__ import annotations
 

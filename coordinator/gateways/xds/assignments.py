@@ -1,7 +1,7 @@
 """Arranges the endpoints of a service by zone and weight, once for all callers of a zone.
 
-Clients ignore the weights of endpoints, but not those of localities. So the endpoints with the same weight form a
-locality. Clients also reject a whole assignment for one host name, or one address that is listed twice.
+Clients ignore the weights of endpoints, but respect the weights of localities. So the endpoints with the same weight
+form one locality. Clients also reject a whole assignment if it contains a single host name, or lists an address twice.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""What the requests of a stream tell about its client, and so what a stale member may do with it. See DESIGN.md."""
+"""Infers from the requests on an xDS stream which client sent them, and which resources that client has.
+
+This decides how a stale member may treat the client. See DESIGN.md.
+"""
 
 from __future__ import annotations
 

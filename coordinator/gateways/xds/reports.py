@@ -1,4 +1,4 @@
-"""Tells the operator what xDS can't tell callers: in the log, at a limited rate, and in metrics."""
+"""Logs (at a limited rate) and counts in metrics the problems that xDS has no way to report to its clients."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """One client's stream of the Aggregated Discovery Service, in the variant "state of the world".
 
-Each request names all resources of one type that the client wants. A response with listeners or clusters must have all
-of these, as a missing one counts as deleted. One with assignments has only those that are new to the client.
-DESIGN.md explains what happens on a stale member.
+Each request names all resources of one type that the client wants. A response with listeners or clusters must contain
+all requested resources, because the client treats a missing resource as deleted. A response with assignments contains
+only the assignments that are new to the client. DESIGN.md explains what happens on a stale member.
 """
 
 from __future__ import annotations

@@ -1,0 +1,1 @@
+"""The gateway that serves ZooKeeper's client protocol. DESIGN.md describes it."""

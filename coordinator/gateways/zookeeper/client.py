@@ -1,4 +1,4 @@
-"""What the parts of the gateway know about the client of one connection."""
+"""The state of one connected ZooKeeper client, which the parts of the gateway share."""
 
 from __future__ import annotations
 

@@ -256,7 +256,7 @@ class Connection(asyncio.Protocol):
         what, most = "bytes of a ZooKeeper request", self._frames.size_bytes_max
         if self._greeted and self.client.caller.known:
             return Excess(what, error.size, most, self._service.frame_setting)
-        return Excess(f"{what} before the log-in", error.size, most)
+        return Excess(f"{what} before the login", error.size, most)
 
     def _has_time(self) -> bool:
         """Whether to go on with another request. The first one never waits, as it may be a ping."""

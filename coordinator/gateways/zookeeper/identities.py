@@ -1,4 +1,4 @@
-"""Who a client is: the identities that ACLs name, and its user of the cluster."""
+"""Authenticates a ZooKeeper client: finds its identities for ZooKeeper's ACLs, and its user in the cluster."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ async def _sasl_step(
         client.sasl = Exchange(passwords)
         return client.sasl.challenge()
     user, last = exchange.verify(token)
-    # The file has passwords of the cluster's users. So a wrong proof is a failed log-in, with the same limits.
+    # The file has passwords of the cluster's users. So a wrong proof is a failed login, with the same limits.
     accounts = client.caller.node.state.accounts
     if not _has_user(client):
         await client.caller.log_in(user, passwords[user] if last else secrets.token_hex())

@@ -1,4 +1,4 @@
-"""The numbers of ZooKeeper's client protocol."""
+"""The operation codes, error codes and other constants of ZooKeeper's client protocol."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The requests that are answered from the applied state of this node."""
+"""Answers ZooKeeper's read requests from the applied state of this node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Encodes what ZooKeeper's clients receive."""
+"""Encodes the replies and watch events that are sent to ZooKeeper's clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the connections of a node share."""
+"""The ZooKeeper gateway of one node: the state and the operations that all its connections share."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Gives clients sessions of the cluster, and renews those of all connections together."""
+"""Opens a cluster session for each ZooKeeper client, and renews the sessions of all connections together."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is counted of requests and replies."""
+"""Counters and latencies of the requests and replies on ZooKeeper connections."""
 
 from __future__ import annotations
 

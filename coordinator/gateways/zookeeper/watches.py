@@ -1,4 +1,4 @@
-"""The watches of all ZooKeeper clients of a node, which share one watch of its keys."""
+"""The watches of all ZooKeeper clients of a node. They are all fed by a single watch on the gateway's keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The four-letter words, in the formats that monitoring tools parse."""
+"""Answers ZooKeeper's four-letter commands, such as `ruok`, in the formats that monitoring tools parse."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Translates the requests that go through the log, and their results."""
+"""Translates ZooKeeper's write requests to operations for the Raft log, and their results to replies."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Connections that a node opens for its users: which networks they may reach, and names resolved accordingly."""
+"""Connections that a node opens on behalf of users: the networks that they may reach, and name resolution."""

@@ -1,7 +1,8 @@
 """Decides to which addresses the nodes may send webhooks: only to those in networks that the operator allows.
 
-Whoever may register a webhook chooses where a node connects to. So a large network such as `10.0.0.0/8` or `0.0.0.0/0`
-does not include addresses at which services trust whoever can reach them. They have to be allowed by themselves.
+Whoever may register a webhook chooses where a node connects to (a risk of SSRF). So allowing a large network such as
+`10.0.0.0/8` or `0.0.0.0/0` does not allow the special addresses whose services trust every caller that can reach them.
+The operator has to allow those addresses explicitly.
 """
 
 from __future__ import annotations

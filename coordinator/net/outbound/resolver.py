@@ -1,6 +1,6 @@
 """Resolves hosts to the addresses that a node may connect to, for health checks and webhooks.
 
-It connects to these addresses, and not to the name: a second look-up could return an address that is not allowed.
+The node then connects to these addresses, not to the name, because a second lookup could return a forbidden address.
 """
 
 from __future__ import annotations

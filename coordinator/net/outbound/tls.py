@@ -1,4 +1,4 @@
-"""TLS for connections to other programs. The system's authorities are loaded when the first one needs them."""
+"""TLS for outgoing connections. The system's CA certificates are only loaded when a connection first needs them."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Shows the instances of a Consul or a Eureka in Coordinator, and the reverse, while programs move between them."""
+"""The bridge: mirrors instances between Coordinator and a Consul or Eureka, both ways, during a migration."""

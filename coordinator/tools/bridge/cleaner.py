@@ -1,4 +1,4 @@
-"""A second process, which removes the copies of a bridge that has crashed from a registry that would keep them."""
+"""A helper process that removes a bridge's copies after the bridge has crashed, if the registry would keep them."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Consul's API as a side of a bridge.
+"""Reads and writes instances through Consul's API, as one side of a bridge.
 
-Copies are services of the agent that the bridge talks to, because only agents run TTL checks. What is written to the
-catalog keeps its status for ever, and on the node of an agent, anti-entropy removes it.
+Copies are registered as services of the agent that the bridge talks to, because only agents run TTL checks. An instance
+written directly to the catalog would keep its status forever, and on an agent's node, Consul's anti-entropy would
+remove it.
 """
 
 from __future__ import annotations

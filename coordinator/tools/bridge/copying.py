@@ -1,11 +1,13 @@
 """Keeps a copy of each instance of one registry in the other, in both directions.
 
-Each side is read by one task and written by another, so a side that hangs delays nothing on the other. A copy has an
-id of its own, which is the same for all bridges: it never replaces an original, and a program that moves never takes
-it over. A bridge removes only the copies that it has kept itself; others end because nobody renews them.
+Each side is read by one task and written by another, so a side that hangs delays nothing on the other side. A copy has
+its own id, which differs from the original's and is the same for all bridges. So a copy never replaces an original, and
+a program that moves to the other registry never takes a copy over. A bridge removes only the copies that it has
+maintained itself; other copies expire because nobody renews them.
 
-A copy is written only while its original is seen; otherwise it is only renewed, and only within its TTL. A copy
-that the target has lost looks like one that another bridge has removed, so neither returns while the source is down.
+A bridge writes a copy only while it can see the original. Otherwise it only renews the copy, and only within the copy's
+TTL. A copy that the target has lost can't be told from a copy that another bridge has removed, so neither is written
+again while the source is down.
 """
 
 from __future__ import annotations

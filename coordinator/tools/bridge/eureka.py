@@ -1,4 +1,4 @@
-"""Eureka's API as a side of a bridge. Copies are instances with a lease."""
+"""Reads and writes instances through Eureka's API, as one side of a bridge. Copies are instances with a lease."""
 
 from __future__ import annotations
 

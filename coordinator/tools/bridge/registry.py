@@ -1,4 +1,7 @@
-"""What a bridge needs from a registry. Both of its sides speak the same protocol, so one class serves for both."""
+"""The interface that a bridge needs from a registry.
+
+Both sides of a bridge speak the same protocol (Consul's or Eureka's), so one class serves for both sides.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A folder of certificates and keys, each pair as NAME.pem and NAME.key; those of the authority are called `ca`."""
+"""A folder of certificates and keys. Each pair is NAME.pem and NAME.key; the CA's pair has the name `ca`."""
 
 from __future__ import annotations
 

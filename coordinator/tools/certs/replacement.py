@@ -1,6 +1,6 @@
-"""Replaces the authority of a folder of certificates, in three steps. Each may be repeated, also after a crash.
+"""Replaces the CA of a folder of certificates, in three steps. Each step may be repeated, even after a crash.
 
-The files beside `ca.key` say how far it has come: `ca-next.key` exists from `trust` until `switch`, and
+The files beside `ca.key` record the progress: `ca-next.key` exists from the step `trust` until `switch`, and
 `ca-previous.pem` from `switch` until `finish`. All functions raise ConfigError.
 """
 

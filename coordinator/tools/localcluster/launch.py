@@ -3,8 +3,8 @@
 The system reuses pids. So each pid is stored together with the start time of its process, and only counts as the same
 process if both match.
 
-Without /proc, as on macOS, `ps` tells the start time. Its text changes with the time zone and the language, so there a
-process also counts as the same if its command line has the cluster's token.
+Without /proc, as on macOS, the start time comes from `ps`, whose output changes with the time zone and the language. So
+on such systems, a process also counts as the same if its command line contains the cluster's token.
 """
 
 from __future__ import annotations

@@ -1,0 +1,1 @@
+"""Imports data from etcd, ZooKeeper and Consul, and exports data to them."""

@@ -1,6 +1,6 @@
-"""Two systems with Consul's API as source and target.
+"""Copies data between two systems that both speak Consul's API.
 
-Each round reads both sides, and writes what differs. Blocking queries tell when the next one is due.
+Each round reads both sides, and writes the differences. Blocking queries tell when the next round is due.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A client of Consul's HTTP API, whose errors name the side."""
+"""A client of Consul's HTTP API, whose errors say whether the source or the target failed."""
 
 from __future__ import annotations
 

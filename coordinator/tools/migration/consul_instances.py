@@ -1,4 +1,4 @@
-"""The instances of a Consul, and their copies in Coordinator's catalog."""
+"""Plans how the service instances of a Consul are copied into Coordinator's catalog."""
 
 from __future__ import annotations
 

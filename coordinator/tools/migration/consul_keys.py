@@ -1,4 +1,4 @@
-"""The keys of two systems with Consul's API."""
+"""Plans how keys are copied between two systems that both speak Consul's API."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Finds out whether a token sees everything.
+"""Finds out whether a Consul token may read all the data that is to be copied.
 
-Consul leaves out of its listings what a token may not read, and often does not say so. So the token's rules must show
-that nothing can be hidden.
+Consul omits from its listings the entries that a token may not read, and often does not say so. So the token's rules
+must prove that nothing can be hidden.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A client of a tree of znodes, whose errors name the side."""
+"""A ZooKeeper client whose errors say whether the source or the target failed."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class Ensemble:
         except _LOST:
             raise Interrupted(f"the connection to {self.name} was lost") from None
         except exceptions.AuthFailedError:
-            raise StoreError(f"{self.name} no longer accepts the log-in") from None
+            raise StoreError(f"{self.name} no longer accepts the login") from None
         except exceptions.KazooException as error:
             why = type(error).__name__.removesuffix("Error")
             raise Refused(f"{self.name} answers {why}") from error

@@ -1,4 +1,7 @@
-"""Tells ensembles apart. ZooKeeper has no id for one, but only its own servers resume its sessions."""
+"""Tells whether ZooKeeper servers belong to the same ensemble.
+
+ZooKeeper has no id for an ensemble, but a session can only be resumed on a server of the ensemble that opened it.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +62,7 @@ class Servers(NamedTuple):
                 link.settimeout(CALL_S)
                 request = Connect(0, 0, SESSION_MS, id, password, False).serialize()
                 reply: Connect = Connect.deserialize(_exchange(link, bytes(request)), 0)[0]
-                # With authentication on, a session of Coordinator begins with its log-in.
+                # With authentication on, a session of Coordinator begins with its login.
                 for scheme, credentials in () if session else self.auth:
                     login = Auth(0, scheme, credentials).serialize()
                     answer = _exchange(link, struct.pack("!ii", AUTH_XID, Auth.type) + login)

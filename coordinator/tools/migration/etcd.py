@@ -1,4 +1,4 @@
-"""Two stores with etcd's API as source and target."""
+"""Copies keys between two stores that both speak etcd's API."""
 
 from __future__ import annotations
 
@@ -62,7 +62,8 @@ def _put(kv: Key, old: Key | None) -> Step:
     step = Step("key", _label(kv.key), action_for(exists=old is not None, equal=equal))
     if not kv.lease:
         step.hashes = hash(kv.value), None if old is None else hash(old.value)
-    # The lease of an earlier run must be taken over, and may end before that.
+    # A key with a lease is written even if it is equal. An earlier run has copied its lease, and that copy may expire,
+    # deleting the key, before this run takes the lease over.
     if not equal or kv.lease:
         put = kv_pb2.PutRequest(key=kv.key, value=kv.value, lease=kv.lease)
         step.content = kv_pb2.RequestOp(request_put=put)

@@ -1,4 +1,4 @@
-"""Copies of leases, which live as long as the copy needs them."""
+"""Copies the source's leases to the target, and keeps them alive for as long as the migration needs them."""
 
 from __future__ import annotations
 

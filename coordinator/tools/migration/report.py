@@ -1,4 +1,4 @@
-"""What a copy tells its user. Results go to the standard output; progress and warnings go to the standard error."""
+"""The output of an import or export. Results go to standard output; progress and warnings go to standard error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a copy needs from the two systems, whatever their protocol."""
+"""The interface that an import or export needs from its source and target, whatever their protocol."""
 
 from __future__ import annotations
 

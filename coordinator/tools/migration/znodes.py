@@ -1,10 +1,10 @@
-"""Two trees of znodes as source and target.
+"""Copies znodes between two systems that both speak ZooKeeper's protocol.
 
-ZooKeeper has no snapshots for clients, and its events only name a path. So a znode is read on both sides, and written
-if it differs. That can be repeated in any order, which is all that a lost connection requires. A change of an ACL
-causes no event, so the versions of ACLs are polled.
+ZooKeeper offers clients no snapshots, and its events only name a path. So each znode is read on both sides, and written
+if it differs. This step can be repeated in any order, which is enough to recover from a lost connection. A change of an
+ACL causes no event, so the versions of ACLs are polled.
 
-Paths are those of the target, unless they are sent to the source.
+All paths in this module are the target's paths, except in requests to the source.
 """
 
 from __future__ import annotations

@@ -1,0 +1,1 @@
+"""Offline tools that inspect, restore and salvage the data of stopped nodes."""

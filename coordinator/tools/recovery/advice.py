@@ -1,4 +1,7 @@
-"""What to do about a data folder that a node can't use. No step deletes anything: the folder may be the last copy."""
+"""Advises the operator what to do about a data folder that a node can't use.
+
+No advised step deletes anything, because the folder may be the last copy of the data.
+"""
 
 from __future__ import annotations
 

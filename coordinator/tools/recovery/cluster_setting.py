@@ -1,8 +1,8 @@
-"""Whether a restore may rely on the setting `cluster`, which nothing updates when the members change.
+"""Decides whether a restore may rely on the setting `cluster`, which is not updated when the members change.
 
-Each node is restored by itself. If their settings name different members, they become several clusters, each of which
-may have a majority. So a setting is refused if it looks like an earlier state of the same cluster, and accepted if it
-looks chosen: it names other machines, further ones, or leaves out a member that it had at first.
+Each node is restored separately. If the nodes' settings name different members, the nodes form several clusters, each
+of which may have a majority. So the setting is refused if it looks like an outdated member list of the same cluster. It
+is accepted if it looks deliberate: it names other machines or additional machines, or it leaves out a founding member.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tells the operator who must choose between histories what each has that the others lack."""
+"""Describes the data that only one of several diverged histories has, for the operator who must choose one."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Finds out from what two copies of a cluster's data have stored whether one continues the other.
+"""Compares two copies of a cluster's data, to find out whether one copy's history continues the other's.
 
-Terms and indexes alone prove nothing: a member that was started from an old copy of its folder uses both again.
+Terms and indexes alone prove nothing: a member that was started from an old copy of its folder reuses both.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Makes `serve --force-new-cluster` act once on a machine, although the flag may stay in a unit file for years.
+"""Makes `serve --force-new-cluster` act only once on a machine, although the flag may stay in a unit file for years.
 
-A conversion of a healthy member's folder would split its cluster. So every start with the flag is recorded, and the
-flag has no effect where there is a record. One record is in the data folder, which may be a mount point. Another one is
-beside the folder, where it outlasts the folder's replacement.
+Forcing a healthy member into a new cluster would split its cluster. So every start with the flag is recorded, and the
+flag has no effect once a record exists. One record is inside the data folder, because the folder may be a mount point.
+A second record is beside the folder, so that it survives if the folder is replaced.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Joins the readable beginning of a damaged snapshot with an earlier state, and says what the result lacks.
+"""Joins the readable beginning of a damaged snapshot with an earlier state, and reports what the result lacks.
 
-A snapshot has the keys of one revision in ascending order, then the later changes, then accounts and the archive. So
-its beginning has all keys as of some revision, or those up to some key. It also shows which of these were deleted.
+A snapshot contains the keys of one revision in ascending order, then the later changes, then the accounts and the
+archive. So its beginning has either all keys as of some revision, or all keys up to some key. The beginning also shows
+which keys of that range were deleted.
 """
 
 from __future__ import annotations

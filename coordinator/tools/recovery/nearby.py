@@ -1,4 +1,4 @@
-"""Finds copies that a command was not given: data folders beside its own, and scheduled backups."""
+"""Finds copies of the data that were not passed to a command: neighbouring data folders, and scheduled backups."""
 
 from __future__ import annotations
 

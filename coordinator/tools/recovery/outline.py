@@ -1,4 +1,7 @@
-"""Reduces a copy's state to what a comparison needs, so that each is loaded once and only one is in memory."""
+"""Reduces the state in a backup or data folder to the hashes that a comparison needs.
+
+So each state is loaded only once, and only one full state is in memory at a time.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lets root work on the data folder of a service without taking it away from the service's user."""
+"""Lets root work on a service's data folder while the files stay owned by the service's user."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Chooses the recovery that saves the most, from all copies of a cluster's data. No step deletes anything."""
+"""Chooses the recovery that saves the most data, given all copies of a cluster's data. No step deletes anything."""
 
 from __future__ import annotations
 

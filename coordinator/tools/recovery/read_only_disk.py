@@ -1,4 +1,4 @@
-"""A disk that can be read by code which also repairs, without changing any file."""
+"""A read-only wrapper of a disk. Code that normally repairs files as it reads can run on it without changing any."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command `coordinator regain-root`."""
+"""The command `coordinator regain-root`, which gives a user a new password and the role root."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ PAUSE_S = 0.05
     "--user", default=ROOT, show_default=True, help="The user, who is added if necessary."
 )
 def regain_root(data_dir: Path, user: str) -> None:
-    """Gives a user a new password and the role root, without a log-in.
+    """Gives a user a new password and the role root, without a login.
 
     Run it as root or as the node's user, while the cluster has a majority. It reads the password from the terminal
     or from standard input. The node's audit log records the change.

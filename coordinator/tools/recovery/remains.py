@@ -1,4 +1,4 @@
-"""Reads what is intact in a data folder that may be damaged anywhere, or in a backup. Changes nothing."""
+"""Reads the intact parts of a data folder or a backup that may be damaged anywhere. Changes nothing."""
 
 from __future__ import annotations
 
@@ -153,7 +153,7 @@ class Remains:
         return max(found, key=lambda each: each.index, default=Fingerprint(0, 0, None))
 
     def fingerprint(self, index: int) -> Fingerprint | None:
-        """Returns that of an entry, if it is in the journal or is a landmark."""
+        """Returns the fingerprint of a log entry, from the journal or from a stored log checksum; None if unknown."""
         if (entry := self.entries.get(index)) is None:
             return self.log_checksums.get(index)
         return fingerprint(index, entry.term, entry.content)

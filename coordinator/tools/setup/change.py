@@ -1,11 +1,13 @@
-"""Changes the files of a service and restarts it, all or nothing.
+"""Changes the files of a systemd service and restarts it, all or nothing.
 
-Each step is noted in a plan on disk before it is taken. Whoever finds a plan that nobody works on settles it:
+Each step is recorded in a plan on disk before it is taken. If the command is interrupted, the plan is completed or
+undone by whichever of these finds it first:
 
 - a watcher process, at once, if the command was killed;
-- the unit before it starts the node, or the next command, if the watcher was lost too, as in a power cut.
+- the systemd unit, before it starts the node, if the watcher was lost too, as in a power cut;
+- the next command.
 
-The first two run a copy of this file, which therefore imports only the standard library.
+The watcher and the unit run a copy of this file, which therefore imports only the standard library.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Checks new files of a node against each other and against what the machine has. All functions raise ConfigError."""
+"""Checks a node's new files against each other and against the installed files. All functions raise ConfigError."""
 
 from __future__ import annotations
 

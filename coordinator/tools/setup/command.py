@@ -1,4 +1,4 @@
-"""The commands `init`, `setup` and `systemd` of `coordinator`. They raise ConfigError, which that prints."""
+"""The commands `coordinator init`, `setup` and `systemd`. They raise ConfigError, which `coordinator.cli` prints."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes what a new cluster needs: a folder for each machine, and one for the administrator."""
+"""Writes the files for a new cluster: a folder for each machine, and a folder for the administrator."""
 
 from __future__ import annotations
 

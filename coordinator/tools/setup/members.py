@@ -1,4 +1,4 @@
-"""Asks this machine's node and the other members whether it may be stopped, and whether it is back."""
+"""Asks the cluster whether this machine's node may be stopped safely, and whether it has rejoined after a restart."""
 
 from __future__ import annotations
 

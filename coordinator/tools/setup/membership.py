@@ -1,7 +1,7 @@
-"""Changes the members of a cluster from `coordinator init`, and makes its folder agree with them.
+"""Changes the members of a cluster that `coordinator init` has set up, and updates the setup folder to match.
 
-The cluster is changed first, and the folder follows from its members. So a command that was interrupted is repeated.
-All functions raise ConfigError, and yield what they did and what is left to do.
+The cluster is changed first, and the folder is then derived from the cluster's members. So an interrupted command can
+simply be repeated. All functions raise ConfigError, and yield messages about what they did and what is left to do.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The installations of Coordinator on a machine, and the line of the unit that runs one. All raise ConfigError."""
+"""Examines the installations of Coordinator on a machine, and the command by which a systemd unit runs one.
+
+All functions raise ConfigError.
+"""
 
 from __future__ import annotations
 

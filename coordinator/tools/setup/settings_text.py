@@ -1,4 +1,4 @@
-"""Edits the text of a node's settings, and keeps all else in it, such as comments. All functions raise ConfigError."""
+"""Edits a node's settings file as text, so that comments and all else are kept. All functions raise ConfigError."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Makes a machine's folder from `coordinator init` a service of systemd. All functions raise ConfigError.
+"""Installs a machine's folder from `coordinator init` as a systemd service. All functions raise ConfigError.
 
-Each command checks what it can, and then makes one `Change`.
+Each command first checks as much as it can, and then makes one all-or-nothing `Change`.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Consul's tokens, policies and roles, over the cluster's accounts."""
+"""Consul's ACL tokens, policies and roles, implemented with the cluster's users and roles."""

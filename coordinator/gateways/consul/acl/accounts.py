@@ -1,7 +1,7 @@
-"""The accounts that stand for Consul's policies, roles and tokens, and changes of them.
+"""Maps Consul's policies, roles and tokens to the cluster's accounts (users and roles), and changes those accounts.
 
-A policy is a role. Consul's role is a user with such roles, and so is a token with policies. Ids follow from the names,
-so nothing but the accounts decides what a token may do.
+A Consul policy is stored as a role of the cluster. A Consul role is stored as a user who has such roles, and so is a
+token with policies. Consul's ids are derived from the names, so the accounts alone decide what a token may do.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Lets tokens with the rules `acl` and `operator` use those of Consul's endpoints that need the role root.
+"""Lets tokens with Consul's rules `acl` and `operator` use the Consul endpoints that otherwise need the role root.
 
 Only a policy gives these rights, so that a user who may write all keys does not become an administrator.
 """

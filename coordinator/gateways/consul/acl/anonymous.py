@@ -1,6 +1,7 @@
-"""The anonymous token, which callers without one get. It is only stored while it has policies.
+"""Consul's anonymous token, which applies to callers who send no token. It is only stored while it has policies.
 
-No secret has its hash, so it works nowhere but in Consul's API, and older members refuse such callers.
+Its stored hash matches no secret. So the token works only in Consul's API, and members of older releases refuse such
+callers.
 """
 
 from __future__ import annotations

@@ -147,5 +147,5 @@ def _text(value: object, claim: str) -> str:
 
 
 def refused(why: str) -> RequestError:
-    """Returns the error for a log-in that gets no token."""
+    """Returns the error for a login that gets no token."""
     return RequestError(Status.PERMISSION_DENIED, "LOGIN_FAILED", f"Permission denied: {why}")

@@ -1,4 +1,7 @@
-"""The endpoints `acl/login` and `acl/logout`. They change accounts in the cluster's name, for callers who may not."""
+"""The endpoints `acl/login` and `acl/logout`.
+
+Their callers have no right to change accounts, so the cluster makes these changes in its own name.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ from coordinator.work.scheduler import overloaded
 from coordinator.work.steps import TimeSlicer
 
 TOKENS_RESERVED = ROLES_RESERVED = 1_000
-"""Log-ins leave room for this many, so that root can still create some."""
+"""Logins leave room for this many, so that root can still create some."""
 
 
 class Login(Document):
@@ -53,7 +56,7 @@ class Logins:
 
     async def log_in(self, call: Call) -> web.Response:
         if len(body := await call.body()) > ANONYMOUS_SIZE_BYTES_MAX:
-            raise ConsulError(413, f"A log-in may have {ANONYMOUS_SIZE_BYTES_MAX} bytes")
+            raise ConsulError(413, f"A login may have {ANONYMOUS_SIZE_BYTES_MAX} bytes")
         login = decode(Login, body)
         details, user, result = {"method": short(login.auth_method)}, "", "CANCELLED"
         try:
@@ -82,7 +85,7 @@ class Logins:
             raise refused("there is no such auth method")
         job = verified, login.bearer_token, method.trust(), self._system.clock.now_s()
         try:
-            # Other log-ins wait for this one, and the workers may be busy for much longer.
+            # Other logins wait for this one, and the workers may be busy for much longer.
             async with asyncio.timeout(methods.CHECKING_S_MAX):
                 found = await self._host.workers.run("", *job, limit_s=methods.CHECKING_S_MAX)
         except TimeoutError:
@@ -142,6 +145,6 @@ class Logins:
         await self._catch_up(call)
         found = tokens.of_caller(call)
         if not tokens.method_of(found[1]):
-            raise ConsulError(403, "Permission denied: the token does not come from a log-in")
+            raise ConsulError(403, "Permission denied: the token does not come from a login")
         await tokens.remove(self._system, found)
         return reply(True)

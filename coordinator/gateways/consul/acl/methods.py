@@ -1,4 +1,7 @@
-"""The endpoints `acl/auth-method…` and `acl/binding-rule…`, which say who may log in, and as what. All need root."""
+"""The endpoints `acl/auth-method…` and `acl/binding-rule…`, which define who may log in, and with which rights.
+
+All of them need the role root.
+"""
 
 from __future__ import annotations
 
@@ -218,7 +221,7 @@ async def delete_method(call: Call) -> web.Response:
     call.node.require_root()  # This member may have been behind.
     if NAME.fullmatch(call.name):
         node = call.node.as_root()  # The caller may have one of the tokens.
-        # In this order, no rule is left for a later method with this name, and no log-in adds a token.
+        # In this order, no rule is left for a later method with this name, and no login adds a token.
         # The method outlasts its tokens, so that a deletion that ends halfway does not look finished.
         for accounts in rules_of(call.node, call.name), [METHOD + call.name]:
             for account in accounts:

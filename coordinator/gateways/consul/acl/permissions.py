@@ -1,7 +1,8 @@
-"""Translates the rules of a policy to permissions. What these can't express is refused.
+"""Translates the rules of a Consul policy to permissions. Rules that permissions can't express are refused.
 
-In Consul the rule with the longest name decides, while permissions add up. So within a policy, a narrower rule is
-cut out of wider ones. Between policies, which tokens combine freely, that can't be done: `require_additive` refuses it.
+In Consul the rule with the longest matching name decides, whereas our permissions only add up. So within one policy,
+the range of a narrower rule is cut out of the wider rules. That can't be done across policies, because tokens combine
+policies freely; `require_additive` refuses rules that would need it.
 """
 
 from __future__ import annotations

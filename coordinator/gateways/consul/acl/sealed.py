@@ -1,6 +1,7 @@
-"""Documents on which rights depend. Each is a key, which counts only while a role has its hash.
+"""Stores documents that decide about rights, and seals them against changes by users other than root.
 
-Others than root may be able to write the key, also with an earlier value. Only root can change a role.
+Each document is a key. Other users may be able to write that key, even to restore an earlier value. But only root can
+change a role. So a document is valid only while a role contains its hash.
 """
 
 from __future__ import annotations

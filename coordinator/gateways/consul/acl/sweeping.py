@@ -1,4 +1,7 @@
-"""Removes expired tokens, users that were left without their token, and unused identities. No refusal depends on it."""
+"""Removes expired tokens, users whose token is gone, and unused service and node identities.
+
+This is only housekeeping: no access check relies on it.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Templated policies, and the identities of services and nodes, which are older names for two of them.
+"""Consul's templated policies, and its service and node identities, which are older names for two of the templates.
 
-Each that is in use is a role, whose name says what it was made from.
+Each templated policy or identity in use is stored as a role, whose name contains the template and its variable.
 """
 
 from __future__ import annotations

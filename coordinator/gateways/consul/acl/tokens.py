@@ -1,6 +1,7 @@
 """The endpoints `acl/token…` and `acl/bootstrap`, for the cluster's API tokens.
 
-A token acts as a user: one of its own that has its policies, the one that is its role, or one that it names.
+Every token acts as a user of the cluster. That is either a user created for the token, which has the token's policies;
+or the user that stands for the token's Consul role; or an existing user that the token names.
 """
 
 from __future__ import annotations
@@ -205,7 +206,7 @@ async def update(call: Call) -> web.Response:
     before, token = _found(call.node, call.name.removesuffix("/clone"))
     had_own = before == TOKEN + token.id
     if method_of(token):
-        raise ConsulError(400, "A token from a log-in can't be changed or cloned")
+        raise ConsulError(400, "A token from a login can't be changed or cloned")
     if call.name.endswith("/clone"):
         id, holder = str(uuid.uuid4()), accounts.user(before)
         clone = NewToken(description=wanted.description or token.description)

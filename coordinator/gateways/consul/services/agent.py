@@ -1,4 +1,4 @@
-"""The endpoints `agent/…` that read. At a node of the cluster, they are about the caller's node."""
+"""The read-only endpoints `agent/…`. On a cluster node, they describe the caller's Consul node (its host)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The endpoints `catalog/…`."""
+"""Consul's endpoints `catalog/…`, which list, register and deregister nodes and services."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The endpoints `coordinate/…`. Whoever sees a node sees its coordinate, and its owner may set it."""
+"""The endpoints `coordinate/…`. Whoever may see a node sees its network coordinate; the node's owner may set it."""
 
 from __future__ import annotations
 

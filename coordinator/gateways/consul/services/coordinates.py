@@ -1,4 +1,4 @@
-"""The network coordinates that clients have given to nodes. Nobody here measures any."""
+"""Stores the network coordinates that clients have set for Consul nodes. The cluster measures none itself."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Converts the checks of Consul's clients to those of the catalog (docs/reference/keys.md)."""
+"""Converts the check definitions of Consul's clients to the catalog's format (docs/reference/keys.md)."""
 
 from __future__ import annotations
 

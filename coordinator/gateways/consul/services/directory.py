@@ -1,4 +1,4 @@
-"""Finds the instances that a query is about, with its index and the keys whose changes can change it."""
+"""Finds the instances that a query asks for, the query's Consul index, and the keys to watch for changes."""
 
 from __future__ import annotations
 

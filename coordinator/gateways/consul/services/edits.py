@@ -1,4 +1,9 @@
-"""Changes the services and checks of one node. Each request becomes one transaction."""
+"""Changes the services and checks of one Consul node (a host). Each request becomes one transaction.
+
+A node's own address, checks and maintenance are stored in its *record*, a special instance in the catalog. The node's
+services inherit the address and the health of that record. The *author* of an instance is the user who last wrote its
+definition; see `catalog/ownership.py`.
+"""
 
 from __future__ import annotations
 
@@ -56,34 +61,37 @@ from coordinator_common.service_rules import (
 Operation = Put | DeleteRange
 
 TTL_SESSION = {"keep_alive": "by a TTL check of Consul"}
-"""The metadata of a session under which a result expires. A report that changes nothing is only a keep-alive."""
+"""The metadata of the session that makes the result of a TTL check expire.
+
+A report that doesn't change the result only renews this session.
+"""
 
 log = structlog.get_logger()
 
 
 class Draft:
-    """An instance, or the record of a node, as it is to be after a request."""
+    """A mutable copy of an instance, or of a node's record, which a request edits before it is written."""
 
     def __init__(self, fields: Registration, own: Own, before: Instance | None = None) -> None:
         self.before = before
         self.fields = fields
-        """Without `own` and `checks`."""
+        """The instance's definition, except for `own` and `checks`, which are separate attributes."""
         self.own = own
         self.checks = {} if before is None else dict(before.check_definitions)
         self.results: dict[str, InstanceState] = {}
-        """Those of checks of the kind ttl that are to be written."""
+        """The new results of TTL checks that must be written, by the name of the check."""
         self.restarted: set[str] = set()
         """The checks whose stored results no longer count."""
         self.state = InstanceState() if before is None else before.own_state
         self.removed = False
         self.cause = Cause.DEREGISTERED
-        """Why it is `removed`."""
+        """The reason for the removal, if `removed` is set."""
         self.taken_over = False
-        """Whether the definition is written even if it is the same, to change its author."""
+        """Whether to write the definition even if it is unchanged, so that the user becomes its author."""
 
     @classmethod
     def of(cls, instance: Instance, own: Own) -> Draft:
-        """Returns an instance as it is."""
+        """Returns a draft of a stored instance, without any changes yet."""
         fields = Registration(
             service=instance.name,
             id=instance.full_id,
@@ -101,7 +109,11 @@ class Draft:
         return cls(fields, own, instance)
 
     def declare(self, check: Declared) -> None:
-        """Adds or replaces a check. As in Consul, one that is replaced keeps its status, unless nobody runs it."""
+        """Adds or replaces a check.
+
+        As in Consul, a replaced check keeps its status. The exception is a check without a type, which nobody runs: it
+        takes the status from the request.
+        """
         name = check_name(check.own.id)
         old, initial = self.own.checks.get(name), check.initial
         if old is None or not check.own.type or old.type != check.own.type:
@@ -112,7 +124,10 @@ class Draft:
         self.own = replace(self.own, checks=self.own.checks | {name: check.own})
 
     def pass_to(self, fields: Registration) -> None:
-        """Ends the drain and the results of probes if `fields` are those of a new run. Raises RequestError."""
+        """Ends the drain and discards the results of probes, if `fields` describe a new run of the program.
+
+        A new run has another address, port or version. Raises RequestError.
+        """
         probes = {
             name for name, check in self.checks.items() if check.get("kind") not in (TTL, ALIAS)
         }
@@ -123,7 +138,7 @@ class Draft:
                 self.state = InstanceState() if draining else self.state
 
     def start(self, name: str, kind: object, initial: InstanceState) -> None:
-        """Lets a check begin anew."""
+        """Restarts a check: a TTL check gets the result `initial`, and any other check loses its stored result."""
         if kind == TTL:
             self.results[name] = initial
         else:
@@ -137,7 +152,7 @@ class Draft:
         self.own = replace(self.own, checks={n: c for n, c in self.own.checks.items() if n != name})
 
     def maintain(self, enable: bool, reason: str) -> None:
-        """Begins or ends the maintenance. The first reason stays."""
+        """Begins or ends maintenance. If the instance is already in maintenance, it keeps its earlier reason."""
         if enable and self.state.status != "maintenance":
             self.state = InstanceState("maintenance", reason[:NOTE_SIZE_MAX])
         elif not enable and self.state.status in OPERATORS_STATUSES:
@@ -145,15 +160,18 @@ class Draft:
 
     @property
     def active(self) -> bool:
-        """Whether this record of a node affects the health of its services."""
+        """For a node's record: whether it affects the health of the node's services, by checks or by its state."""
         return not self.removed and bool(self.checks or self.state.status != "passing")
 
 
 class NodeEdit:
-    """The services and checks that Consul's clients have registered for a node, and the changes of one request."""
+    """The services and checks that Consul's clients have registered for a node, with one request's changes to them."""
 
     def __init__(self, system: User, user: UserNode, node: str, address: str) -> None:
-        """`system`: a user may change its instance without the right to list the service. Its writes are checked."""
+        """Reads the node's instances as `system`, and checks all writes against the rights of `user`.
+
+        Reading as `system` lets a user change its own instance without the right to list the service.
+        """
         self._catalog, self._state = system.catalog, system.node.state
         self._user = user
         self._name = node
@@ -171,7 +189,11 @@ class NodeEdit:
         return bool(self._present)
 
     def is_guest(self, service: str) -> bool:
-        """Returns whether the user may not change the record, and has given the address that counts for a service."""
+        """Returns whether the user only registers a service on a node that belongs to somebody else.
+
+        That is the case if the user may not change the node's record, and the node address in the request equals the
+        address that already applies to `service`.
+        """
         put = Put(definition_key(*self._pair), b"")
         user = self._user
         missing = user.rights.missing(put) or ownership.missing_ownership(
@@ -180,12 +202,19 @@ class NodeEdit:
         return missing is not None and self._node_for(portable(service))[1] == self._address
 
     def _trusts(self, instance: Instance) -> bool:
-        """Returns whether the user may build on a definition: that gives its author no more influence."""
+        """Returns whether the user may safely rewrite an instance's stored definition in its own name.
+
+        That is safe if the definition's author already speaks for all services on this node for which the user does.
+        Otherwise the author's content would gain influence through the user's rights.
+        """
         authority = ownership.authority_of(self._state, instance)
         return ownership.includes(authority, self._user.rights, self._pair[1])
 
     def _node_for(self, service: str) -> tuple[bool, str]:
-        """Returns whether the node affects the health of a service, and its address; empty: not known."""
+        """Returns whether the node's record affects the health of a service, and the node's address for that service.
+
+        The address is empty if it is unknown.
+        """
         if (draft := self._drafts.get(self._pair)) is not None:
             return draft.active, draft.fields.address
         if (record := self._catalog.record(self._name.lower(), [service])) is None:
@@ -197,7 +226,7 @@ class NodeEdit:
         return self._address or next((own.node_address for own in known if own is not None), "")
 
     def open(self, instance: Instance) -> Draft | None:
-        """Returns a service or the record, to be changed."""
+        """Returns the draft of a service or of the node's record; None if it was removed or has no Consul data."""
         pair = instance.service, instance.id
         if pair not in self._drafts:
             own = own_of(instance)
@@ -220,7 +249,11 @@ class NodeEdit:
     def _find(
         self, candidates: list[Instance], fits: Callable[[Draft], bool], *, taking: bool
     ) -> Draft | None:
-        """Teams may use the same ids, so the user's own come first. `taking`: only one whose id it may take away."""
+        """Returns the first draft that `fits`, looking at existing drafts and then at `candidates`.
+
+        Different teams may use the same ids, so the user's own instances are preferred. Set `taking` if the id is about
+        to move to another instance; a candidate then counts only if the user may change it and `_trusts` it.
+        """
         rights, known = self._user.rights, set(self._drafts)
 
         def rank(each: Instance) -> tuple[object, ...]:
@@ -235,7 +268,7 @@ class NodeEdit:
         return found
 
     def service(self, id: str, *, taking: bool = False) -> Draft | None:
-        """Returns the service with an id."""
+        """Returns the draft of the service with a Consul id; None if there is none. See `_find` for `taking`."""
         wanted = full_id(id, self._name)
         candidates = [i for i in self._present if i.full_id == wanted and i.service != NODES]
         return self._find(
@@ -243,7 +276,7 @@ class NodeEdit:
         )
 
     def owner(self, check_id: str, *, taking: bool = False) -> Draft | None:
-        """Returns the service that has a check, or the record of the node. Raises ConsulError."""
+        """Returns the draft of the service or node record that has a check; None if none has it. Raises ConsulError."""
         name = check_name(check_id)
         candidates = [i for i in self._present if name in i.check_definitions]
         found = self._find(candidates, lambda draft: name in draft.own.checks, taking=taking)
@@ -256,7 +289,10 @@ class NodeEdit:
         return [draft for draft in map(self.open, self._present) if draft is not None]
 
     def record(self) -> Draft:
-        """Returns the record of the node, which is only stored while it is needed."""
+        """Returns the draft of the node's record, which is blank if no record is stored.
+
+        A record is only stored while it is needed; see `finish`.
+        """
         if self._record is not None:
             self.open(self._record)
         elif self._pair not in self._drafts:
@@ -274,7 +310,7 @@ class NodeEdit:
         )
 
     def register(self, name: str, service: Service) -> Draft:
-        """Adds or replaces a service, which keeps its checks and its maintenance. Raises ConsulError."""
+        """Adds or replaces a service. A replaced service keeps its checks and its maintenance. Raises ConsulError."""
         id, weights = service.id or name, service.weights
         if (fault := id_fault(id)) is not None:
             raise ConsulError(400, f"Invalid service ID: {fault}")
@@ -326,7 +362,10 @@ class NodeEdit:
         return draft
 
     def declare(self, draft: Draft, check: Declared) -> None:
-        """Gives a check to a service or to the record. Its id is unique on the node. Raises ConsulError."""
+        """Adds a check to a service or to the node's record. Raises ConsulError.
+
+        Check ids are unique on a node, so a check with the same id is removed from its previous owner.
+        """
         id = check.own.id
         if is_reserved(id):
             raise ConsulError(400, f"Invalid check: the ID {id} is reserved")
@@ -339,7 +378,7 @@ class NodeEdit:
         draft.declare(check)
 
     def outdated(self) -> Iterator[Instance]:
-        """Yields the services that don't have yet what follows from the record of the node."""
+        """Yields the services whose node address or alias check (`NODE_CHECK`) no longer matches the node's record."""
         for instance in self._present:
             if instance.service != NODES and (own := own_of(instance)) is not None:
                 active, address = self._node_for(instance.service)
@@ -350,11 +389,16 @@ class NodeEdit:
                     yield instance
 
     def finish(self) -> list[Draft]:
-        """Returns all that the request concerns, with what follows from the record of the node for its services."""
+        """Returns all drafts that the request must write.
+
+        First, each service among them gets the node's address, and an alias check if the node's record affects its
+        health.
+        """
         record = self._drafts.get(self._pair)
         if record is not None:
             record.removed |= not (record.active or record.own.external)
-            # Otherwise `Editor` changes them afterwards.
+            # With authentication on, `Editor.edit` updates the outdated services afterwards, each in the name of its
+            # author.
             for instance in () if self._state.accounts.enabled else self.outdated():
                 self.open(instance)
         for (service, _), draft in self._drafts.items():
@@ -376,14 +420,14 @@ Change = Callable[[NodeEdit], object]
 
 
 class Editor:
-    """Applies changes to nodes."""
+    """Applies changes to the services and checks of Consul nodes, and writes them to the cluster."""
 
     def __init__(self, acting_as: Callable[[str], User]) -> None:
         self._acting_as = acting_as
         self._system = acting_as(SYSTEM)
 
     async def edit(self, call: Call, node: str, address: str, change: Change) -> None:
-        """Applies a change. Writes nothing if nothing differs. Raises RequestError, also that of `change`."""
+        """Applies a change. Writes nothing if nothing differs. Raises RequestError, which may come from `change`."""
         call.node.require_user()
         restated = await self._restate(call, portable_id(node.lower()))
         drafts = await self._apply(call.node, node, address, change, call.deadline)
@@ -392,7 +436,8 @@ class Editor:
             restated or any(draft.fields.service == NODES for draft in drafts)
         ):
             return
-        # Each service follows the record in the name of its author, who so gains no rights, and can't hold up others.
+        # Update the node's services to match its record. Each service is written separately, in the name of its own
+        # author. So no author gains rights, and a service that can't be written doesn't block the others.
         await system.catalog.reach(state.revision, call.deadline)
         outdated = list(NodeEdit(system, call.node, node, "").outdated())
         counts = Counter(instance.service for instance in outdated)
@@ -408,12 +453,19 @@ class Editor:
                 )
 
     def _writer_of(self, instance: Instance) -> UserNode:
-        """Returns in whose name the cluster changes a service: its author's, while that may."""
+        """Returns the user in whose name the cluster changes a service.
+
+        That is the service's author, or the system user if the author has lost the permission to change it.
+        """
         user = self._acting_as(ownership.author_of(self._system.node.state, instance)).node
         return user if ownership.may_change(user.rights, instance) else self._system.node
 
     async def _restate(self, call: Call, machine: str) -> bool:
-        """Writes the caller's record again if it must, see `ownership.must_restate`. Returns whether it did."""
+        """Rewrites the node's record unchanged, if the caller wrote it and has lost rights since.
+
+        The record then counts only with the caller's present rights; see `ownership.must_restate`. Returns whether the
+        record was written.
+        """
         state, user = self._system.node.state, call.node
         if (record := state.get(definition_key(NODES, machine))) is None:
             return False
@@ -428,9 +480,11 @@ class Editor:
     async def report(
         self, call: Call, node: str, name: str, id: str, change: Callable[[Draft, bool], None]
     ) -> None:
-        """Changes the health of a service, as for the owner of a node. Raises RequestError.
+        """Changes the health of a service, with the authority of the node's owner. Raises RequestError.
 
-        If none with the id has the name, `change` gets the others and False: one may be it under a former name.
+        `change` is called with True for the node's instances that have both `id` and the service name `name`. If there
+        is none, it is called with False for the other instances with that id, because one of them may be the same
+        service under a former name.
         """
 
         def apply(instance: Instance, edited: NodeEdit) -> None:
@@ -458,9 +512,9 @@ class Editor:
     async def remove(
         self, node: str, chosen: Callable[[NodeEdit], Iterable[Draft]], *, failed: bool = False
     ) -> None:
-        """Removes services or the record in the cluster's own name, as for the owner of a node. Raises RequestError.
+        """Removes services or the node's record as the system user, on behalf of the node's owner.
 
-        `failed`: because a check was critical for too long.
+        Set `failed` if the reason is that a check was critical for too long. Raises RequestError.
         """
 
         def change(edited: NodeEdit) -> None:
@@ -475,7 +529,7 @@ class Editor:
     async def _apply(
         self, user: UserNode, node: str, address: str, change: Change, deadline: float
     ) -> list[Draft]:
-        """Applies a change, again if another request has changed the same services meanwhile."""
+        """Applies a change, and retries if another request has changed the same services meanwhile."""
         system = self._system
         for _ in range(writes.ATTEMPTS_MAX):
             await user.read(local=False, min_revision=0, deadline=deadline)
@@ -494,11 +548,15 @@ def _reopen(system: User, instance: Instance, node: NodeEdit) -> Draft | None:
 
 
 def _checked(user: UserNode, system: User, drafts: list[Draft]) -> list[Operation]:
-    """Returns the changes of keys, except for new results, if rights and limits allow them."""
+    """Returns the operations that write the drafts, except for new check results.
+
+    Raises RequestError if the user's rights or the size limit don't allow the operations.
+    """
     operations: list[Operation] = []
     for draft in drafts:
         key = definition_key(draft.fields.service, draft.fields.id)
-        # Also if nothing differs: the reply would show that it doesn't.
+        # Require the right even if nothing differs. Otherwise a success would reveal that the stored definition equals
+        # the request.
         user.require(Put(key, b""))
         stored = system.node.state.get(key)
         operations += _operations(user, draft, b"" if stored is None else stored.value)
@@ -508,7 +566,7 @@ def _checked(user: UserNode, system: User, drafts: list[Draft]) -> list[Operatio
 
 
 async def _write(user: UserNode, system: User, drafts: list[Draft], deadline: float) -> bool:
-    """Returns False if one of the definitions is not the expected one any more."""
+    """Writes the drafts in one transaction. Returns False if a stored definition has changed since it was read."""
     operations = _checked(user, system, drafts)
     compares, sessions = [], set[int]()
     for draft in drafts:
@@ -539,7 +597,7 @@ async def _write(user: UserNode, system: User, drafts: list[Draft], deadline: fl
 
 
 def _operations(user: UserNode, draft: Draft, stored: bytes) -> Iterator[Operation]:
-    """Yields the changes of the keys of an instance, except for new results. `stored`: its present definition."""
+    """Yields the operations that write one draft, except for new check results. `stored` is its stored definition."""
     service, id, before = draft.fields.service, draft.fields.id, draft.before
     state, results = state_key(service, id), checks_prefix(service, id)
     if draft.removed:
@@ -560,7 +618,7 @@ def _operations(user: UserNode, draft: Draft, stored: bytes) -> Iterator[Operati
 
 
 def _results(draft: Draft) -> Iterator[tuple[bytes, bytes, int | None]]:
-    """Yields key, value and TTL of the results that the request reports; None: it does not expire."""
+    """Yields the key, value and TTL of each check result in the request. A TTL of None means that it never expires."""
     for name, state in () if draft.removed else draft.results.items():
         key, ttl_ms = checks_prefix(draft.fields.service, draft.fields.id) + name.encode(), None
         if state.status != "critical" and draft.own.checks.get(name, OwnCheck("")).type:

@@ -1,4 +1,7 @@
-"""Refuses to deregister what exists, but is not the request's to remove. Success would leave it listed unnoticed."""
+"""Refuses a deregistration if the instance exists, but this request can't remove it.
+
+If the request reported success, the instance would stay listed without anybody noticing.
+"""
 
 from __future__ import annotations
 

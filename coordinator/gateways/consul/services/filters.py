@@ -1,6 +1,7 @@
 """Consul's expressions in the parameter `filter`, such as `"blue" in Service.Tags and Service.Meta.stage != test`.
 
-Selectors are checked against the class of the reply. One that leads through a list matches if one of the items does.
+Selectors are checked against the class of the reply. A selector that passes through a list matches if any item of the
+list matches.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The endpoints `health/…`."""
+"""Consul's endpoints `health/…`, which list instances and checks with their health."""
 
 from __future__ import annotations
 

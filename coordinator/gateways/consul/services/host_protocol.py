@@ -1,6 +1,7 @@
-"""What agents and nodes say to each other, besides Consul's API. Each side ignores fields that it does not know.
+"""The messages between agents and cluster nodes that are not part of Consul's API. Both sides ignore unknown fields.
 
-A path ends with the name of the host. The parameter `agent` is the id of the agent, so that two can't use one name.
+Each path ends with the name of the host. The parameter `agent` is the agent's id, which keeps two agents from using the
+same host name.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Prepared queries: how they are stored, found by a name, and which instances they select. For the API and for DNS."""
+"""Consul's prepared queries: their storage, lookup by name, and selection of instances. Used by HTTP and DNS."""
 
 from __future__ import annotations
 

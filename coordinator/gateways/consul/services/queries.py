@@ -1,4 +1,4 @@
-"""What the endpoints that list nodes, services and checks share."""
+"""Helpers for the endpoints that list nodes, services and checks: request filters, and encoding of JSON lists."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an instance that Consul's clients registered stores for them, in the field `own` of its definition."""
+"""The Consul-specific data of an instance, which is stored in the field `own` of the instance's definition."""
 
 from __future__ import annotations
 

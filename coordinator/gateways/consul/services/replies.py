@@ -1,4 +1,4 @@
-"""Instances of every interface as Consul's nodes, services and checks."""
+"""Presents the catalog's instances, whichever API registered them, as Consul's nodes, services and checks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""All endpoints for services, nodes and checks."""
+"""The routing table of Consul's endpoints for services, nodes and checks."""
 
 from __future__ import annotations
 

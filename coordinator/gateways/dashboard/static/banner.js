@@ -37,7 +37,7 @@ const CAUSES = {
   "disk-hangs": "Its disk hangs.",
   "disk-low": "Its disk is nearly full.",
   "disk-slow": "Its disk is slow.",
-  starved: "It gets too little processor time.",
+  starved: "It gets too little CPU time.",
 };
 
 /** @param {Connection} connection */

@@ -1,4 +1,4 @@
-"""A client's connection and its calls: events of HTTP/2 on one side, methods of services on the other."""
+"""A client's connection and its calls: turns HTTP/2 events into calls of service methods, and sends the replies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The hosts whose gRPC clients should prefer another server. See `rpc.DivertibleStream`."""
+"""Delays new connections from certain hosts, so that their gRPC clients prefer another server.
+
+See `rpc.DivertibleStream`.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Serves HTTP/2 requests that are not gRPC: each becomes an HTTP/1 connection in memory to the node's HTTP server.
 
-Clients with both versions of HTTP negotiate HTTP/2 over TLS, whatever they are about to request. The first part
-translates between both versions (RFC 9112); the second carries a request and its response.
+Over TLS, clients that support both versions of HTTP negotiate HTTP/2, whatever they are about to request. The first
+part of this module translates between the two versions (RFC 9112); the second part carries a request and its response.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""New connections, until their first bytes show whether the client uses HTTP/2, HTTP/1 or neither."""
+"""Handles a new connection until its first bytes show whether the client uses HTTP/2, HTTP/1 or neither."""
 
 from __future__ import annotations
 

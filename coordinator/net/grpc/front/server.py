@@ -1,4 +1,4 @@
-"""The default gRPC server, on our own HTTP/2."""
+"""The front: the built-in, default gRPC server, which runs on our own implementation of HTTP/2."""
 
 from __future__ import annotations
 
@@ -127,7 +127,8 @@ class FrontServer:
                 state.users.connections.full,
                 backlog=BACKLOG,
                 try_again=try_again,
-                # Only the queue of new connections: waiting watches must not keep a returning crowd out.
+                # Consider only the queue of new connections: waiting watches must not keep clients out during a
+                # reconnect storm.
                 busy=lambda: state.scheduler.wait_s("", Kind.INPUT) > WAIT_S_MAX,
             )
             for bound in self._sockets

@@ -1,4 +1,4 @@
-"""Shares the connections and calls of a server between users. A connection counts for its first user."""
+"""Applies the fair-share limits to a server's connections and calls. A connection counts for its first user."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class Users:
         self.connections = Connections(shares, limits.connections_max, "connections_max")
         self.calls = shares.pool(STREAMS, limits.streams_max)
         self._anonymous: OrderedDict[Connection, Calling] = OrderedDict()
-        """Connections without a log-in that may have calls."""
+        """Connections without a login that may have calls."""
 
     def identify(self, connection: Calling, call: Call) -> str | None:
         """Returns the user of a new call on a connection without one: empty if it needs none, None if anonymous.
@@ -64,7 +64,7 @@ class Users:
         self._anonymous.pop(connection, None)
 
     def make_room_for_call(self, caller: Calling) -> bool:
-        """Closes the oldest connection without a log-in that has calls; returns whether there was one.
+        """Closes the oldest connection without a login that has calls; returns whether there was one.
 
         `caller` is not closed, and gets no room if it is that connection.
         """

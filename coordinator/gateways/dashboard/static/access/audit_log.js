@@ -10,7 +10,7 @@ import { filters, nothing } from "../views/listing.js";
 import { keysOf } from "./key_ranges.js";
 
 const FILTERS = ["user", "prefix", "event"];
-const EVENTS = { login: "log-in", lost: "entries were lost" };
+const EVENTS = { login: "login", lost: "entries were lost" };
 
 function actionOf({ event, action, keys, details }) {
   return [
@@ -61,7 +61,7 @@ export const AUDIT_LOG = {
         ["", "All events"],
         ["change", "Changes"],
         ["denied", "Denials"],
-        ["login", "Log-ins"],
+        ["login", "Logins"],
       ]),
     ),
   read: (listing) => read("/audit", listing.query(...FILTERS)),

@@ -108,7 +108,7 @@ function usageOf(users) {
     kind: /** @type {const} */ ("number"),
   });
   return table("Usage", users, ({ user }) => user, [
-    { title: "User", cell: ({ user }) => (user ? inLine(user) : "without a log-in") },
+    { title: "User", cell: ({ user }) => (user ? inLine(user) : "without a login") },
     count("Keys", "keys"),
     count("Space", "space_bytes", size),
     count("Sessions", "sessions"),

@@ -72,7 +72,7 @@ async function changePassword(user) {
 async function deleteUser(user) {
   const effect = [
     isOwn(user) && "This is you. ",
-    "Its log-ins and API tokens end at once, and its programs lose their access. Its keys stay.",
+    "Its logins and API tokens end at once, and its programs lose their access. Its keys stay.",
   ];
   const work = () => change("DELETE", "/users", undefined, named(user));
   if (await confirmed(`Delete the user ${user}`, effect, "Delete", work)) go(linkTo("access"));

@@ -7,7 +7,7 @@ import { hasFewConnections } from "./slots.js";
 /** How often the node is asked about the cluster, and how long it may take. */
 const CHECK_MS = 2000;
 const CHECK_MS_MAX = 8000;
-/** A restart that takes less is not worth a word. */
+/** The connection is reported as lost only after this long, so that a quick restart goes unmentioned. */
 const LOST_AFTER_MS = 700;
 const ANSWER_MS = 1500;
 const QUEUED =

@@ -1,4 +1,4 @@
-/** The log-in, where the cluster has users. */
+/** The login, where the cluster has users. */
 
 import { h, render } from "../lib/dom.js";
 import { logIn } from "../server/account.js";
