@@ -177,7 +177,7 @@ class AuthServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Disable(self, request, context):
-        """Turns authentication off. The tokens of all log-ins become invalid.
+        """Turns authentication off. The tokens of all logins become invalid.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -196,7 +196,7 @@ class AuthServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ChangePassword(self, request, context):
-        """Replaces the password of a user; the tokens of the user's log-ins become invalid.
+        """Replaces the password of a user; the tokens of the user's logins become invalid.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
