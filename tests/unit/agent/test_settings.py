@@ -165,7 +165,7 @@ async def test_an_old_version_of_tls_is_refused(tmp_path, settings):
 def impatient(monkeypatch):
     """Requests fail at once in an outage."""
     monkeypatch.setattr("coordinator.agent.relay.RETRY_S", 0)
-    monkeypatch.setitem(Nodes.ask.__kwdefaults__, "patience_s", 0)
+    monkeypatch.setitem(Nodes.ask.__kwdefaults__, "retry_s", 0)
 
 
 async def cut(agent, cable):

@@ -71,7 +71,7 @@ async def test_log_in_and_rights_without_a_leader(rest: Rest) -> None:
 async def test_a_stale_node_ends_streams_of_endpoints_and_begins_none(
     rest: Rest, monkeypatch
 ) -> None:
-    monkeypatch.setattr(rest.node.freshness, "patience_s", lambda: 3600.0)
+    monkeypatch.setattr(rest.node.freshness, "stale_wait_s", lambda: 3600.0)
     async with rest.events("/endpoints/web") as events:
         await events.next()
         rest.bus.elect(None)
