@@ -26,7 +26,7 @@ CHILDREN, WATCHERS, SESSIONS = 100_000, 1_000, 5_000
 QUICK_SHARE = 10
 """A quick run has so many times fewer of them."""
 
-CROWDED = "ZooKeeper's create beside 100,000 children, 64 callers"
+MANY_CHILDREN = "ZooKeeper's create beside 100,000 children, 64 callers"
 EVENTS = "ZooKeeper's events to 1,000 sessions"
 HELD = "cores while 5,000 of ZooKeeper's sessions are held"
 
@@ -67,7 +67,7 @@ LOOPS: dict[str, Callable[[ZooKeeperClient], Step]] = {
     "ZooKeeper's get, 64 callers": _gets,
     "ZooKeeper's create, 64 callers": _creates,
 }
-ZNODE_UNITS = {**dict.fromkeys((*LOOPS, CROWDED), "ops/s"), EVENTS: "events/s", HELD: "cores"}
+ZNODE_UNITS = {**dict.fromkeys((*LOOPS, MANY_CHILDREN), "ops/s"), EVENTS: "events/s", HELD: "cores"}
 
 
 async def measure_znodes(
@@ -83,12 +83,12 @@ async def measure_znodes(
         found[row] = await closed_loop(system, CALLERS, seconds, LOOPS[row](client))
     if EVENTS in rows:
         found[EVENTS] = await _events(system, client, WATCHERS // share, seconds)
-    if CROWDED in rows:
+    if MANY_CHILDREN in rows:
         await client.create("/crowded", b"")
         step = _creates(client, "/crowded")
         for _ in range(CHILDREN // share // 500):
             await asyncio.gather(*map(step, range(500)))
-        found[CROWDED] = await closed_loop(system, CALLERS, seconds, step)
+        found[MANY_CHILDREN] = await closed_loop(system, CALLERS, seconds, step)
     await client.close()
     if HELD in rows:
         holding = Holding(system, SESSIONS // share)

@@ -22,7 +22,7 @@ import httpx
 import coordinator_client
 
 ENDPOINTS = os.environ.get("COORDINATOR_ENDPOINTS", "127.0.0.1:2379")
-PATIENCE_S = 120
+TIMEOUT_S = 120
 
 
 class Stock(BaseHTTPRequestHandler):
@@ -39,7 +39,7 @@ class Stock(BaseHTTPRequestHandler):
 
 def order(http: httpx.Client) -> str:
     """Calls the Spring service, which calls this one. It fails until Eureka's client has fetched the registry."""
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + TIMEOUT_S
     while (response := http.get("http://orders/order")).is_error and time.monotonic() < deadline:
         time.sleep(0.5)
     return response.raise_for_status().text
@@ -55,10 +55,10 @@ def main() -> None:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         changes = orders.changes()
         while not orders.instances():
-            changes.next(timeout_s=PATIENCE_S)
+            changes.next(timeout_s=TIMEOUT_S)
         print(f"Python calls orders at {orders.instances()[0].address}")
         transport = coordinator_client.http_transport(orders)
-        with httpx.Client(transport=transport, timeout=PATIENCE_S) as http:
+        with httpx.Client(transport=transport, timeout=TIMEOUT_S) as http:
             print(order(http))
         server.shutdown()
 

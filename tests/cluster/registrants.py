@@ -80,7 +80,7 @@ class Program:
     `node`.
     """
 
-    patience_s: float | None = PAUSE_S
+    lost_request_timeout_s: float | None = PAUSE_S
     """How long it waits in `say_in_vain`."""
 
     def __init__(
@@ -168,7 +168,7 @@ class Program:
         async with self._busy:
             await self.disconnect(silently=True)
             with suppress(*FAILURES):
-                async with asyncio.timeout(self.patience_s):
+                async with asyncio.timeout(self.lost_request_timeout_s):
                     await self.set_state(state)
 
     async def update(self, state: str, metadata: dict[str, str]) -> None:
@@ -208,7 +208,7 @@ class Program:
 class Python(Program):
     """The library goes from node to node by itself, and has its own timeout."""
 
-    patience_s = None
+    lost_request_timeout_s = None
 
     async def run(self) -> None:
         client = aio.connect(self.addresses, timeout_s=self.timeout_s)

@@ -22,7 +22,7 @@ from collections.abc import Awaitable, Callable
 
 from coordinator_client import aio
 
-LOCK = "crowd"
+LOCK = "contested"
 TURNS = "/turns/"
 CAME, WENT, STALE = f"{TURNS}came", f"{TURNS}went", f"{TURNS}stale"
 TTL_S = 10.0

@@ -159,7 +159,7 @@ def find_faults(history: History) -> list[str]:
     return faults
 
 
-class ReconnectAdvice:
+class Contest:
     """The programs of a run, and the faults that they are subjected to."""
 
     def __init__(self, fleet: Fleet, plan: Plan, client: aio.Client) -> None:
@@ -252,46 +252,46 @@ class ReconnectAdvice:
                 launch.send(program.running.pid, signal.SIGKILL)
 
 
-def judge(crowd: ReconnectAdvice) -> list[str]:
-    faults = find_faults(crowd.history)
-    counts = Counter(line.split()[0] for program in crowd.programs for line in program.output)
+def judge(contest: Contest) -> list[str]:
+    faults = find_faults(contest.history)
+    counts = Counter(line.split()[0] for program in contest.programs for line in program.output)
     if counts["accepted"]:
         faults.append(f"{counts['accepted']} stale writes were accepted")
-    if not crowd.plan.pauses <= counts["refused"]:
+    if not contest.plan.pauses <= counts["refused"]:
         faults.append("a paused holder was not refused")
-    for program in crowd.programs:
+    for program in contest.programs:
         served = {line.split()[1] for line in program.output if line.startswith("served")}
         if program.kind != "dying" and len(served) != program.count:
             faults.append(f"{program.name}: {len(served)} of {program.count} were served")
         expected = -signal.SIGKILL if program.kind == "dying" else 0
         if program.running.returncode != expected:
             faults.append(f"{program.name} ended with code {program.running.returncode}")
-    return faults + crowd.fleet.ended
+    return faults + contest.fleet.ended
 
 
-def figures(crowd: ReconnectAdvice, gathered_s: float, took_s: float) -> dict[str, object]:
-    counts = Counter(line.split()[0] for program in crowd.programs for line in program.output)
+def figures(contest: Contest, gathered_s: float, took_s: float) -> dict[str, object]:
+    counts = Counter(line.split()[0] for program in contest.programs for line in program.output)
     losses = Counter(
         line.split(None, 2)[2]
-        for program in crowd.programs
+        for program in contest.programs
         for line in program.output
         if line.startswith("again")
     )
-    came = [at for _, key, _, at in crowd.history.turns if key == CAME]
+    came = [at for _, key, _, at in contest.history.turns if key == CAME]
     gaps = sorted((b - a) * 1e3 for a, b in itertools.pairwise(came))
     return {
-        "contenders": crowd.plan.contenders,
-        "programs": len(crowd.programs),
+        "contenders": contest.plan.contenders,
+        "programs": len(contest.programs),
         "all_in_the_queue_s": round(gathered_s, 1),
         "turns": len(came),
         "served": counts["served"],
-        "programs_killed": crowd.plan.kills,
-        "holders_paused": crowd.plan.pauses,
+        "programs_killed": contest.plan.kills,
+        "holders_paused": contest.plan.pauses,
         "stale_puts_refused": counts["refused"],
         "stale_puts_accepted": counts["accepted"],
         "began_again": dict(losses),
-        "node_kills": crowd.plan.node_kills,
-        "leaders_among_them": crowd.leaders_killed,
+        "node_kills": contest.plan.node_kills,
+        "leaders_among_them": contest.leaders_killed,
         "took_s": round(took_s, 1),
         "handovers_per_s": round(len(gaps) / took_s, 1),
         "handover_median_ms": round(statistics.median(gaps), 2),
@@ -307,8 +307,8 @@ async def run(folder: Path, plan: Plan) -> tuple[dict[str, object], list[str]]:
         aio.connect(fleet.endpoints, timeout_s=30) as client,
         asyncio.timeout(WAIT_S),
     ):
-        crowd = ReconnectAdvice(fleet, plan, client)
-        history = crowd.history
+        contest = Contest(fleet, plan, client)
+        history = contest.history
         began = (await client.range(KEYS, prefix=True)).revision + 1
         async with (
             client.watch(KEYS, prefix=True, start_revision=began) as places,
@@ -317,18 +317,18 @@ async def run(folder: Path, plan: Plan) -> tuple[dict[str, object], list[str]]:
             following = [
                 asyncio.create_task(history.follow_places(places)),
                 asyncio.create_task(history.follow_turns(turns)),
-                asyncio.create_task(crowd.print_progress()),
+                asyncio.create_task(contest.print_progress()),
             ]
             first = client.lock(LOCK, ttl=30)
             await first.acquire()
             try:
                 began_s = time.monotonic()
-                await crowd.start()
-                await crowd.wait_standing(plan.contenders + 1)
+                await contest.start()
+                await contest.wait_standing(plan.contenders + 1)
                 gathered_s = time.monotonic() - began_s
                 began_s = time.monotonic()
                 await first.release()
-                await crowd.run()
+                await contest.run()
                 took_s = time.monotonic() - began_s
                 # A watch that reports this write has reported all earlier ones.
                 last = await client.put(f"{KEYS}end")
@@ -339,11 +339,11 @@ async def run(folder: Path, plan: Plan) -> tuple[dict[str, object], list[str]]:
                     await asyncio.sleep(0.05)
                 history.turns.pop()
             finally:
-                crowd.end()
+                contest.end()
                 for task in following:
                     task.cancel()
         await fleet.wait_digests_equal()
-        return figures(crowd, gathered_s, took_s), judge(crowd)
+        return figures(contest, gathered_s, took_s), judge(contest)
 
 
 def main() -> int:

@@ -152,7 +152,7 @@ async def test_a_right_password_is_remembered_although_its_client_gave_up(desk: 
     assert desk.checks == 1
 
 
-CROWDS = {
+FLOODS = {
     "one name at the same address": lambda n: ("ann", HERE),
     "one name at many addresses": lambda n: ("ann", f"10.2.0.{n}"),
     "many names at one address": lambda n: (f"user{n}", ELSEWHERE),
@@ -160,12 +160,12 @@ CROWDS = {
 }
 
 
-@pytest.mark.parametrize("crowd", CROWDS)
-async def test_a_full_queue_lets_others_in_within_a_few_turns(desk: Desk, crowd: str) -> None:
-    attempts = [desk.attempt(name, "old", source) for name, source in map(CROWDS[crowd], range(50))]
+@pytest.mark.parametrize("flood", FLOODS)
+async def test_a_full_queue_lets_others_in_within_a_few_turns(desk: Desk, flood: str) -> None:
+    attempts = [desk.attempt(name, "old", source) for name, source in map(FLOODS[flood], range(50))]
     await asyncio.sleep(TURN_S / 100)
     attempts += [
-        desk.attempt(name, "old", source) for name, source in map(CROWDS[crowd], range(50, 55))
+        desk.attempt(name, "old", source) for name, source in map(FLOODS[flood], range(50, 55))
     ]
     assert await desk.turns_for("bob") < 3
     assert set(await asyncio.gather(*attempts)) == {"LOGIN_FAILED", "TOO_MANY_LOGINS"}

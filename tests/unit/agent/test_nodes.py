@@ -33,7 +33,7 @@ async def scripted(*answers, count=2):
                 return web.Response(status=403, text="ACL not found", headers={NOT_APPLIED: "yes"})
             case "lags":
                 return web.Response(text="old", headers={STALE: "yes"})
-            case "doubts":
+            case "loses leadership":
                 return web.Response(status=500, text="leadership lost while committing log")
         return web.Response(text="true")
 
@@ -53,7 +53,7 @@ def write(nodes, **options):
     return nodes.ask("PUT", "kv/a?", b"1", **{"token": "", "repeatable": False} | options)
 
 
-@pytest.mark.parametrize("fault", ["breaks", "hangs", "doubts"])
+@pytest.mark.parametrize("fault", ["breaks", "hangs", "loses leadership"])
 async def test_a_write_that_may_be_applied_is_not_repeated(fault):
     async with scripted("works", fault, "works") as (nodes, seen):
         # aiohttp would repeat a request on a connection that was used before.
@@ -78,7 +78,7 @@ async def test_only_a_current_node_overrules_the_refusal_of_a_stale_one(other):
         assert reply.status == (200 if other == "works" else 403)
 
 
-async def test_a_blocking_query_has_new_patience_for_each_break(monkeypatch):
+async def test_a_blocking_query_gets_a_new_retry_time_for_each_break(monkeypatch):
     monkeypatch.setattr("coordinator.agent.nodes.SERVED_S", 0)
     async with scripted("refuses", "refuses", "works") as (nodes, seen):
         reply = await nodes.ask("GET", "kv/a?", token="", repeatable=True, wait_s=60, retry_s=0)

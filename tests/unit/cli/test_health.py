@@ -44,7 +44,7 @@ WAIT_S = 20
 DAY_S = 86_400
 
 
-class StaleWaitDeadline:
+class ExaminedCluster:
     """The members a, b and c, of which a leads, takes backups, and serves the HTTP API."""
 
     def __init__(self, stage: StageThread) -> None:
@@ -114,7 +114,7 @@ def brief(diagnosis: Any) -> list[str]:
 
 
 @pytest.fixture
-def patient(monkeypatch: pytest.MonkeyPatch) -> Iterator[StaleWaitDeadline]:
+def examined(monkeypatch: pytest.MonkeyPatch) -> Iterator[ExaminedCluster]:
     for module, name in (
         (cluster_api, "EXAMINE_S"),
         (gateway, "EXAMINE_S"),
@@ -123,330 +123,330 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> Iterator[StaleWaitDeadline]:
         monkeypatch.setattr(module, name, WAIT_S)
     # The members would log to the standard output of the command.
     with capture_logs(), StageThread(Limits(state_size_bytes_max=1_000_000), users=True) as stage:
-        patient = StaleWaitDeadline(stage)
-        yield patient
-        stage.run(patient.hosted.__aexit__)
+        examined = ExaminedCluster(stage)
+        yield examined
+        stage.run(examined.hosted.__aexit__)
 
 
-def test_a_healthy_cluster(patient: StaleWaitDeadline) -> None:
-    patient.finds(0)
-    assert patient.run("doctor").stdout == "OK: 19 of 19 checks passed\n"
-    header, first, *others = map(str.split, patient.run("status", "--digest").stdout.splitlines())
+def test_a_healthy_cluster(examined: ExaminedCluster) -> None:
+    examined.finds(0)
+    assert examined.run("doctor").stdout == "OK: 19 of 19 checks passed\n"
+    header, first, *others = map(str.split, examined.run("status", "--digest").stdout.splitlines())
     released = "NAME ENDPOINT ROLE TERM REVISION APPLIED KEYS SESSIONS DIGEST"
     assert " ".join(header) == f"{released} VERSION FORMAT" and len(others) == 2
-    assert first[:3] == ["a", patient.stage.endpoints[0], "leader"]
-    assert first[-3:] == [patient.a.state.digest(), patient.a.vitals().version, "5"]
-    shown = patient.json("status")
+    assert first[:3] == ["a", examined.stage.endpoints[0], "leader"]
+    assert first[-3:] == [examined.a.state.digest(), examined.a.vitals().version, "5"]
+    shown = examined.json("status")
     a, b, _ = shown["members"]
-    assert shown["majority"] is True and a["cluster_id"] == str(patient.a.state.cluster_id)
+    assert shown["majority"] is True and a["cluster_id"] == str(examined.a.state.cluster_id)
     assert (a["format"], a["format_max"], a["format_held"]) == (5, 5, False)
     assert a["backup_time"] and b["backup_time"] is None and a["certificate_expiry"] is None
 
 
-def test_dead_members_and_a_lost_majority(patient: StaleWaitDeadline) -> None:
-    patient.kill(3)
-    assert "member replace c" in patient.finds(1, "warning majority", "warning members c")
-    rows = patient.run("status").stdout.splitlines()
-    assert rows[3].split() == ["c", patient.stage.endpoints[2], "unavailable"]
+def test_dead_members_and_a_lost_majority(examined: ExaminedCluster) -> None:
+    examined.kill(3)
+    assert "member replace c" in examined.finds(1, "warning majority", "warning members c")
+    rows = examined.run("status").stdout.splitlines()
+    assert rows[3].split() == ["c", examined.stage.endpoints[2], "unavailable"]
     assert rows[5].startswith("WARNING: c is down")
     # The leader has not noticed yet.
-    patient.kill(2)
-    text = patient.finds(2, "critical majority", "warning members b", "warning members c")
+    examined.kill(2)
+    text = examined.finds(2, "critical majority", "warning members b", "warning members c")
     assert "only 1 of 3 voters" in text and "Start b and c" in text
     assert "member replace" not in text and "once a majority is back" in text
-    assert "CRITICAL: There is no majority" in patient.run("status").stdout
-    shown = patient.json("status")
+    assert "CRITICAL: There is no majority" in examined.run("status").stdout
+    shown = examined.json("status")
     assert shown["majority"] is False
     assert shown["members"][1].keys() == {"endpoint", "name", "error"}
-    first_line = patient.run("doctor", code=2).stdout.splitlines()[0]
+    first_line = examined.run("doctor", code=2).stdout.splitlines()[0]
     assert first_line == "CRITICAL: 17 of 19 checks passed; see majority, members"
 
 
-def test_a_member_whose_address_is_not_known_has_a_row(patient: StaleWaitDeadline) -> None:
-    patient.kill(3)
-    patient.bus.addresses.clear()
-    rows = [row.split()[:3] for row in patient.run("status").stdout.splitlines()]
-    assert rows[2:4] == [["b", patient.stage.endpoints[1], "follower"], ["c", "-", "unavailable"]]
+def test_a_member_whose_address_is_not_known_has_a_row(examined: ExaminedCluster) -> None:
+    examined.kill(3)
+    examined.bus.addresses.clear()
+    rows = [row.split()[:3] for row in examined.run("status").stdout.splitlines()]
+    assert rows[2:4] == [["b", examined.stage.endpoints[1], "follower"], ["c", "-", "unavailable"]]
 
 
-def test_no_leader(patient: StaleWaitDeadline) -> None:
-    patient.stage.elect(None)
-    assert "There is no leader" in patient.finds(2, "critical majority")
+def test_no_leader(examined: ExaminedCluster) -> None:
+    examined.stage.elect(None)
+    assert "There is no leader" in examined.finds(2, "critical majority")
 
 
-def test_no_leader_because_journals_are_shortened(patient: StaleWaitDeadline) -> None:
-    patient.stage.elect(None)
-    for member in patient.bus.members[1:]:
+def test_no_leader_because_journals_are_shortened(examined: ExaminedCluster) -> None:
+    examined.stage.elect(None)
+    for member in examined.bus.members[1:]:
         member.sick = Condition(catching_up=True)
-    text = patient.finds(2, "critical majority", "warning troubles b", "warning troubles c")
+    text = examined.finds(2, "critical majority", "warning troubles b", "warning troubles c")
     assert "b and c can't lead" in text and "check the connections" not in text
 
 
 def test_a_follower_is_not_blamed_for_the_damaged_snapshot_of_its_leader(
-    patient: StaleWaitDeadline,
+    examined: ExaminedCluster,
 ) -> None:
-    patient.bus.members[0].sick = Condition(0.0, snapshot_damaged=True)
-    own = patient.c._health.polls._vitals
-    patient.c._health.polls._vitals = lambda: msgspec.structs.replace(own(), trouble="behind")
-    assert "The snapshot of a is damaged" in patient.finds(1, "warning troubles a")
+    examined.bus.members[0].sick = Condition(0.0, snapshot_damaged=True)
+    own = examined.c._health.polls._vitals
+    examined.c._health.polls._vitals = lambda: msgspec.structs.replace(own(), trouble="behind")
+    assert "The snapshot of a is damaged" in examined.finds(1, "warning troubles a")
 
 
-def test_a_member_that_stopped_for_a_fork_is_not_to_be_started(patient: StaleWaitDeadline) -> None:
-    patient.kill(3)
+def test_a_member_that_stopped_for_a_fork_is_not_to_be_started(examined: ExaminedCluster) -> None:
+    examined.kill(3)
     fork = Incident("forked-history", 3, "c has stopped")
-    patient.bus.members[0].sick = Condition(0.0, incidents=(fork,))
-    text = patient.finds(2, "critical integrity c", "warning majority")
+    examined.bus.members[0].sick = Condition(0.0, incidents=(fork,))
+    text = examined.finds(2, "critical integrity c", "warning majority")
     assert "Keep its data folder" in text and "member replace" not in text
 
 
-def test_a_member_that_knows_a_newer_format(patient: StaleWaitDeadline) -> None:
-    own = patient.c._health.polls._vitals
+def test_a_member_that_knows_a_newer_format(examined: ExaminedCluster) -> None:
+    own = examined.c._health.polls._vitals
 
     def newer(*arguments: Any) -> Any:
         return msgspec.structs.replace(own(*arguments), format_max=99, format_held=held)
 
     held = False
-    assert patient.run("upgrade", "finalize").stdout.startswith("the cluster uses format")
-    patient.c._health.polls._vitals = newer
-    found = patient.finds(1, "warning versions")
+    assert examined.run("upgrade", "finalize").stdout.startswith("the cluster uses format")
+    examined.c._health.polls._vitals = newer
+    found = examined.finds(1, "warning versions")
     assert "with formats up to 99 on c" in found and "hold_format" in found
     held = True
-    assert "hold_format" not in patient.finds(1, "warning versions")
-    assert "upgrade a, b, then finalize" in patient.run("upgrade", "finalize", code=1).stderr
+    assert "hold_format" not in examined.finds(1, "warning versions")
+    assert "upgrade a, b, then finalize" in examined.run("upgrade", "finalize", code=1).stderr
 
 
-def test_no_node_answers(patient: StaleWaitDeadline) -> None:
+def test_no_node_answers(examined: ExaminedCluster) -> None:
     for number in (1, 2, 3):
-        patient.kill(number)
-    (finding,) = patient.json("doctor", "--timeout", "0.2", code=2)["findings"]
+        examined.kill(number)
+    (finding,) = examined.json("doctor", "--timeout", "0.2", code=2)["findings"]
     assert finding["problem"].startswith("No node answers")
-    done = patient.run("status", "--timeout", "0.2", code=4)
-    assert done.stdout.splitlines()[1].split() == [patient.stage.endpoints[0], "unavailable"]
+    done = examined.run("status", "--timeout", "0.2", code=4)
+    assert done.stdout.splitlines()[1].split() == [examined.stage.endpoints[0], "unavailable"]
     assert len(done.stderr.splitlines()) == 3
 
 
-def test_the_command_sees_past_a_node_that_is_cut_off(patient: StaleWaitDeadline) -> None:
-    patient.cut_off(1)
-    patient.stage.elect(1)
-    patient.bus.members[0].belief = (1, None)
-    found = patient.json("doctor", code=1)
+def test_the_command_sees_past_a_node_that_is_cut_off(examined: ExaminedCluster) -> None:
+    examined.cut_off(1)
+    examined.stage.elect(1)
+    examined.bus.members[0].belief = (1, None)
+    found = examined.json("doctor", code=1)
     assert brief(found) == ["warning addresses a"] and found["node"] == "b"
     assert found["findings"][0]["problem"] == "a runs, but has no connection to b and c."
-    assert patient.json("status")["majority"] is True
-    assert patient.over_http()["status"] == "critical"
+    assert examined.json("status")["majority"] is True
+    assert examined.over_http()["status"] == "critical"
 
 
-def test_a_broken_connection_between_followers(patient: StaleWaitDeadline) -> None:
-    patient.bus.cut |= {(2, 3), (3, 2)}
-    assert "no connection to c" in patient.finds(1, "warning addresses b")
-    patient.c._started_at += 3600
-    patient.finds(0)
+def test_a_broken_connection_between_followers(examined: ExaminedCluster) -> None:
+    examined.bus.cut |= {(2, 3), (3, 2)}
+    assert "no connection to c" in examined.finds(1, "warning addresses b")
+    examined.c._started_at += 3600
+    examined.finds(0)
 
 
 def test_a_time_of_writes_that_is_stuck_in_the_future(
-    patient: StaleWaitDeadline, monkeypatch
+    examined: ExaminedCluster, monkeypatch
 ) -> None:
     for module in ("state.stamp_time", "node.upkeep.time_correction"):
         monkeypatch.setattr(f"coordinator.{module}.SET_BACK_VERSION", 99)
     monkeypatch.setattr(rules, "SET_BACK_FORMAT", 99)
     future_ms = int((time.time() + 100.5 * DAY_S) * 1000)
-    patient.do(lambda: patient.bus.append(encode_bundle([], future_ms)))
-    text = patient.finds(1, "warning clocks")
+    examined.do(lambda: examined.bus.append(encode_bundle([], future_ms)))
+    text = examined.finds(1, "warning clocks")
     assert "a time that is 100 days ahead" in text and "coordctl upgrade finalize" in text
 
 
-def test_an_advertised_address_that_is_closed(patient: StaleWaitDeadline) -> None:
-    patient.stage.stop_front(1)
-    patient.b.measures.backups = BackupStatus(60, time.time() - 600)
-    text = patient.finds(1, "warning backups b", "warning addresses b")
+def test_an_advertised_address_that_is_closed(examined: ExaminedCluster) -> None:
+    examined.stage.stop_front(1)
+    examined.b.measures.backups = BackupStatus(60, time.time() - 600)
+    text = examined.finds(1, "warning backups b", "warning addresses b")
     assert (
-        f"b runs, but can't be reached at its advertised address {patient.stage.endpoints[1]}"
+        f"b runs, but can't be reached at its advertised address {examined.stage.endpoints[1]}"
         in text
     )
 
 
-def test_an_advertised_address_of_another_member(patient: StaleWaitDeadline) -> None:
-    patient.advertise(3, patient.stage.endpoints[0])
-    (finding,) = patient.json("doctor", code=1)["findings"]
+def test_an_advertised_address_of_another_member(examined: ExaminedCluster) -> None:
+    examined.advertise(3, examined.stage.endpoints[0])
+    (finding,) = examined.json("doctor", code=1)["findings"]
     assert finding["member"] == "c" and "a answers there" in finding["problem"]
 
 
 @pytest.mark.parametrize("name", ["a", "c"])
-def test_lag(patient: StaleWaitDeadline, name: str) -> None:
-    patient.bus.behind.add("abc".index(name) + 1)
-    patient.do(
-        lambda: [patient.bus.append(encode_bundle([])) for _ in range(rules.LAG_ENTRIES_MAX)]
+def test_lag(examined: ExaminedCluster, name: str) -> None:
+    examined.bus.behind.add("abc".index(name) + 1)
+    examined.do(
+        lambda: [examined.bus.append(encode_bundle([])) for _ in range(rules.LAG_ENTRIES_MAX)]
     )
-    patient.finds(0)
-    patient.do(lambda: patient.bus.append(encode_bundle([])))
-    assert f"{name} is 1,001 log entries behind" in patient.finds(1, f"warning lag {name}")
+    examined.finds(0)
+    examined.do(lambda: examined.bus.append(encode_bundle([])))
+    assert f"{name} is 1,001 log entries behind" in examined.finds(1, f"warning lag {name}")
 
 
-def test_a_member_of_an_older_version(patient: StaleWaitDeadline) -> None:
+def test_a_member_of_an_older_version(examined: ExaminedCluster) -> None:
     def answer(member: int, question: ProgressQuestion) -> None:
-        reply = patient.c._health.polls.own(question)
+        reply = examined.c._health.polls.own(question)
         figures = reply.figures and msgspec.structs.replace(reply.figures, version="0.1.0")
         reply = msgspec.structs.replace(reply, figures=figures, vitals=None)
-        patient.c._consensus.send(member, encode_message(reply))
+        examined.c._consensus.send(member, encode_message(reply))
 
-    patient.c._receivers[ProgressQuestion] = answer
-    found = patient.over_http()
+    examined.c._receivers[ProgressQuestion] = answer
+    found = examined.over_http()
     assert brief(found) == ["warning versions", "info versions"]
     assert "0.1.0 on c" in found["findings"][0]["problem"]
 
 
-def test_a_clock_that_is_no_number_is_refused(patient: StaleWaitDeadline) -> None:
-    reply = patient.c._health.polls.own(ProgressQuestion(1, vitals=True))
+def test_a_clock_that_is_no_number_is_refused(examined: ExaminedCluster) -> None:
+    reply = examined.c._health.polls.own(ProgressQuestion(1, vitals=True))
     vitals = msgspec.structs.replace(reply.vitals, time_s=float("nan"))
     with pytest.raises(ValueError, match="float"):
         decode_message(encode_message(msgspec.structs.replace(reply, vitals=vitals)))
 
 
 @pytest.mark.ci
-def test_disk_space(patient: StaleWaitDeadline) -> None:
-    patient.bus.disk_free_bytes[2] = 500 << 20
-    patient.do(patient.b._space.look)
-    assert "b has only 500 MiB left" in patient.finds(1, "warning disk-space b")
-    patient.bus.disk_free_bytes[2] = 1 << 20
-    patient.do(patient.b._space.look)
-    assert "has dropped out" in patient.finds(1, "warning troubles b")
-    patient.bus.disk_free_bytes[3] = 1 << 20
-    patient.do(patient.c._space.look)
-    assert "refuses writes" in patient.finds(2, "critical disk-space b", "critical disk-space c")
-    last = patient.run("status").stdout.splitlines()[-1]
+def test_disk_space(examined: ExaminedCluster) -> None:
+    examined.bus.disk_free_bytes[2] = 500 << 20
+    examined.do(examined.b._space.look)
+    assert "b has only 500 MiB left" in examined.finds(1, "warning disk-space b")
+    examined.bus.disk_free_bytes[2] = 1 << 20
+    examined.do(examined.b._space.look)
+    assert "has dropped out" in examined.finds(1, "warning troubles b")
+    examined.bus.disk_free_bytes[3] = 1 << 20
+    examined.do(examined.c._space.look)
+    assert "refuses writes" in examined.finds(2, "critical disk-space b", "critical disk-space c")
+    last = examined.run("status").stdout.splitlines()[-1]
     assert last == "ALARM of a, b, c: the disk of c has 1 MiB left: free some there"
-    alarms = patient.json("status")["members"][0]["alarms"]
+    alarms = examined.json("status")["members"][0]["alarms"]
     assert [(each["kind"], each["member_id"]) for each in alarms] == [("disk", "2"), ("disk", "3")]
 
 
-def test_a_member_whose_disk_hangs(patient: StaleWaitDeadline) -> None:
+def test_a_member_whose_disk_hangs(examined: ExaminedCluster) -> None:
     hanging = Condition(30.0, behind=True, sync_running_s=31.0, overtaken=True)
-    patient.bus.members[1].sick = hanging
-    patient.do(patient.b.freshness.update)
-    found = patient.finds(1, "warning troubles b")
+    examined.bus.members[1].sick = hanging
+    examined.do(examined.b.freshness.update)
+    found = examined.finds(1, "warning troubles b")
     assert "The disk of b hangs" in found and "30 s old" in found and "returns by itself" in found
-    assert "WARNING: The disk of b hangs" in patient.run("status").stdout
-    member = patient.json("status")["members"][1]
+    assert "WARNING: The disk of b hangs" in examined.run("status").stdout
+    member = examined.json("status")["members"][1]
     assert (member["trouble"], member["staleness_s"]) == ("disk-hangs", 30)
-    patient.bus.members[2].sick = hanging
-    patient.finds(2, "critical troubles b", "critical troubles c")
+    examined.bus.members[2].sick = hanging
+    examined.finds(2, "critical troubles b", "critical troubles c")
 
 
-def test_the_quota_of_the_state(patient: StaleWaitDeadline) -> None:
-    with patient.client() as client:
+def test_the_quota_of_the_state(examined: ExaminedCluster) -> None:
+    with examined.client() as client:
         client.put("/large", b"x" * 920_000)
-        assert "92 % of its quota" in patient.finds(1, "warning quotas")
+        assert "92 % of its quota" in examined.finds(1, "warning quotas")
     entry = encode_bundle([encode_proposal(9, 1, Write(Put(b"/more", b"x" * 200_000)))])
-    patient.do(lambda: patient.bus.append(entry))
-    assert "has reached its quota" in patient.finds(2, "critical quotas")
+    examined.do(lambda: examined.bus.append(entry))
+    assert "has reached its quota" in examined.finds(2, "critical quotas")
 
 
 @pytest.mark.ci
-def test_quotas_and_paths_are_shown_to_those_who_may_know_them(patient: StaleWaitDeadline) -> None:
-    patient.b.measures.backups = BackupStatus(60, error="/mnt/secret is full")
-    with patient.client(user="root", password="top") as client:
+def test_quotas_and_paths_are_shown_to_those_who_may_know_them(examined: ExaminedCluster) -> None:
+    examined.b.measures.backups = BackupStatus(60, error="/mnt/secret is full")
+    with examined.client(user="root", password="top") as client:
         client.set_quota(prefix="/team/\x1b", keys=1, size_bytes=10_000)
         client.put("/team/\x1b1")
-        text = patient.finds(1, "warning quotas", "warning backups b")
+        text = examined.finds(1, "warning quotas", "warning backups b")
         assert "uses 1 of its quota of 1 for `keys`" in text and "/mnt/secret is full" in text
-        assert "\x1b" not in patient.run("doctor", code=1).stdout
+        assert "\x1b" not in examined.run("doctor", code=1).stdout
         for name in ("root", "ann"):
             client.add_user(name, "top")
         client.grant_role("root", "root")
         client.enable_auth()
-    assert "secret" not in patient.finds(1, "warning backups b")
-    assert brief(patient.json("doctor", "--user", "ann:top", code=1)) == ["warning backups b"]
-    assert len(patient.json("doctor", "--user", "root:top", code=1)["findings"]) == 2
-    assert "password is wrong" in patient.run("doctor", "--user", "root:guess", code=3).stderr
-    patient.run("status", "--user", "root:guess", code=4)
+    assert "secret" not in examined.finds(1, "warning backups b")
+    assert brief(examined.json("doctor", "--user", "ann:top", code=1)) == ["warning backups b"]
+    assert len(examined.json("doctor", "--user", "root:top", code=1)["findings"]) == 2
+    assert "password is wrong" in examined.run("doctor", "--user", "root:guess", code=3).stderr
+    examined.run("status", "--user", "root:guess", code=4)
 
 
-def test_large_ranges_are_named_once_and_only_to_root(patient: StaleWaitDeadline) -> None:
-    patient.a.measures.large_ranges = lambda: [LargeRange("", False, 60 << 20, 48 << 20, True)]
-    assert "All keys take about 60 MiB" in patient.finds(0, "info large-ranges")
+def test_large_ranges_are_named_once_and_only_to_root(examined: ExaminedCluster) -> None:
+    examined.a.measures.large_ranges = lambda: [LargeRange("", False, 60 << 20, 48 << 20, True)]
+    assert "All keys take about 60 MiB" in examined.finds(0, "info large-ranges")
     large = [LargeRange("/apps/", False, 45 << 20, 48 << 20), LargeRange("/jobs/", True, 9, 10)]
-    patient.b.measures.large_ranges = patient.c.measures.large_ranges = lambda: large
-    text = patient.finds(1, "warning large-ranges", "warning large-ranges")
+    examined.b.measures.large_ranges = examined.c.measures.large_ranges = lambda: large
+    text = examined.finds(1, "warning large-ranges", "warning large-ranges")
     assert "reads the keys from /apps/ on in one call. They take about 45 MiB" in text
     assert "deletes the keys from /jobs/ on in one call. There are 9, and the limit is 10" in text
-    with patient.client(user="root", password="top") as client:
+    with examined.client(user="root", password="top") as client:
         client.add_user("root", "top")
         client.grant_role("root", "root")
         client.enable_auth()
-    assert "/apps/" not in patient.finds(1, "warning large-ranges", "warning large-ranges")
+    assert "/apps/" not in examined.finds(1, "warning large-ranges", "warning large-ranges")
 
 
-def test_skipped_keys_of_registries_are_named_only_to_root(patient: StaleWaitDeadline) -> None:
+def test_skipped_keys_of_registries_are_named_only_to_root(examined: ExaminedCluster) -> None:
     keys = "/system/registries/x", "pay.rpc/1"
-    for node in patient.a, patient.b, patient.c:
+    for node in examined.a, examined.b, examined.c:
         node.measures.skipped_keys = lambda: [SkippedKey(key, "it is odd", 3) for key in keys]
-    text = patient.finds(1, *["warning registries"] * 3)
+    text = examined.finds(1, *["warning registries"] * 3)
     assert "The entry /system/registries/x has no effect: it is odd." in text
     assert "The key pay.rpc/1 is not in the catalog" in text and "3 in all" in text
-    with patient.client(user="root", password="top") as client:
+    with examined.client(user="root", password="top") as client:
         client.add_user("root", "top")
         client.grant_role("root", "root")
         client.enable_auth()
-    assert "odd" not in patient.finds(1, "warning registries")
+    assert "odd" not in examined.finds(1, "warning registries")
 
 
-def test_a_diverged_member(patient: StaleWaitDeadline) -> None:
+def test_a_diverged_member(examined: ExaminedCluster) -> None:
     entry = encode_bundle([encode_proposal(9, 1, Write(Put(b"/only/here", b"")))])
-    patient.do(lambda: patient.c.state.apply(entry))
-    patient.do(lambda: patient.a.propose(DigestCheck(DIGEST_VERSION), soon(WAIT_S)))
-    wait_until(lambda: patient.bus.members[2].stopped)
-    patient.kill(3)
-    text = patient.finds(2, "critical integrity c", "warning majority", "warning members c")
+    examined.do(lambda: examined.c.state.apply(entry))
+    examined.do(lambda: examined.a.propose(DigestCheck(DIGEST_VERSION), soon(WAIT_S)))
+    wait_until(lambda: examined.bus.members[2].stopped)
+    examined.kill(3)
+    text = examined.finds(2, "critical integrity c", "warning majority", "warning members c")
     assert "Don't just restart it" in text
 
 
-def test_members_that_disagree(patient: StaleWaitDeadline) -> None:
-    for node in (patient.b, patient.c):
+def test_members_that_disagree(examined: ExaminedCluster) -> None:
+    for node in (examined.b, examined.c):
         entry = encode_bundle([encode_proposal(9, 1, Write(Put(node.member.name.encode(), b"")))])
-        patient.do(lambda node=node, entry=entry: node.state.apply(entry))
-    patient.do(lambda: patient.a.propose(DigestCheck(DIGEST_VERSION), soon(WAIT_S)))
-    wait_until(patient.a.alarms)
-    assert "Stop writing" in patient.finds(2, "critical integrity")
+        examined.do(lambda node=node, entry=entry: node.state.apply(entry))
+    examined.do(lambda: examined.a.propose(DigestCheck(DIGEST_VERSION), soon(WAIT_S)))
+    wait_until(examined.a.alarms)
+    assert "Stop writing" in examined.finds(2, "critical integrity")
 
 
 @pytest.mark.parametrize("corrupt", [False, True])
-def test_an_alarm_that_an_operator_raised(patient: StaleWaitDeadline, corrupt: bool) -> None:
-    patient.do(lambda: patient.a.propose(SetAlarm(RaisedAlarm(2, corrupt), True), soon(WAIT_S)))
-    assert "alarm disarm" in patient.finds(2, "critical integrity b")
+def test_an_alarm_that_an_operator_raised(examined: ExaminedCluster, corrupt: bool) -> None:
+    examined.do(lambda: examined.a.propose(SetAlarm(RaisedAlarm(2, corrupt), True), soon(WAIT_S)))
+    assert "alarm disarm" in examined.finds(2, "critical integrity b")
 
 
-def test_certificates(patient: StaleWaitDeadline) -> None:
+def test_certificates(examined: ExaminedCluster) -> None:
     def files(days: float, *settings: str) -> list[CertificateStatus]:
         expires_s = now_s + days * DAY_S
         return [CertificateStatus(name, expires_s, expires_s - 30 * DAY_S) for name in settings]
 
     now_s = time.time()
-    patient.a.measures.certificates = lambda: files(300, "tls_cert_file")
-    patient.finds(0)
-    patient.b.measures.certificates = lambda: files(10, "tls_cert_file", "peer_tls_cert_file")
-    text = patient.finds(1, "warning certificates b")
+    examined.a.measures.certificates = lambda: files(300, "tls_cert_file")
+    examined.finds(0)
+    examined.b.measures.certificates = lambda: files(10, "tls_cert_file", "peer_tls_cert_file")
+    text = examined.finds(1, "warning certificates b")
     assert "(`tls_cert_file` and `peer_tls_cert_file`) expires in 10 days" in text
-    patient.c.measures.certificates = lambda: files(-1, "peer_tls_ca_file")
-    text = patient.finds(2, "critical certificates c", "warning certificates b")
+    examined.c.measures.certificates = lambda: files(-1, "peer_tls_ca_file")
+    text = examined.finds(2, "critical certificates c", "warning certificates b")
     assert "The authority of c (`peer_tls_ca_file`) expired on" in text
-    rows = patient.run("status").stdout.splitlines()
+    rows = examined.run("status").stdout.splitlines()
     assert rows[0].split()[-1] == "EXPIRES" and rows[5].startswith("WARNING: The certificate of b")
     assert rows[2].split()[-1] == time.strftime(
         "%Y-%m-%d", time.gmtime(round(now_s + 10 * DAY_S, 3))
     )
 
 
-def test_backups(patient: StaleWaitDeadline) -> None:
-    patient.a.measures.backups = None
-    assert "No member takes scheduled backups" in patient.finds(0, "info backups")
-    patient.a.measures.backups = BackupStatus(3600)
-    patient.finds(0)
-    patient.a.measures.backups.newest_s = time.time() - 3 * 3600
-    assert "a has taken no backup for 3 hours" in patient.finds(1, "warning backups a")
+def test_backups(examined: ExaminedCluster) -> None:
+    examined.a.measures.backups = None
+    assert "No member takes scheduled backups" in examined.finds(0, "info backups")
+    examined.a.measures.backups = BackupStatus(3600)
+    examined.finds(0)
+    examined.a.measures.backups.newest_s = time.time() - 3 * 3600
+    assert "a has taken no backup for 3 hours" in examined.finds(1, "warning backups a")
 
 
 @pytest.mark.ci
-def test_settings_and_authorities_that_differ(patient: StaleWaitDeadline) -> None:
+def test_settings_and_authorities_that_differ(examined: ExaminedCluster) -> None:
     def trust(node: Any, signer: str, *trusted: str, revoked: bool = False) -> None:
         later = time.time() + 100 * DAY_S
         node.measures.certificates = lambda: [
@@ -454,21 +454,23 @@ def test_settings_and_authorities_that_differ(patient: StaleWaitDeadline) -> Non
             CertificateStatus("peer_tls_ca_file", later, later, "", trusted),
         ]
 
-    for node in patient.bus.nodes:
+    for node in examined.bus.nodes:
         trust(node, "old", "old")
-    for node in (patient.a, patient.b):
+    for node in (examined.a, examined.b):
         node.measures.settings = {"consul_prefix": "/consul/"}
-    assert "not compared with c" in patient.finds(0, "info settings")
-    patient.c.measures.settings = {"consul_prefix": "/kv/", "zookeeper_prefix": "/zk"}
-    assert "/consul/ on a and b; /kv/ on c" in patient.finds(1, "warning settings")
-    patient.c.measures.settings = patient.a.measures.settings
-    trust(patient.a, "old", "old", "new")
-    assert "old on b and c; old, new on a" in patient.finds(1, "warning authorities")
-    trust(patient.a, "new", "old", "new")
-    assert "unknown to b and c" in patient.finds(2, "critical authorities a", "warning authorities")
-    for node in (patient.b, patient.c):
+    assert "not compared with c" in examined.finds(0, "info settings")
+    examined.c.measures.settings = {"consul_prefix": "/kv/", "zookeeper_prefix": "/zk"}
+    assert "/consul/ on a and b; /kv/ on c" in examined.finds(1, "warning settings")
+    examined.c.measures.settings = examined.a.measures.settings
+    trust(examined.a, "old", "old", "new")
+    assert "old on b and c; old, new on a" in examined.finds(1, "warning authorities")
+    trust(examined.a, "new", "old", "new")
+    assert "unknown to b and c" in examined.finds(
+        2, "critical authorities a", "warning authorities"
+    )
+    for node in (examined.b, examined.c):
         trust(node, "old", "old", "new")
-    assert "of new on b and c yet" in patient.finds(0, "info authorities")
-    for node in patient.bus.nodes:
-        trust(node, "new", "new", revoked=node is patient.b)
-    assert "is revoked" in patient.finds(2, "critical authorities b")
+    assert "of new on b and c yet" in examined.finds(0, "info authorities")
+    for node in examined.bus.nodes:
+        trust(node, "new", "new", revoked=node is examined.b)
+    assert "is revoked" in examined.finds(2, "critical authorities b")

@@ -124,16 +124,16 @@ def test_a_leader_appends_a_no_op_and_steps_down_without_answers(
     assert journal.entries[-1].content == NO_OP
     assert not core.noop_committed
     # As long as the longest election timeout of the others.
-    patience_s = EngineSettings.election_timeout_ms_max / 1_000
-    later = core.now() + 0.9 * patience_s
+    election_timeout_s = EngineSettings.election_timeout_ms_max / 1_000
+    later = core.now() + 0.9 * election_timeout_s
     monkeypatch.setattr(pysyncobj.syncobj, "monotonicTime", lambda: later)
     core.tick()
     assert core.leading
     core.note_answer(2)
-    later += 0.9 * patience_s
+    later += 0.9 * election_timeout_s
     core.tick()
     assert core.leading, "one answer is a quorum of three"
-    later += 1.2 * patience_s
+    later += 1.2 * election_timeout_s
     core.tick()
     assert core.role is Role.FOLLOWER
     assert callbacks.calls.count("leadership ends") == 1

@@ -102,7 +102,7 @@ async def test_a_member_that_connects_later_is_also_asked_for_a_pre_vote(tmp_pat
         assert stage.take(PreVote, 3) == [PreVote(1, 1, 0)]
 
 
-def patience_s(stage: Stage) -> float:
+def timeout_left_s(stage: Stage) -> float:
     """Returns the rest of the election timeout."""
     core = stage.engine.replica.core
     return core._SyncObj__raftElectionDeadline - core.now()
@@ -111,7 +111,7 @@ def patience_s(stage: Stage) -> float:
 async def test_members_that_start_together_soon_elect_a_leader(tmp_path: Path) -> None:
     heartbeat_s = 10
     async with Stage(tmp_path) as stage:
-        soon = patience_s(stage)
+        soon = timeout_left_s(stage)
         assert START_HEARTBEATS_MIN * heartbeat_s - 5 < soon <= START_HEARTBEATS_MAX * heartbeat_s
 
 
@@ -122,12 +122,12 @@ async def test_a_member_that_can_not_reach_all_others_waits_longer(tmp_path: Pat
         await stage.engine.start()
         for _ in range(2):
             stage.connect(2)
-            assert patience_s(stage) > 50
+            assert timeout_left_s(stage) > 50
             stage.disconnect(2)
         stage.connect(3)
-        assert patience_s(stage) > 50
+        assert timeout_left_s(stage) > 50
         stage.connect(2)
-        assert patience_s(stage) <= 25
+        assert timeout_left_s(stage) <= 25
     finally:
         await stage.stop()
 
@@ -140,7 +140,7 @@ async def test_a_member_that_heard_from_a_leader_waits_for_the_whole_timeout(
         await stage.settle()
         stage.disconnect(3)
         stage.connect(3)
-        assert patience_s(stage) > 50
+        assert timeout_left_s(stage) > 50
 
 
 async def test_the_only_voter_leads_at_once(tmp_path: Path) -> None:
@@ -153,9 +153,9 @@ async def test_a_leader_whose_connection_broke_is_suspected_soon(tmp_path: Path)
         stage.append(2, 1, (1, 0), 1)
         await stage.settle()
         core = stage.engine.replica.core
-        patient = core._SyncObj__raftElectionDeadline - core.now()
+        left_s = core._SyncObj__raftElectionDeadline - core.now()
         stage.disconnect(3)
-        assert core._SyncObj__raftElectionDeadline - core.now() > 0.9 * patient
+        assert core._SyncObj__raftElectionDeadline - core.now() > 0.9 * left_s
         stage.disconnect(2)
         soon = stage.settings.election_timeout_ms_min / 1_000 * SUSPICION_SHARE_MAX
         assert core._SyncObj__raftElectionDeadline - core.now() <= soon

@@ -125,13 +125,13 @@ def test_a_lost_vote_outlasts_a_power_failure_during_the_start() -> None:
     assert (journal.term, journal.vote) == (9, 2)
 
 
-@pytest.mark.parametrize("doubt", ["", "reboot", "earlier release", "no boot id"])
-def test_a_record_is_exact_if_the_loss_is_found_in_the_same_boot(doubt, monkeypatch) -> None:
-    if doubt == "no boot id":
+@pytest.mark.parametrize("uncertainty", ["", "reboot", "earlier release", "no boot id"])
+def test_a_record_is_exact_if_the_loss_is_found_in_the_same_boot(uncertainty, monkeypatch) -> None:
+    if uncertainty == "no boot id":
         monkeypatch.setattr(FaultDisk, "boot_id", lambda _: b"")
     disk, _ = used()
-    disk.boots += doubt == "reboot"
-    if doubt == "earlier release":
+    disk.boots += uncertainty == "reboot"
+    if uncertainty == "earlier release":
         disk.truncate(END, disk.size(END) - 4)
     shorten(disk, "all files")
     start(disk)
@@ -139,7 +139,7 @@ def test_a_record_is_exact_if_the_loss_is_found_in_the_same_boot(doubt, monkeypa
     write(start(disk).journal, 2)
     shorten(disk, "at a frame")
     lost = start(disk).recovery.lost
-    assert lost is not None and (lost.position, lost.exact) == ((4, 31), not doubt)
+    assert lost is not None and (lost.position, lost.exact) == ((4, 31), not uncertainty)
 
 
 def test_only_one_of_two_members_has_a_partner() -> None:
@@ -252,7 +252,7 @@ def test_a_journal_that_ends_before_a_bad_snapshot_does_not_make_up_for_it() -> 
         start(disk)
 
 
-def test_landmarks_outlast_the_files_of_their_entries() -> None:
+def test_log_checksums_outlast_the_files_of_their_entries() -> None:
     disk, storage = used()
     before = storage.journal.log_checksums.up_to(31)
     store = storage.journal.log_checksums.storing(snapshot(storage, 31).index)

@@ -33,7 +33,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
     return Authority(tmp_path_factory.mktemp("certificates"))
 
 
-def test_a_busy_node_accepts_a_crowd_in_few_turns() -> None:
+def test_a_busy_node_accepts_many_connections_in_few_turns() -> None:
     async def turns_for(count: int) -> int:
         async with serving() as (front, _, port):
             with contextlib.ExitStack() as stack:

@@ -368,7 +368,7 @@ def test_new_commands_have_no_effect_before_their_state_version() -> None:
     assert machine.version == VERSION and machine.accounts.user("ann") is not None
 
 
-def crowd() -> Accounts:
+def many_accounts() -> Accounts:
     """Ten thousand users, each with ten of a thousand roles with ten permissions."""
     accounts = Accounts(True, secret=b"secret")
     for role in range(1_000):
@@ -385,7 +385,7 @@ def crowd() -> Accounts:
 def test_a_check_costs_the_same_among_thousands_of_users() -> None:
     """Counted instead of timed."""
     tracemalloc.start()
-    accounts = crowd()
+    accounts = many_accounts()
     size_bytes = tracemalloc.get_traced_memory()[0]
     tracemalloc.stop()
     assert size_bytes < 20 << 20

@@ -98,7 +98,7 @@ def test_a_session_without_keys_leaves_nothing(old):
     assert (new.session_count, new.get(record_key(8))) == (0, None)
 
 
-def test_an_heir_does_not_take_the_id_of_another_session(old):
+def test_a_successor_session_does_not_take_the_id_of_another_session(old):
     taken = former_sessions._successor_id(7)
     run(old, SessionOpen(taken, 9_000))
     run(old, Write(Put(b"a", b"", 7)))

@@ -56,7 +56,7 @@ def owners(machine: StateMachine) -> dict[bytes, tuple[bytes, int]]:
     return {kv.key: (kv.value, kv.session) for kv in result.kvs}
 
 
-def test_named_keys_and_their_marks_move_to_the_heir_in_one_revision() -> None:
+def test_named_keys_and_their_marks_move_to_the_successor_session_in_one_revision() -> None:
     machine = holding(b"a", b"b")
     revision = machine.revision
     applied = apply(machine, expiry(keep(b"a", b"m")))
@@ -88,7 +88,7 @@ def test_a_kept_key_keeps_its_create_revision() -> None:
     assert event.kv.version == event.prev.version + 1
 
 
-def test_an_existing_heir_can_inherit_more_keys() -> None:
+def test_an_existing_successor_session_can_inherit_more_keys() -> None:
     machine = holding(b"a")
     apply(machine, SessionOpen(100, 9000))
     assert apply(machine, expiry(keep(b"a", b"m"))).opened == []
@@ -153,7 +153,7 @@ def test_the_expiry_of_a_deposed_leader_has_no_effect() -> None:
     assert owners(machine) == {b"a": (b"of 7", 7)}
 
 
-def test_keys_without_a_valid_heir_are_deleted() -> None:
+def test_keys_without_a_valid_successor_session_are_deleted() -> None:
     assert transfers_by_session(expiry(keep(b"a", b"m", successor=101))) == {}
     assert (
         transfers_by_session(
@@ -172,7 +172,7 @@ def test_keys_without_a_valid_heir_are_deleted() -> None:
     assert owners(machine) == {}
 
 
-def test_kept_keys_are_deleted_when_the_heir_ends() -> None:
+def test_kept_keys_are_deleted_when_the_successor_session_ends() -> None:
     machine = holding(b"a")
     apply(machine, expiry(keep(b"a", b"m")))
     apply(machine, SessionExpire(1, (100,)))

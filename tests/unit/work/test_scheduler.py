@@ -168,7 +168,7 @@ async def test_input_leaves_most_time_to_admitted_requests(work_clock, kind, oth
 
 
 @pytest.mark.parametrize("kind", [Kind.WATCHES, Kind.RESUMED, Kind.EVENTS])
-async def test_watches_of_a_crowd_take_no_time_from_its_keep_alives(work_clock, kind) -> None:
+async def test_watches_in_a_reconnect_storm_take_no_time_from_keep_alives(work_clock, kind) -> None:
     assert await budget_s(work_clock, kind, 0.02) < TURN_S + PIECE_S
 
 

@@ -172,7 +172,7 @@ async def test_a_connection_without_a_greeting_is_closed():
 
 
 @pytest.fixture
-async def crowded(members, monkeypatch):
+async def many_children(members, monkeypatch):
     """/a has many children, of each kind. Returns two events: a listing sets the first, and waits for the second."""
     monkeypatch.setattr(reads, "CHILDREN_AT_ONCE", 2)
     talk, paused, going = await members.connect(), asyncio.Event(), asyncio.Event()
@@ -197,9 +197,9 @@ async def crowded(members, monkeypatch):
 @pytest.mark.parametrize("before", [[], [set_data(b"/a", b"")]], ids=["alone", "after a write"])
 @pytest.mark.parametrize("after", [[], [create(b"/own")]], ids=["last", "before a write"])
 async def test_many_children_are_listed_in_steps_and_of_one_revision(
-    members, crowded, before, after
+    members, many_children, before, after
 ):
-    (paused, going), talk, other = crowded, await members.connect(), await members.connect()
+    (paused, going), talk, other = many_children, await members.connect(), await members.connect()
     talk.send(*before, read(Op.GET_CHILDREN2, b"/a", watch=True), *after, GET)
     await until(paused.is_set)
     await other.do(create(b"/a/new"), delete(b"/a/b-"))
@@ -214,8 +214,8 @@ async def test_many_children_are_listed_in_steps_and_of_one_revision(
     assert [(await talk.read()).error for _ in (*after, GET)] == [0] * (len(after) + 1)
 
 
-async def test_the_root_lists_its_built_in_child_among_many(members, crowded):
-    crowded[1].set()
+async def test_the_root_lists_its_built_in_child_among_many(members, many_children):
+    many_children[1].set()
     reply = await (await members.connect()).ask(read(Op.GET_CHILDREN, b"/"))
     assert reply.body == fields([b"zookeeper", b"a", b"a0"])
 

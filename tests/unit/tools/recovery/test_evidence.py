@@ -74,7 +74,7 @@ def test_salvage_refuses_two_histories_and_names_what_it_cannot_tell(tmp_path):
 
 
 @pytest.mark.parametrize("log_checksums", [False, True])
-def test_landmarks_place_a_backup_that_is_older_than_all_history(tmp_path, log_checksums):
+def test_log_checksums_place_a_backup_that_is_older_than_all_history(tmp_path, log_checksums):
     old = [*COMMON, *puts(b"/busy", 2, 1_000)]
     marks = [fingerprint(2, TERM, REGULAR + old[0])] * log_checksums
     store, paths = SnapshotStore(LocalDisk(tmp_path)), []

@@ -1,7 +1,8 @@
-"""Many clients in one process: `crowd.py streams|connections HOST:PORT COUNT`. It says when all have got so far.
+"""Many clients in one process: `many_clients.py streams|connections HOST:PORT COUNT`.
 
-`streams`: so many watches of etcd's API, each a stream of its own, on one connection; `connections`: so many
-connections, each with a call. It goes on at each line that it reads.
+`streams` opens COUNT watches of etcd's API on one connection, each in a stream of its own. `connections` opens COUNT
+connections, and makes a call on each. The program prints a word whenever all clients have finished a phase, and
+continues when it reads a line.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ import grpc
 from coordinator.gateways.etcd.pb import kv_pb2, watch_pb2
 from tests.unit.net.grpc.front.raw_client import RawClient, connected, framed
 
-KEY = b"/crowd"
+KEY = b"/many_clients"
 AT_ONCE = 100
 
 

@@ -26,12 +26,19 @@ KIB = 1024
 FILES_MIN = 8_192
 
 
-class ReconnectAdvice:
-    """The program `crowd.py`, which reports its progress."""
+class ManyClients:
+    """The program `many_clients.py`, which reports its progress."""
 
     def __init__(self, kind: str, address: str, count: int) -> None:
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "tests.clients.programs.crowd", kind, address, str(count)],
+            [
+                sys.executable,
+                "-m",
+                "tests.clients.programs.many_clients",
+                kind,
+                address,
+                str(count),
+            ],
             cwd=ROOT,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -73,8 +80,8 @@ def fresh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
 
 
 @contextmanager
-def crowd(kind: str, node: Node, count: int) -> Iterator[ReconnectAdvice]:
-    one = ReconnectAdvice(kind, node.client, count)
+def many_clients(kind: str, node: Node, count: int) -> Iterator[ManyClients]:
+    one = ManyClients(kind, node.client, count)
     try:
         yield one
     finally:
@@ -125,19 +132,19 @@ def gauge(node: Node, name: str) -> int:
     ("kind", "count", "connections", "calls", "each_bytes_max"),
     [("streams", 10_000, 1, 10_000, 30 * KIB), ("connections", 5_000, 5_000, 0, 20 * KIB)],
 )
-def test_a_crowd_is_served(
+def test_many_clients_are_served(
     fresh: Node, kind: str, count: int, connections: int, calls: int, each_bytes_max: int
 ) -> None:
     with connect(fresh.client) as client, OtherClient(fresh.client) as neighbour:
         client.put("/warm", "x")
         before = resident_bytes(fresh)
-        with crowd(kind, fresh, count) as many:
+        with many_clients(kind, fresh, count) as many:
             many.expect("open")
             each = (resident_bytes(fresh) - before) / count
             assert gauge(fresh, "coordinator_front_connections_open") >= connections
             assert gauge(fresh, "coordinator_front_calls_open") >= calls
             many.go_on()
-            client.put("/crowd", "x")
+            client.put("/many_clients", "x")
             many.expect("told")
         took_s = neighbour.took_s
         print(f"{kind}: {each / KIB:.1f} KiB each")
