@@ -145,7 +145,7 @@ class Disaster:
         storage.release()
 
     def _snapshot(self, folder: Path, log: list[Entry], index: int, released: bool = False) -> Path:
-        """`released`: without landmarks, as version 0.4.0 wrote it."""
+        """With `released`, the snapshot has no log checksums, like those that version 0.4.0 wrote."""
         log = log[: index - 1]
         state = state_after([each.content[1:] for each in log if each.content[:1] == REGULAR])
         members = [read_members(each.content) for each in log if each.content[:1] == MEMBERS]

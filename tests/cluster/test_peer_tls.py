@@ -62,7 +62,7 @@ def writing(endpoints: Sequence[str], tls: Tls | None = None) -> Iterator[list[i
                     revisions.append(client.put("/written", str(len(revisions))).revision)
                 except CoordinatorError as error:
                     failures.append(error)
-                # Leaves some processor time to the nodes.
+                # Leaves some CPU time to the nodes.
                 time.sleep(0.002)
 
     writer = threading.Thread(target=write)

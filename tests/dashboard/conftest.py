@@ -119,7 +119,7 @@ def visit(browser, address: str, **options) -> Iterator[object]:
 
 @pytest.fixture(scope="module")
 def tab(browser, nodes) -> Iterator[Tab]:
-    """The tab for most tests of a file: the first page of each new tab takes 2 s of processor time."""
+    """The tab for most tests of a file: the first page of each new tab takes 2 s of CPU time."""
     context = browser.new_context(base_url=f"http://{nodes.nodes[0].client}")
     yield Tab(context)
     context.close()

@@ -88,7 +88,7 @@ class SickDisk:
 
 @dataclass(frozen=True)
 class Starve:
-    """A node gets little processor time for a while."""
+    """A node gets little CPU time for a while."""
 
     victims: Victims
     for_s: float

@@ -33,7 +33,7 @@ def replay(target: Target, file: Path) -> None:
 
 
 def fuzz(target: Target, seconds: int, folder: Path) -> None:
-    """Runs for so many seconds of processor time, or until an input fails, and then ends the program."""
+    """Runs for so many seconds of CPU time, or until an input fails, and then ends the program."""
     import atheris
 
     corpus = folder / "corpus"

@@ -253,7 +253,7 @@ def folder_ids_seeds() -> list[bytes]:
 
 
 def check_history(content: bytes) -> None:
-    """The record of the journal's end, stored landmarks, and notices: what is not valid is ignored."""
+    """The record of the journal's end, stored log checksums, and notices: what is not valid is ignored."""
     disk = FaultDisk()
     for name in (END, log_checksums.FILE):
         disk.append(name, content)

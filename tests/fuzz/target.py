@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from hypothesis import strategies as st
 
 SECONDS_MAX = 1.0
-"""Maximum processor time for one input."""
+"""Maximum CPU time for one input."""
 
 T = TypeVar("T")
 

@@ -35,7 +35,7 @@ EXAMPLES = {
     "connection": 60,
 }
 SECONDS = int(os.environ.get("FUZZ_SECONDS", "30"))
-"""For how many seconds of processor time each target is fuzzed with coverage."""
+"""For how many seconds of CPU time each target is fuzzed with coverage."""
 TIMEOUT_S = 8 * SECONDS + 60
 
 

@@ -287,7 +287,7 @@ async def test_a_sick_node_is_no_worse_than_a_dead_one(
             if trouble.cause:
                 await diagnosed(scene, fleet, sick, healthy, trouble)
             if trouble.cause and name != "starved":
-                # Whether the others get more processor time than a starved leader depends on this machine.
+                # Whether the others get more CPU time than a starved leader depends on this machine.
                 await fleet.wait_until(
                     lambda: leads_not(fleet, number), WAIT_S_MAX, "the sick node leads"
                 )

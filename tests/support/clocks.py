@@ -116,7 +116,7 @@ def now() -> float:
 
 
 def cost_s(work: Callable[[], object]) -> float:
-    """Returns the processor time of some work: the least of five runs, so that a garbage collection does not count."""
+    """Returns the CPU time of some work: the least of five runs, so that a garbage collection does not count."""
     return min(timeit.repeat(work, timer=time.thread_time, repeat=5, number=1))
 
 

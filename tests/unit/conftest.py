@@ -35,7 +35,7 @@ def monotonic() -> float:
 def one_clock() -> Iterator[None]:
     """The consensus engine and the client library read the clock of the test's event loop.
 
-    Slices of work are measured in processor time, which does not depend on what else the machine does.
+    Slices of work are measured in CPU time, which does not depend on what else the machine does.
     """
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(syncobj, "monotonicTime", monotonic)

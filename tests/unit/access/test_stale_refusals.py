@@ -34,7 +34,7 @@ ETCD_WATCH = etcd_watch.WatchRequest(create_request=KEY)
 
 @pytest.fixture
 async def teams(monkeypatch):
-    # On a busy machine, the member would allow for a pause, or lose its patience.
+    # On a busy machine, the member would allow for a pause, or reach the end of its stale wait.
     monkeypatch.setattr("coordinator.node.health.freshness.Freshness._lagged", lambda *_: None)
     monkeypatch.setattr("coordinator.node.health.freshness.STALE_WAIT_S", 600)
     async with sharing(VERSION, "Redis clients", "xDS") as teams:
@@ -42,7 +42,7 @@ async def teams(monkeypatch):
 
 
 def cut_off(teams):
-    """Makes the member stale. It is still patient, so it closes no connection by itself."""
+    """Makes the member stale. Its stale wait has not ended, so it closes no connection by itself."""
     teams.zookeeper.bus.make_stale(1, age_s=teams.node.freshness.limit_s)
     assert teams.node.freshness.is_stale()
 

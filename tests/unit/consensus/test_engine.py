@@ -216,7 +216,7 @@ async def test_a_member_far_behind_catches_up_by_snapshot(tmp_path: Path) -> Non
         await cluster.stop(behind)
         await cluster.start(behind)
         assert await cluster.agreement() == contents
-        # Its own snapshots have the landmarks of the entries that it has skipped.
+        # Its own snapshots have the log checksums of the entries that it has skipped.
         await cluster.engines[behind].compact_now()
         own, theirs = (cluster.engines[m].replica.log_compaction.newest for m in (behind, leader))
         assert (

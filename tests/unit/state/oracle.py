@@ -227,7 +227,7 @@ class Oracle:
         return SessionResult(self.sessions.pop(id), len(owned))
 
     def expire(self, id: int, command: SessionExpire) -> None:
-        """Ends a session. Keys that the command names move to its heirs, and their marks are written."""
+        """Ends a session. Keys that the command names move to its successor sessions, and their marks are written."""
         successors = {successor.id: successor for successor in reversed(command.successors)}
         keeps = {
             keep.key: keep
