@@ -1,7 +1,8 @@
-"""Says why each session expired: when it was last heard, through which member, what was excused, and why no more.
+"""Explains each expiry: when and through which member the last keep-alive came, and how the TTL was extended.
 
 The leader adds these facts to the command that ends the session, so every member learns them. They are not part of the
-state: a member knows those of the last entries that it has applied, and none from a leader of an earlier release.
+state. A member only remembers the explanations from the entries that it applied most recently. Leaders of earlier
+releases send no explanations.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ from coordinator.state.commands import Explanation
 from coordinator.state.model import Session, signed_id
 
 KEPT_MAX = 10_000
-"""Explanations that a member remembers."""
+"""The maximum number of explanations that a member remembers."""
 
 LOGGED_MAX = 100
 LOG_WINDOW_S = 10.0
-"""So many expiries are logged within this time. Further ones are only counted."""
+"""At most `LOGGED_MAX` expiries are logged within `LOG_WINDOW_S`. Further expiries are only counted."""
 
 _LAST = {
     "keep_alive": "The last keep-alive arrived {time} before the expiry, through {member}.",
@@ -34,9 +35,9 @@ _LAST = {
     "earlier_term": "No keep-alive arrived for at least {time}, and none since the change of leader.",
 }
 _LIMITS = {
-    "route": "Only the overload of the session's node, the leader or a majority counts.",
+    "route": "Only an overload of the session's node, the leader or a majority extends a deadline.",
     "moving": "The client may have been changing nodes, so all overload that the nodes reported was counted.",
-    "unsure": f"The lag of nodes that the client may only have tried counts for at most {UNSURE_S_MAX:g} s.",
+    "unsure": f"The lag of other nodes, which the client may have tried, counts for at most {UNSURE_S_MAX:g} s.",
     "window": f"Only the overload of the last {WINDOW_S:g} s counts.",
 }
 
@@ -46,7 +47,7 @@ log = structlog.get_logger()
 def explain(
     session: Session, deadlines: Deadlines, streams: Streams, extensions: Extensions, now: float
 ) -> Explanation:
-    """Returns what the leader knows of a session that it ends now."""
+    """Collects the facts about a session that the leader is about to end."""
     notes = deadlines.notes
     route, moving = deadlines.way_of(session, extensions)
     if notes is not None and notes.unheard(session.id):
@@ -81,25 +82,25 @@ def explain(
 
 
 def in_words(facts: Explanation, members: Iterable[Peer]) -> str:
-    """Returns an explanation for operators."""
+    """Returns an explanation as sentences for operators."""
     names = {peer.id: peer.name for peer in members}
     member, overloaded = (names.get(i, "a former member") for i in (facts.member, facts.overloaded))
     found = [_LAST.get(facts.last, "").format(time=_seconds(facts.silent_ms), member=member)]
     if facts.last == "earlier_term" and facts.member:
-        found.append(f"Before that, they came through {member}.")
+        found.append(f"Before that, keep-alives came through {member}.")
     found.append(f"The TTL was {_seconds(facts.ttl_ms)}.")
     if facts.outage:
-        found.append("It began again after an outage of the cluster.")
+        found.append("The TTL was restarted after an outage of the cluster.")
     if facts.broke_ms is not None:
         others = ", together with many others" if facts.storm else ""
         found.append(f"The stream broke {_seconds(facts.broke_ms)} before the expiry{others}.")
         found.append(f"The disconnect grace was {_seconds(facts.grace_ms)}.")
     if facts.extension_ms:
         found.append(
-            f"{_seconds(facts.extension_ms)} of overload were excused, mostly of {overloaded}."
+            f"The deadline was extended by {_seconds(facts.extension_ms)} because of overload, mostly on {overloaded}."
         )
     else:
-        found.append("No overload was excused.")
+        found.append("The deadline was not extended.")
     found.append(_LIMITS.get(facts.limit, ""))
     return " ".join(filter(None, found))
 
@@ -118,14 +119,14 @@ class Explanations:
         self._logged = self._left_out = 0
 
     def of(self, revision: int, members: Iterable[Peer]) -> str | None:
-        """See `Node.explain_expiry`."""
+        """Returns why the session expired whose keys were deleted at a revision, or None if that is unknown."""
         facts = self._by_revision.get(revision)
         return None if facts is None else in_words(facts, members)
 
     def applied(
         self, expired: Iterable[tuple[int, Explanation]], members: Sequence[Peer], news: bool
     ) -> None:
-        """Takes `Applied.expired`. `news`: false for entries that are applied again after a start."""
+        """Stores and logs the explanations in `Applied.expired`. `news` is False for entries replayed after a start."""
         for revision, facts in expired:
             if revision:
                 self._by_revision[revision] = facts

@@ -44,7 +44,8 @@ async def test_the_last_keep_alive_and_its_member(bus: Bus) -> None:
     await bus.nodes[2].keep_alive([7], soon())
     assert await explained(bus) == (
         f"The last keep-alive arrived 2 s before the expiry, through {bus.nodes[2].member.name}. The TTL was 2 s. "
-        "No overload was excused. Only the overload of the session's node, the leader or a majority counts."
+        "The deadline was not extended. "
+        "Only an overload of the session's node, the leader or a majority extends a deadline."
     )
     assert bus.nodes[0].explain_expiry(bus.nodes[0].state.revision - 1) is None
 
@@ -60,7 +61,7 @@ async def test_an_extension_and_its_limit(bus: Bus) -> None:
     bus.nodes[2].load.backlog = lambda: 1_000
     found = await explained(bus)
     assert f"since the session was opened through {bus.nodes[1].member.name}" in found
-    assert f"3 s of overload were excused, mostly of {bus.nodes[2].member.name}" in found
+    assert f"extended by 3 s because of overload, mostly on {bus.nodes[2].member.name}" in found
     assert found.endswith("counts for at most 3 s.")
 
 
@@ -68,7 +69,7 @@ async def test_a_change_of_leader(bus: Bus) -> None:
     await bus.nodes[2].keep_alive([7], soon())
     bus.elect(2)
     found = await explained(bus)
-    assert f"change of leader. Before that, they came through {bus.nodes[2].member.name}" in found
+    assert f"leader. Before that, keep-alives came through {bus.nodes[2].member.name}" in found
 
 
 async def test_the_log_and_the_memory_are_bounded(bus: Bus, monkeypatch) -> None:
