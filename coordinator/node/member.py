@@ -92,7 +92,7 @@ from coordinator.work.scheduler import Kind, Turn, current_scheduler
 from coordinator_common.diagnosis.facts import Examination
 
 OWN_TIMEOUT_S = 10.0
-"""The time limit of proposals that no client asked for."""
+"""The timeout of the proposals that this member makes by itself, without a client's request."""
 
 ValueT = TypeVar("ValueT")
 
@@ -137,13 +137,18 @@ class MemberNode:
         probe_disk: Callable[[], None] | None = None,
         disk: Disk | None = None,
     ) -> None:
-        """`disk_free` returns the free bytes on the disk of the data folder, on another thread; None: no checks.
+        """Creates the parts that don't need the consensus engine.
 
-        `data_dir`: for files that exist while a client downloads them; None: the default folder for these.
-        `prove`: see `proposals.Prove`; it also gets a function that returns a key, and the author's rights.
-        `hold_format`: the setting. `origin`: that of the data; see `Progress`.
-        `processor_s` returns the processor time of this process; None: it is never found to be starved.
-        `probe_disk`: see `DiskWatch`. `disk`: see `Ages`.
+        `disk_free` returns the free bytes on the data directory's disk, and is called on another thread. If it is None,
+        free space is not checked.
+        `data_dir` holds temporary files while clients download them. None means the system's temporary directory.
+        `prove` validates a write's documents against their schemas (`proposals.Prove`). Besides the write, it takes a
+        function that reads a key, and the rights of the write's author.
+        `hold_format` is the setting that keeps the data format at its old version after an upgrade.
+        `origin` says whether this member founded its cluster, joined it, or has older data (`messages.FOUNDER`).
+        `processor_s` returns the CPU time of this process. If it is None, CPU starvation is not detected.
+        `probe_disk` syncs something to the disk, so that `DiskWatch` can measure its latency while nothing is written.
+        `disk` is the data directory, in which `Ages` saves how old revisions are.
         """
         self._setup = _Setup(
             disk_free=disk_free,
@@ -185,7 +190,7 @@ class MemberNode:
             self.state, limits, self._raised_alarms, self._refuses_growth, self._admission
         )
         self._recovered_index = sys.maxsize
-        """Entries up to this one were on disk at the start, so what they change is no news."""
+        """The last log index on disk at the start. Entries up to it are replayed, so their effects aren't logged."""
         # `attach` creates the parts below, as they need the consensus engine.
         self._consensus: Consensus
         self.clock: ClusterClock
@@ -287,7 +292,8 @@ class MemberNode:
 
     def _progress_asked(self, member: int, message: ProgressQuestion) -> None:
         if message.overloads:
-            # A roll call. The leader must first have this member's report of its sessions.
+            # This is an overload poll, after which the leader may expire sessions. So the leader must first get this
+            # member's report of its sessions.
             self._sessions.after_reports(partial(self._health.polls.asked, member, message))
         elif message.ages:
             progress = replace(self._health.polls.own(message), ages=self.ages.report())
@@ -316,9 +322,10 @@ class MemberNode:
         return self._space.refuses() or self._raised_alarms.refuses_growth()
 
     def _refusal(self, deadline: float) -> NotCurrent | None:
-        """Returns an error if a write or linearizable read would wait in vain here, while another member may serve it.
+        """Returns the error with which a stale member refuses a write or a linearizable read, or None to let it wait.
 
-        While a new cluster waits for its members, no other one does.
+        A request is refused if it would wait in vain here, while another member may be able to serve it. It is not
+        refused while a new cluster waits for its members, as no other member can serve it then either.
         """
         if not self.freshness.stale.is_set():
             return None
@@ -337,15 +344,15 @@ class MemberNode:
             )
 
     def _fail(self, error: FatalError) -> None:
-        """Stops serving for good."""
+        """Takes this member out of service permanently, after a fatal error."""
         if not self._failed:
             self._failed = True
             self.give_up()
-            # Not at once: the caller may be running inside a call from consensus.
+            # Consensus is told in a later turn, as this method may be running inside a call from consensus.
             self._loop.call_soon(self._consensus.fail, error)
 
     async def start(self) -> None:
-        """Recovers from disk and joins the cluster. Raises what `Consensus.start` raises."""
+        """Recovers from disk and joins the cluster. Raises the errors of `Consensus.start`."""
         await self._consensus.start()
         if self._consensus.term:
             self._sessions.member_restarted()
@@ -371,11 +378,11 @@ class MemberNode:
             return False
 
     def drain(self) -> None:
-        """From now on, streams that end are not reported as lost connections: this member ends them. Idempotent."""
+        """Stops reporting ended streams as lost connections, as this member is about to end them itself. Idempotent."""
         self._draining = True
 
     def give_up(self) -> None:
-        """Ends all waiting calls with an error that this member is stopping, and refuses new ones. Idempotent."""
+        """Fails all waiting calls with the error that this member is stopping, and refuses new calls. Idempotent."""
         self._draining = self._stopping = True
         self._barriers.give_up()
         self._proposals.stop()
@@ -504,7 +511,7 @@ class MemberNode:
             )
 
     def _read_within_entry(self, read: Callable[[], None]) -> None:
-        """Calls a function in the middle of an entry, which must be applied to its end in any case."""
+        """Runs a read in the middle of applying an entry. Errors are only logged, as the entry must be completed."""
         self._hub.publish(self.state.batches_of_entry)
         try:
             read()
@@ -540,7 +547,7 @@ class MemberNode:
         return self._sessions.explain_expiry(revision)
 
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
-        # If this member ended the stream, because it stops, the client is alive and connects to another one.
+        # A draining member has ended the stream itself. The client is then alive, and connects to another member.
         if not self._draining:
             self._sessions.connection_lost(attachments)
 
@@ -566,7 +573,7 @@ class MemberNode:
 
     @property
     def founding(self) -> bool:
-        """Whether its cluster is new, and refuses some kinds of writes until all members have answered."""
+        """Whether the cluster is new, and still refuses some kinds of writes because not all members have answered."""
         return self._upkeep.state_version.founding
 
     async def finalize_upgrade(self, deadline: float) -> None:

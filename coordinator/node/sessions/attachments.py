@@ -1,13 +1,15 @@
 """Tells the leader about the keep-alive streams of this member's clients, for sessions with a disconnect grace.
 
-A session is attached to the stream that renewed it last. The leader numbers attachments in ascending order, across
-terms. A new leader knows none of them, so each member reports its open streams to it, and those that broke during the
-election. Otherwise a crash just then would only be noticed after the TTL.
+A session is attached to the stream that renewed it last. The leader gives each attachment a number, and the numbers
+keep rising across terms. A new leader knows no attachments, so each member reports its open streams to it, and the
+streams that broke during the election. Otherwise a client that crashes around an election would only be noticed after
+its TTL.
 
-A report is never repeated: the client may since have moved to a member that has failed, and that reports nothing.
+A broken stream is reported only once. By the time of a second report, the client might have moved to another member,
+which has failed and so can't report the client's new stream.
 
-A new leader also learns which sessions of any kind were renewed through this member, and so depend on it
-(`extensions`).
+Each member also tells a new leader which sessions were renewed through it, with or without a disconnect grace. The
+leader needs that to decide whose overload extends a session's TTL (`extensions`).
 """
 
 from __future__ import annotations
@@ -24,17 +26,20 @@ from coordinator.thresholds import OUTAGE_S, PROMISE_SHARE
 from coordinator.work.jobs import Job, Jobs, parts
 
 REPORT_LENGTH_MAX = 10_000
-"""Attachments in one message to the leader."""
+"""The maximum number of attachments in one message to the leader."""
 
 KEEP_S = 0.5
-"""How long a report waits for a leader. If it is older, this member may have been cut off while the client moved on."""
+"""How long the report of a broken stream is kept while there is no leader.
+
+An older report is dropped, as this member may have been cut off while the client moved to another member.
+"""
 
 Attachment = tuple[int, int]
-"""A session, and the number of its stream."""
+"""The id of a session, and the number of its stream."""
 
 
 class Attachments:
-    """The attachments to streams of this member."""
+    """Tracks which sessions are attached to this member's streams, and reports them to the leader."""
 
     def __init__(
         self,
@@ -50,18 +55,18 @@ class Attachments:
         self._expirer = expirer
         self._jobs = jobs
         self._terms = 0
-        """How many were opened."""
+        """The number of terms that this member has seen opened. A report that is under way stops when it changes."""
         self._loop = asyncio.get_running_loop()
         self._open: dict[int, int] = {}
         """The number of the newest stream, by session."""
         self._broken: deque[tuple[float, Attachment]] = deque()
-        """Those that no leader was told of, with the time at which they broke, the oldest first."""
+        """The broken attachments that no leader was told of, each with the time at which it broke, the oldest first."""
         self._renewed_at: dict[int, float] = {}
-        """By session."""
+        """When each session was last renewed through this member."""
         self.call_end_callbacks: list[Callable[[int], None]] = []
 
     def renewed(self, attachments: Iterable[Attachment]) -> None:
-        """Takes the numbers with which the leader answered keep-alives; 0: there is none."""
+        """Records renewed sessions, each with the stream number from the leader's reply, or 0 if it has no stream."""
         now = self._loop.time()
         for session_id, number in attachments:
             if self._open.get(session_id) == number:
@@ -78,11 +83,15 @@ class Attachments:
             self._renewed_at.pop(session_id, None)
 
     def stale_wait_s(self, session_id: int, age_s: float) -> float:
-        """See `Node.stale_wait_s`. `age_s`: the staleness of this member."""
+        """Returns the staleness up to which this member may keep a session's client waiting (`Node.stale_wait_s`).
+
+        `age_s` is the present staleness of this member.
+        """
         if (session := self._state.session(session_id)) is None:
             return 0.0
         ttl_s = session.ttl_ms / 1000
-        # How long before the last news it was renewed. Its client may use other members, at the usual rate.
+        # `before_s` is how long before this member was last current the session was renewed. It is at most a third of
+        # the TTL, the usual interval of keep-alives, as the client may be renewing through other members.
         before_s = ttl_s / 3
         if (at := self._renewed_at.get(session_id)) is not None:
             before_s = min(before_s, self._loop.time() - age_s - at)
@@ -102,7 +111,7 @@ class Attachments:
                         self._broken.append((now, (session_id, number)))
 
     def call_ended(self, session_id: int) -> None:
-        """See `Node.call_ended`."""
+        """Tells all members, including this one, that a call which kept a session alive has ended."""
         payload = encode_message(ConnectionLost((), ended=(session_id,)))
         for peer in self._consensus.members:
             if peer.id != self._member_id:
@@ -114,7 +123,10 @@ class Attachments:
             callback(session_id)
 
     def term_opened(self, silent_s: Mapping[int, float]) -> None:
-        """Called after applying a LeaderElected: reports to the new leader. `silent_s`: see `SilenceLedger`."""
+        """Reports this member's streams and sessions to the new leader. Called after applying `LeaderElected`.
+
+        `silent_s` says for how long earlier leaders had no keep-alive from each session (`SilenceLedger`).
+        """
         now = self._loop.time()
         self._drop_old(now)
         broken = tuple(each for _, each in self._broken)
@@ -136,7 +148,8 @@ class Attachments:
                     continue
                 if i in self._open:
                     alive.append((i, self._open[i]))
-                # The others would have expired, so they have been renewed through another member since.
+                # A session that was renewed here too long ago is not reported. It would have expired by now, so it must
+                # have been renewed through another member since.
                 late_s = now - at - session.ttl_ms / 1000 - OUTAGE_S
                 if late_s <= 0 or late_s <= silent_s.get(i, 0.0):
                     renewed.append(i)
@@ -145,7 +158,7 @@ class Attachments:
             yield len(part)
 
     def reported(self, member: int, message: ConnectionLost) -> None:
-        """Takes the report of a member. Most of it concerns only a leader."""
+        """Handles a member's report. Ended calls concern every member; the rest is ignored unless this member leads."""
         for session_id in message.ended:
             self._announce_end(session_id)
         self._expirer.reports.renewed_before(member, message.renewed)
@@ -157,7 +170,7 @@ class Attachments:
             self._broken.popleft()
 
     def _send(self, message: ConnectionLost) -> bool:
-        """Returns False if the message certainly reaches no leader."""
+        """Sends a report to the leader. Returns False if the report certainly reaches no leader."""
         status = self._consensus.status
         if status.role is Role.LEADER:
             self.reported(self._member_id, message)

@@ -1,10 +1,11 @@
-"""When each session ends unless it is renewed, and a heap that finds the next one.
+"""The deadline of each session, and a heap that finds the next session to expire.
 
-A leader starts the deadlines only after it has applied the `LeaderElected` that opened its term; each session then has
-its full TTL again, less the silence that earlier leaders have noted (`silences`).
+A leader starts the deadlines only after it has applied the `LeaderElected` that opened its term. Each session then has
+its full TTL again, minus its silence: the time without a keep-alive that earlier leaders have noted in the log
+(`silences`).
 
-Time in which a member that a session depends on was overloaded counts neither towards its TTL nor towards its
-disconnect grace (`extensions`, `overload_poll`). After an outage, all sessions have their full TTL.
+While a member that a session depends on is overloaded, the session's TTL and disconnect grace stand still
+(`extensions`, `overload_poll`). After an outage of the cluster, all sessions get their full TTL again.
 """
 
 from __future__ import annotations
@@ -31,7 +32,8 @@ OVERDUE_SHARE = 1 / 2
 class Deadlines:
     """The deadlines of all sessions; empty on a member that does not lead.
 
-    All changes go through its methods, except that `Renewer` moves the `ends` of steady sessions itself, for speed.
+    All changes go through the methods of this class, with one exception for speed: `Renewer` writes `ends` directly if
+    a keep-alive only moves the deadline (`streams.Steady`).
     """
 
     def __init__(
@@ -49,22 +51,24 @@ class Deadlines:
         self._load = load
         self._jobs = jobs
         self._loop = asyncio.get_running_loop()
-        # The term in which this member runs the deadlines; 0: it does not.
+        # The term in which this member leads and keeps the deadlines; 0 if it does not lead.
         self.term = 0
         self.notes: SilenceNotes | None = None
         # When all deadlines were last started, and why.
         self.started_at = -math.inf
         self.started_for = "leader_change"
-        # When the term was opened, and for how long sessions had been silent by then.
+        # When the term was opened, and for how long each session had been without a keep-alive by then.
         self._opened_at = -math.inf
         self._silent_s: Mapping[int, float] = {}
         # The end of this leader's last outage. No TTL or grace counts from an earlier time.
         self.restarted_at = -math.inf
-        # When the TTLs end, unless members were overloaded. Sessions of earlier terms are added by `_adopt`.
+        # When the TTL of each session ends, without extensions for overload. `_adopt` adds the sessions of earlier
+        # terms.
         self.ends: dict[int, float] = {}
-        # Contains each session with its deadline at some time. When that is reached, the current deadline is checked.
+        # Pairs of a time and a session to check at that time. Keep-alives don't update the heap, so the session's
+        # deadline may have moved on when the time is reached.
         self._heap: list[tuple[float, int]] = []
-        # The valid entry of the heap for each session; others are outdated.
+        # The time of each session's valid entry in the heap. Other entries of the session are outdated.
         self._queued: dict[int, float] = {}
         self._routes: dict[int, Route] = {}
         self._extended: set[int] = set()
@@ -74,12 +78,12 @@ class Deadlines:
 
     @property
     def any_queued(self) -> bool:
-        """Whether a check may find anything."""
+        """Whether the heap has any entries."""
         return bool(self._heap)
 
     @property
     def extended(self) -> Collection[int]:
-        """The sessions that an excuse has kept from ending."""
+        """The sessions that would have expired if their TTL or grace had not been extended."""
         return self._extended
 
     def begin(
@@ -102,7 +106,10 @@ class Deadlines:
         self._routes[session.id] = Route(member, sure=False)
 
     def renewed(self, session: Session, number: int, member: int, now: float) -> int:
-        """Takes a keep-alive that a member received; see `Streams.renewed` for the numbers."""
+        """Restarts a session's TTL for a keep-alive that `member` received. Returns the number of its stream, or 0.
+
+        `number` is the attachment that came with the keep-alive (`messages.KeepAlive`).
+        """
         self.ends[session.id] = now + session.ttl_ms / 1000
         self._extended.discard(session.id)
         route = self._routes.get(session.id, NO_ROUTE)
@@ -112,7 +119,7 @@ class Deadlines:
         return self._streams.renewed(session, number, member, self.term)
 
     def renewed_before(self, member: int, ids: Iterable[int]) -> Job:
-        """Takes the sessions that an earlier leader renewed through a member."""
+        """A job that records `member` as the route of sessions that an earlier leader renewed through that member."""
         only, several = Route(member, False), Route(member, False, math.inf)
         for session_id in ids:
             # All sessions were adopted by an earlier job.
@@ -122,7 +129,10 @@ class Deadlines:
             yield 1
 
     def attached(self, streams: Iterable[tuple[int, int]], ending: Collection[int]) -> Job:
-        """Takes sessions with the numbers of open streams. It is too late to stop the grace of those in `ending`."""
+        """A job that records open streams, as pairs of session and stream number, and stops their sessions' grace.
+
+        The sessions in `ending` were already found due, so it is too late to stop their grace.
+        """
         for session_id, number in streams:
             yield 1
             if number <= self._streams.number_of(session_id):
@@ -134,7 +144,11 @@ class Deadlines:
                 self._start(session, self._loop.time())
 
     def broke(self, streams: Iterable[tuple[int, int]], ending: Collection[int], now: float) -> Job:
-        """The same for the broken stream of one client. `now`: when the report arrived."""
+        """A job that starts the disconnect grace of the sessions on one client's broken stream.
+
+        `streams` has pairs of session and stream number. The sessions in `ending` were already found due, and are
+        skipped. `now` is the time at which the report arrived.
+        """
         any_lost = False
         for session_id, number in streams:
             yield 2
@@ -143,7 +157,7 @@ class Deadlines:
                 session is None
                 or number < max(self._streams.number_of(session_id), 1)
                 or session_id in ending
-                or self.ends[session_id] > now + session.ttl_ms / 1000  # Renewed since.
+                or self.ends[session_id] > now + session.ttl_ms / 1000  # Renewed since then.
             ):
                 continue
             self._routes[session_id] = self._routes.get(session_id, NO_ROUTE).unsure()
@@ -185,7 +199,7 @@ class Deadlines:
             self._jobs.add(self.while_leading(self.notes, job))
 
     def while_leading(self, notes: SilenceNotes, job: Job) -> Job:
-        """Returns a job that ends when the term of these notes does."""
+        """Wraps a job, so that it stops early when the term ends to which `notes` belongs."""
         while self.notes is notes and (count := next(job, None)) is not None:
             yield count
 
@@ -200,26 +214,26 @@ class Deadlines:
         self._silent_s = {}
 
     def _adopt(self, session: Session) -> None:
-        """Starts the deadline of a session of an earlier term, as of the opening of this one, unless it has one."""
+        """Gives a session of an earlier term a deadline, counted from the opening of this term, unless it has one."""
         if session.id not in self.ends and self.notes is not None:
             silent_s = self._silent_s.get(session.id, 0.0)
             self.notes.add(session.id, silent_s)
             self._start(session, self._opened_at - silent_s)
 
     def session(self, session_id: int) -> Session | None:
-        """Returns a session, which has a deadline from now on; None if it does not exist."""
+        """Returns a session, after giving it a deadline if it had none yet. Returns None if it does not exist."""
         session = self._state.session(session_id)
         if session is not None:
             self._adopt(session)
         return session
 
     def renewable(self, session_id: int) -> Session | None:
-        """Returns a session; None if it does not exist or belongs to the cluster, so that no client can renew it."""
+        """Returns a session that clients can renew, or None if it does not exist or belongs to the cluster itself."""
         session = self._state.session(session_id)
         return None if session is None or is_system(session) else session
 
     def restart_after_outage(self) -> None:
-        """Gives all sessions their full TTL if this member has stood still for long, as a new leader would."""
+        """Gives all sessions their full TTL, as a new leader would, if this member has just stalled for `OUTAGE_S`."""
         now = self._loop.time()
         if self.notes is None or self._load.outage_ended_at(now) <= self.started_at:
             return
@@ -234,12 +248,12 @@ class Deadlines:
         self.push(session.id, end)
 
     def push(self, session_id: int, at: float | None = None) -> None:
-        """Has a session checked at a time; by default the earliest at which it may end."""
+        """Schedules a check of a session at the time `at`, by default at the earliest time at which it may expire."""
         at = self._queued[session_id] = self.end_of(session_id) if at is None else at
         heapq.heappush(self._heap, (at, session_id))
 
     def end_of(self, session_id: int, extensions: Extensions | None = None) -> float:
-        """Returns when a session ends unless it is renewed. Without `extensions`: the earliest time."""
+        """Returns when a session expires unless it is renewed. Without `extensions`, overload is not considered."""
         session = self._state.session(session_id)
         if session is None:
             return self.ends[session_id]
@@ -251,7 +265,8 @@ class Deadlines:
             return end
         began_at, grace_s = self._broke_at(session_id), (session.disconnect_grace_ms or 0) / 1000
         if extension is not None:
-            # Many clients take a while to arrive. That must not use up the grace, as they may then have to wait.
+            # After many streams broke at once, their clients need a while to reconnect. That time must not use up the
+            # grace, as a client may still have to wait for its renewal after it has reconnected.
             began_at = max(began_at, self._streams.scattered_until - grace_s)
             grace_s += extension.since(began_at)
         return min(end, began_at + grace_s)
@@ -261,7 +276,7 @@ class Deadlines:
         return self.ends[session.id] - session.ttl_ms / 1000
 
     def overdue(self, session_id: int) -> Silence | None:
-        """Returns the silence of a session whose grace is running, or that has missed a keep-alive; else None."""
+        """Returns since when a session is overdue, if its grace runs or it has missed a keep-alive; else None."""
         session = self.renewable(session_id)
         if session is None or self.notes is None or session_id not in self.ends:
             return None
@@ -280,25 +295,28 @@ class Deadlines:
         return Silence(contact_ms, overdue_ms, session.ttl_ms)
 
     def deadline_of(self, session: Session) -> float:
-        """Returns when the TTL of a session ends, unless members were overloaded."""
+        """Returns when the TTL of a session ends, without extensions for overload."""
         return max(self.ends[session.id], self.restarted_at + session.ttl_ms / 1000)
 
     def _broke_at(self, session_id: int) -> float:
-        """Returns when the disconnect grace of a session began; infinite: it is not running."""
+        """Returns when the disconnect grace of a session began, or infinity if the grace is not running."""
         broke_at = self._streams.broke_at(session_id)
         return math.inf if broke_at is None else max(broke_at, self.restarted_at)
 
     def way_of(self, session: Session, extensions: Extensions) -> tuple[Route, bool]:
-        """Returns the route of a session, and whether its client may be on its way to any member."""
+        """Returns the route of a session's keep-alives, and whether its client may be moving to another member."""
         route, ttl_s = self._routes.get(session.id, NO_ROUTE), session.ttl_ms / 1000
         heard_at = self.deadline_of(session) - ttl_s
         if self.notes is not None and self.notes.unheard(session.id):
-            heard_at -= ttl_s  # An earlier leader renewed it, up to that much before.
+            heard_at -= ttl_s  # An earlier leader may have renewed it up to a TTL earlier.
         scattered = self._streams.scattered_since(self._broke_at(session.id))
         return route, scattered or extensions.moving(route, heard_at)
 
     def take_due(self, taken: list[int], ending: Collection[int]) -> Generator[int, None, float]:
-        """A job that moves the sessions to `taken` that are due unless they are excused; returns as of when."""
+        """A job that moves the sessions whose deadline has passed from the heap to `taken`, ignoring extensions.
+
+        The job returns the time with which it compared the deadlines.
+        """
         yield from self._prune_heap()
         now = self._loop.time()
         while self._heap and self._heap[0][0] <= now:
@@ -310,7 +328,10 @@ class Deadlines:
         return now
 
     def postpone(self, session_id: int, extensions: Extensions | None, now: float) -> bool:
-        """Puts a session that was taken back on the heap, unless it is due in spite of overloads; returns if it did."""
+        """Puts a session from `take_due` back on the heap if it is not due after all. Returns whether it did so.
+
+        The session is not due if its deadline, extended by `extensions`, is later than `now`.
+        """
         self._streams.unsettle(session_id)
         if (end := self.end_of(session_id, extensions)) <= now:
             return False
@@ -327,7 +348,7 @@ class Deadlines:
         return before
 
     def _prune_heap(self) -> Job:
-        """Removes outdated entries if they are the majority. With a long TTL, they would pile up until it ends."""
+        """Removes outdated heap entries if they are the majority. With long TTLs, they would otherwise pile up."""
         if len(self._heap) > 2 * len(self._queued) + PART_SESSIONS:
             entries, self._heap = self._heap, []
             while entries:
@@ -337,7 +358,10 @@ class Deadlines:
                 yield 1
 
     def _first_is_due(self, moment: float, ending: Collection[int]) -> bool:
-        """Returns whether the first session of the heap may end by a moment. If not, removes it or moves it back."""
+        """Returns whether the first session of the heap may expire by `moment`.
+
+        If not, its entry is either removed as outdated, or moved to the session's current deadline.
+        """
         queued, session_id = self._heap[0]
         if self._queued.get(session_id) != queued or session_id in ending:
             heapq.heappop(self._heap)

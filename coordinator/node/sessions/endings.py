@@ -1,7 +1,7 @@
-"""The commands that end expired sessions.
+"""Proposes the `SessionExpire` commands that end expired sessions.
 
-Such a command carries the term. While its outcome is open, keep-alives of these sessions wait. Until it is proposed,
-they still renew them.
+The command carries the leader's term, and has no effect in a later term. Until the command is proposed, a keep-alive
+still renews a session that is due. From then on, keep-alives of its sessions wait for the command's outcome.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ EXPIRE_KEYS_MAX = 1_000
 """The most keys that the sessions of one command own. A session with more is ended by a command of its own."""
 
 UNDER_WAY_MAX = 2
-"""Open commands that end sessions: while one is applied and sent to watchers, the next one can be replicated."""
+"""The most `SessionExpire` commands in flight. While one is applied and sent to watchers, the next is replicated."""
 
 CAUSES = {Cause.SESSION_EXPIRED: "silent", Cause.CONNECTION_LOST: "connection_lost"}
-"""In the metrics, why sessions expired."""
+"""The label in the metrics for each cause of expiry."""
 
 log = structlog.get_logger()
 
 
 class Endings:
-    """The sessions that were found due, until they have ended or were renewed."""
+    """Tracks each session from the moment it is found due until it has ended or is renewed."""
 
     def __init__(
         self,
@@ -64,7 +64,7 @@ class Endings:
         self._jobs = jobs
         self._measures = measures
         self._loop = asyncio.get_running_loop()
-        # Sessions that were found due, and those of them that a command may end.
+        # `due` has the sessions that were found due. `proposed` is the subset for which a command was proposed.
         self.due: set[int] = set()
         self.proposed: set[int] = set()
         self.settled = asyncio.Event()
@@ -93,11 +93,11 @@ class Endings:
         self.settled.clear()
 
     def any_proposed(self, ids: Sequence[int]) -> bool:
-        """Returns whether a command may end any of these sessions."""
+        """Returns whether a proposed command, whose outcome is still open, may end any of these sessions."""
         return bool(self.proposed) and not self.proposed.isdisjoint(ids)
 
     def finish(self, ids: Iterable[int]) -> None:
-        """Called when sessions have ended, or do not end now."""
+        """Stops tracking sessions that have ended or do not expire after all, and wakes the waiting keep-alives."""
         for session_id in ids:
             if session_id in self.due:
                 self.due.remove(session_id)
@@ -106,7 +106,7 @@ class Endings:
         self._wake_keep_alives()
 
     def end(self, silent: list[int], lost: list[int]) -> Job:
-        """Ends sessions that are in `due`: those whose TTL is over, and those whose stream broke."""
+        """A job that ends sessions in `due`. The TTL of the `silent` sessions is over, and the grace of the `lost`."""
         if silent or lost:
             due = filter(self.due.__contains__, chain(silent, lost))
             with _policy_may_fail():
@@ -121,11 +121,12 @@ class Endings:
             self._end_next()
 
     def _end_next(self) -> None:
-        """Ends one group of sessions. The next one follows in a later turn of the loop, while few commands are open."""
+        """Proposes the end of one group, unless too many commands are in flight, and schedules the next group."""
         self._end_scheduled = False
         if self._groups_due and len(self._under_way) < UNDER_WAY_MAX:
             group, cause = self._groups_due.popleft()
-            # Leaves out sessions that were renewed meanwhile, or ended: a new one may have the same id by now.
+            # Leaves out the sessions that were renewed or have ended meanwhile. A new session may have reused the id of
+            # an ended session.
             ids = [i for i in group if i in self.due and i not in self.proposed]
             self.proposed.update(ids)
             self._end(self._deadlines.term, ids, cause, repeated=False)
@@ -151,7 +152,7 @@ class Endings:
             yield group
 
     def _end(self, term: int, ids: Sequence[int], cause: Cause, repeated: bool) -> None:
-        """Proposes the end of sessions. `repeated`: an earlier command for them may still be applied."""
+        """Proposes `SessionExpire`. If `repeated`, an earlier command for these sessions may still be applied."""
         ids = [session_id for session_id in ids if session_id in self.proposed]
         if not ids or term != self._deadlines.term:
             return
@@ -168,7 +169,7 @@ class Endings:
             future.add_done_callback(lambda f: self._ended(term, ids, cause, f, repeated))
 
     def _propose_explained(self, command: SessionExpire) -> asyncio.Future[Outcome] | None:
-        """Proposes a command with explanations; None if that fails, which must not keep sessions from ending."""
+        """Adds explanations to a command, and proposes it. Returns None on failure; the caller then omits them."""
         try:
             explained = replace(command, explanations=self._explain(command.ids))
         except Exception:
@@ -177,10 +178,12 @@ class Endings:
         try:
             return self._expire(explained)
         except RequestError:
-            return None  # Without them, it is several times smaller, and may be within the limits.
+            return (
+                None  # Without explanations, the command is much smaller, and may fit the limits.
+            )
 
     def _refused(self, ids: Sequence[int], cause: Cause, repeated: bool) -> None:
-        """Handles a command that is certainly not applied. That says nothing about an earlier one."""
+        """After a refusal, retries if an earlier command may still be applied; otherwise restores the deadlines."""
         if repeated:
             pause_s = self._timing.session_check_ms / 1000
             self._loop.call_later(pause_s, self._end, self._deadlines.term, ids, cause, True)
@@ -206,7 +209,7 @@ class Endings:
             self._measures.sessions_expired[CAUSES[cause]] += len(ids)
             self.finish(ids)
         elif isinstance(error, OutcomeUnknown):
-            # It may still be applied, so no keep-alive may be confirmed. Ending the sessions again does no harm.
+            # The command may still be applied, so no keep-alive may be confirmed. Proposing it again does no harm.
             self._end(term, ids, cause, repeated=True)
         else:
             self._refused(ids, cause, repeated)

@@ -1,10 +1,12 @@
-"""Follows the leadership of this member, and on a leader finds the sessions that are due.
+"""Finds the sessions that are due to expire, while this member leads.
 
-`deadlines` with its `streams` owns what is known of each session. `renewer` and `reports` feed it, `survey` counts it,
-and `endings` ends the sessions that are found here.
+`deadlines` and `streams` hold the leader's data about each session. `renewer` updates that data for keep-alives, and
+`reports` for the members' reports about streams. `endings` ends the sessions that are found due here, and `survey`
+counts the sessions whose expiry is postponed.
 
-Whatever concerns many sessions runs as a job (`jobs`). Keep-alives have a queue of their own. Sessions are only ended
-after all keep-alives and reports that arrived before the end of the roll call.
+Work on many sessions runs as jobs, which are spread over turns of the event loop (`work/jobs.py`). Keep-alives have a
+job queue of their own. Before it ends sessions, the leader polls all members for their overload (`overload_poll`), and
+then processes all keep-alives and reports that arrived before the end of that poll.
 """
 
 from __future__ import annotations
@@ -38,7 +40,10 @@ CHECK_PAUSE_S = 0.005
 """The shortest time between two checks of the deadlines."""
 
 RESEND_S = 0.2
-"""Silence in earlier terms ends no session this soon after an election, as keep-alives may have waited for that."""
+"""For this long after an election, no session expires if silence from earlier terms has shortened any TTL.
+
+Keep-alives may have been waiting for the election, and need this time to reach the new leader.
+"""
 
 
 class SessionExpirer:
@@ -80,17 +85,18 @@ class SessionExpirer:
         self._spared_until = -math.inf
         # Since when this member has known no leader.
         self._leaderless_since: float | None = -math.inf
-        # The term of the last LeaderElected that it applied, and that of the first leader after the last outage.
+        # The term of the last `LeaderElected` that this member applied, and the first term with a leader after the last
+        # outage.
         self._opened_term = self._term_after_outage = 0
-        # Whether sessions that are due are being looked for, or judged.
+        # Whether a check is under way. It lasts from the search for due sessions until they are passed to `Endings`.
         self._checking = False
         self._timer: asyncio.TimerHandle | None = None
-        """Runs if a deadline is due before the next regular check."""
+        """A timer for an extra check, which is set if a deadline comes before the next regular check."""
 
     def term_opened(self, term: int, silent_s: Mapping[int, float]) -> None:
         """Called after applying a LeaderElected: starts all deadlines if it is from this member, else drops them.
 
-        `silent_s`: see `SilenceLedger.close_term`.
+        `silent_s` says for how long earlier leaders had no keep-alive from each session (`SilenceLedger`).
         """
         status, now = self._consensus.status, self._loop.time()
         outage = (
@@ -127,7 +133,7 @@ class SessionExpirer:
             self._drop()
 
     def peer_connected(self) -> None:
-        """Called when another member has connected, which may have forgotten the notes of this term."""
+        """Repeats this term's notes about silent sessions, as a member that has just connected may lack them."""
         if self._deadlines.notes is not None:
             self._deadlines.notes.repeat()
 
@@ -151,11 +157,11 @@ class SessionExpirer:
             self._timer = None
 
     def applied(self, applied: Applied) -> None:
-        """Takes the sessions that an applied entry opened and ended."""
+        """Starts deadlines for the sessions that an applied entry opened, and drops them for the sessions it ended."""
         if self._deadlines.notes is None:
             return
         now = self._loop.time()
-        # In this order, so that a session whose id was ended and reused within one entry has a deadline.
+        # Ended sessions come first, so that a session has a deadline if its id was freed and reused within one entry.
         for session_id in applied.ended:
             self._deadlines.ended(session_id)
         self._endings.finish(applied.ended)
@@ -185,7 +191,7 @@ class SessionExpirer:
         self.check()
 
     def _recovering(self, job: Job, taken: Iterable[int]) -> Job:
-        """Runs a part of a check. If it fails, the next check finds the sessions that were taken from the heap."""
+        """Runs one phase of a check. If it raises, the `taken` sessions go back on the heap for the next check."""
         try:
             yield from job
         except Exception:
@@ -194,7 +200,7 @@ class SessionExpirer:
             raise
 
     def _find_due(self, reached: list[int]) -> Job:
-        """Takes the sessions from the heap that are due as far as overloads are known, and begins a roll call."""
+        """A job that finds the sessions that are due, given the overload known so far, and starts an overload poll."""
         now = yield from self._deadlines.take_due(reached, self._endings.due)
         suspects: dict[int, None] = {}
         for part in parts(reached):
@@ -208,7 +214,10 @@ class SessionExpirer:
             yield from self._end_check()
 
     def _end_check(self) -> Job:
-        """Sets a timer if a session may end before the next check. Moves renewed ones back, so that they need none."""
+        """A job that ends the check, and sets a timer if a session may expire before the next regular check.
+
+        Sessions that were renewed are moved to their current deadline in the heap, so that they cause no timer.
+        """
         next_at = self._loop.time() + self._timing.session_check_ms / 1000
         if self._timer is None:
             at = yield from self._deadlines.next_due(next_at, self._endings.due)
@@ -218,7 +227,7 @@ class SessionExpirer:
         self._checking = False
 
     def _still_due(self, ids: list[int], now: float) -> list[int]:
-        """Returns those of the sessions that are due in spite of overloads; puts the others back on the heap."""
+        """Returns the sessions that are due even with their TTL extensions, and puts the others back on the heap."""
         due: list[int] = []
         extensions = self._overload_poll.extensions() if ids else None
         for session_id in ids:
@@ -235,7 +244,10 @@ class SessionExpirer:
             )
 
     def _end_due(self, suspects: Iterable[int], due_at: float) -> Job:
-        """Runs after a roll call: ends the sessions that were due before it began."""
+        """A job that runs after the overload poll, and expires the suspects that are still due as of `due_at`.
+
+        `due_at` is a time before the poll began, so the members' replies cover all overload up to that time.
+        """
         silent, lost = list[int](), list[int]()
         for part in parts(suspects):
             self._deadlines.restart_after_outage()

@@ -1,7 +1,7 @@
-"""The policy that a leader asks, before it ends expired sessions, which of their keys to keep.
+"""The interface of the policy that decides which keys of expired sessions are kept. The leader asks it.
 
-A policy can't keep a session from ending. It can only name keys that outlive it for a while: they move to another
-session, their heir, which belongs to the cluster, so that no client can keep it alive.
+A policy can't keep a session from ending. It can only name keys that outlive the session for a while. These keys move
+to a successor session, which belongs to the cluster, so that no client can keep it alive.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from coordinator.work.jobs import Job
 
 
 class Silence(NamedTuple):
-    """What the leader knows of a session that is overdue. The times are comparable with the stamps of keys."""
+    """The times of a session that has missed a keep-alive or lost its stream, comparable with keys' timestamps."""
 
     contact_ms: int
     """When its client was last known to reach the cluster."""
     overdue_ms: int
-    """Since when it is overdue."""
+    """When the session became overdue."""
     ttl_ms: int
 
 
@@ -39,21 +39,25 @@ class Inheritance:
 
 
 class ExpiryPolicy(Protocol):
-    """Called on the leader only; its decision becomes part of the command that ends the sessions. Must be quick."""
+    """Decides which keys of expired sessions are kept. The methods run only on the leader, and must be quick.
+
+    The decision becomes part of the command that ends the sessions.
+    """
 
     def judge(self, state: StateMachine, ids: Iterable[int], now_s: float, overdue: Overdue) -> Job:
-        """Runs first, for all sessions that expire now, at this event loop time; then `keep` is called for them.
+        """A job that looks at all sessions that expire together, before `keep` is called for any of them.
 
-        While the job pauses, sessions may be settled. It is abandoned if this member stops leading.
+        `now_s` is the time of the event loop. While the job pauses, `settled` may be called for some of the sessions.
+        The job is abandoned if this member stops leading.
         """
         ...
 
     def keep(self, state: StateMachine, ids: Sequence[int], cause: Cause) -> Inheritance:
-        """Returns the keys to keep of some of these sessions. Called again if the outcome of the command is unknown."""
+        """Returns the keys to keep for a group of judged sessions. Called again if the command's outcome is unknown."""
         ...
 
     def settled(self, state: StateMachine, id: int) -> None:
-        """Called when the decision about a session is over: it has ended, or does not end now."""
+        """Called when a judged session has ended, or when it turns out not to expire now."""
         ...
 
 

@@ -1,17 +1,19 @@
-"""Decides whose overload does not count against a session.
+"""Computes by how much the overload of members extends a session's TTL and disconnect grace.
 
-A keep-alive needs the member that receives it, the leader, and a majority that confirms the leader. So their overload
-excuses a session, and that of other members does not. But a client whose member has failed, or may have kept it
-waiting for a second, can be on its way to any other one; then all overloads excuse it.
+A keep-alive needs the member that receives it, the leader, and a majority that confirms the leader. So the overload of
+these members extends the TTL, and the overload of other members does not. But a client may be moving to any other
+member if its own member has failed, or may have kept it waiting for a second. Then the overload of every member extends
+the TTL.
 
-A leads B and C. A session with a TTL of 10 s gets its last keep-alive at 0 s, through B:
+For example, A is the leader, and B and C are followers. A session with a TTL of 10 s gets its last keep-alive at 0 s,
+through B:
 
-    2 to 2.5 s  B is overloaded. That is excused: the end moves from 10 s to 10.5 s.
+    2 to 2.5 s  B is overloaded. That extends the TTL: the end moves from 10 s to 10.5 s.
     5 to 9 s    C lags. A and B are a majority without it, so the end stays at 10.5 s.
 
-Had the stream to B broken at 1 s, and the session no disconnect grace, the client might have tried C. Then 3 of C's
-4 s would count (`UNSURE_S_MAX`), and the end be at 13.5 s. Had B been overloaded until 4 s, the client might have
-given it up, and all of both overloads would count: 16 s.
+If the stream to B had broken at 1 s, and the session had no disconnect grace, the client might have tried C. Then 3 s
+of C's 4 s would count (`UNSURE_S_MAX`), and the session would end at 13.5 s. If B had been overloaded until 4 s, the
+client might have left B. Then both overloads would count in full, and the session would end at 16 s.
 """
 
 from __future__ import annotations
@@ -27,24 +29,31 @@ from coordinator.node.health.load import Overloads, Period
 from coordinator.thresholds import PAUSE_S
 
 UNSURE_S_MAX = 3.0
-"""How much the lag of other members excuses a client that may have tried one of them. By then it has tried the next."""
+"""The longest extension for the lag of other members, which a client may have tried after losing its own member.
+
+After this time, the client has moved on from a lagging member to the next one.
+"""
 
 ANSWER_S = 2.0
-"""Clients leave a member that has not answered for so long. So a keep-alive that has waited may be from one that has
-left already."""
+"""Clients leave a member that has not answered for this long.
+
+So a keep-alive that was delayed may come from a client that has already left the member.
+"""
 
 ROAMING_TTLS = 3
-"""If single keep-alives came through different members, as behind a load balancer, any member may get the next one, for
-this many TTLs."""
+"""For this many TTLs after a session's keep-alives changed members, any member may receive the next keep-alive.
+
+This applies to keep-alives that are sent as single requests, for example through a load balancer, not over a stream.
+"""
 
 
 class Route(msgspec.Struct, frozen=True, gc=False):
     """How the keep-alives of a session reach the leader."""
 
     member: int
-    """0: not known."""
+    """The member that received the last keep-alive or opened the session; 0 if unknown."""
     sure: bool
-    """False: no keep-alive has come this way in this term, or its stream broke."""
+    """Whether a keep-alive has come through this member in this term, and its stream has not broken since."""
     roams_until: float = -math.inf
 
     def unsure(self) -> Route:
@@ -56,48 +65,48 @@ NO_ROUTE = Route(0, sure=False)
 
 
 class Report(NamedTuple):
-    """What the leader knows of the load of one member; see `load.Load`."""
+    """The periods in which one member was overloaded or lagged, as far as the leader knows; see `load.Load`."""
 
     overloads: Sequence[Period] = ()
     lags: Sequence[Period] = ()
     left_at: float = -math.inf
-    """When clients may last have left it; infinite while it has failed."""
+    """The last time at which clients may have left the member; infinite while the member counts as failed."""
     forgot_at: float = -math.inf
-    """It may not have told the leader of the sessions that it renewed before this time."""
+    """The member may not have told the leader about the sessions that were renewed through it before this time."""
 
 
 class Extension(NamedTuple):
-    """The overloads that do not count against one session."""
+    """The periods of overload that extend the TTL of one session."""
 
     certain: Overloads
     possible: Overloads
-    """Includes `certain`. The rest counts for at most `UNSURE_S_MAX`."""
+    """The periods in `certain`, and the lag of members that the client may have tried (at most `UNSURE_S_MAX`)."""
 
     def since(self, moment: float) -> float:
-        """Returns how many seconds after a moment are excused."""
+        """Returns the extension in seconds for a TTL or grace that began at `moment`."""
         return min(self.possible.since(moment), self.certain.since(moment) + UNSURE_S_MAX)
 
 
 class Extensions:
-    """The excuses of all sessions at one moment."""
+    """Computes the TTL extension of any session from the members' reports at one moment."""
 
     def __init__(
         self, reports: Mapping[int, Report], leader: int, voters: Sequence[int], now: float
     ) -> None:
-        """`reports` has one for each member."""
+        """`reports` must have an entry for each member."""
         self._reports = reports
         self._now = now
         followers = [reports[id] for id in voters if id != leader]
         working = [each.lags for each in followers if each.left_at < math.inf]
         spare = len(working) - len(voters) // 2
         self._common = [*reports[leader].lags, *_overlaps(working, max(spare, 0) + 1)]
-        """The time in which no keep-alive could be confirmed without delay."""
+        """The periods that delayed all keep-alives, because the leader lagged or no majority was free of lag."""
         self._leader = leader
         self._found: dict[tuple[int, bool] | None, Extension] = {}
         self._causes: dict[tuple[int, bool], Overloads] = {}
 
     def moving(self, route: Route, heard_at: float) -> bool:
-        """Returns whether a client that was last heard then, or later, may be on its way to any member."""
+        """Returns whether a client may be moving to another member. Its last keep-alive came at `heard_at` or later."""
         if heard_at < route.roams_until:
             return True
         if not route.member:
@@ -108,7 +117,7 @@ class Extensions:
         return self.of(route, False).certain.since(heard_at - ANSWER_S) >= PAUSE_S
 
     def of(self, route: Route, moving: bool) -> Extension:
-        """Returns the excuse of a session."""
+        """Returns the TTL extension of a session with this route. `moving` is whether its client may be moving."""
         key = None if moving else (route.member, route.sure)
         if key not in self._found:
             own = (
@@ -122,7 +131,7 @@ class Extensions:
         return self._found[key]
 
     def cause(self, route: Route, moving: bool, moment: float) -> int:
-        """Returns the member that has contributed most to the excuse of a session since a moment."""
+        """Returns the member that has contributed most to the TTL extension of a session since `moment`."""
 
         def seconds(id: int) -> float:
             report, fully = self._reports[id], moving or id == route.member
@@ -138,7 +147,7 @@ class Extensions:
 
 
 def _overlaps(members: Iterable[Sequence[Period]], count: int) -> Iterator[Period]:
-    """Yields the time that the periods of at least `count` members cover."""
+    """Yields the periods that are covered by the periods of at least `count` members at once."""
     edges = sorted(
         edge for periods in members for start, end in periods for edge in ((start, 1), (end, -1))
     )

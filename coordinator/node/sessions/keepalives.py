@@ -1,7 +1,8 @@
 """Sends the keep-alives of this member's clients to the leader.
 
-Those that arrive in one turn of the event loop travel as one message, and the leader confirms its term once for all.
-The periodic keep-alives of many clients wait a moment for each other, as that round costs more than they do.
+The keep-alives that arrive in one turn of the event loop travel as one message, and the leader confirms its term once
+for all of them. That round trip costs more than the renewals do, so periodic keep-alives wait a moment in order to
+share it with other clients.
 """
 
 from __future__ import annotations
@@ -33,17 +34,19 @@ PAUSE_S = 0.1
 GATHER_SHARE = 1 / 40
 GATHER_S_MIN = 0.05
 GATHER_S_MAX = 0.5
-"""A periodic keep-alive waits until the last round is older than this share of its TTL, within these bounds. Clients
-wait for the answer for a fifth of the TTL, and at most for 2 s.
+"""A periodic keep-alive waits until `GATHER_SHARE` of its TTL has passed since the last batch was sent.
+
+That time is kept between `GATHER_S_MIN` and `GATHER_S_MAX`. For comparison, clients wait for the answer for a fifth of
+the TTL, and at most for 2 s.
 """
 
 IDS_MAX = 10_000
-"""Sessions in one message to the leader."""
+"""The maximum number of sessions in one message to the leader."""
 GROUP_IDS_MAX = 2_000
-"""Calls share a message up to this many sessions, as all of them are answered in one turn of the loop."""
+"""Calls share a message only up to this many sessions, as all its calls are answered in one turn of the event loop."""
 
 ANSWERS_MAX = 1_000
-"""Messages of other members that are processed at the same time. Further ones are dropped; the sender tries again."""
+"""The most messages from other members that are processed at once. Further messages are dropped, and sent again."""
 
 Renewals = tuple[Renewal, ...]
 
@@ -149,7 +152,7 @@ class KeepAlives:
                 _refuse(part)
 
     def _still_waiting(self, group: list[_Waiting]) -> list[_Waiting]:
-        """Returns the calls that wait; ends those whose deadline has passed."""
+        """Fails the calls whose deadline has passed, and returns the calls that are still waiting."""
         now = self._loop.time()
         for part in group:
             if part.deadline <= now:
@@ -157,7 +160,7 @@ class KeepAlives:
         return [part for part in group if not part.future.done()]
 
     async def _attempt(self, group: list[_Waiting]) -> None:
-        """Asks the leader once. If that fails, waits for news of a leader, or a short time."""
+        """Asks the leader once. If that fails, waits until the leader changes, but at most for `PAUSE_S`."""
         self._changed.clear()
         ids = tuple([i for part in group for i in part.ids])
         attachments = tuple([a for part in group for a in part.attachments])
@@ -197,7 +200,9 @@ class KeepAlives:
         finally:
             del self._asked[number]
         if term and self._consensus.term != term:
-            return None  # The leader may have sent no probe, and may have been deposed before it renewed.
+            # The leader may have counted this request as a confirmation of its term, instead of asking a majority.
+            # As the term has changed, the leader may have been deposed before it renewed the sessions.
+            return None
         return renewals if renewals is None or len(renewals) == len(ids) else None
 
     # --- messages ---------------------------------------------------------------------------------

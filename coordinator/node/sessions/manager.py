@@ -89,17 +89,19 @@ class SessionManager:
             attachments = [NOT_ATTACHED] * len(ids)
         sent = attachments
         if self._load.just_stalled(self._loop.time()):
-            # The client may have moved on meanwhile, and its old stream must not take the session back.
+            # The client may have moved to another member during the stall. Its old stream must not take the session
+            # back from the new stream.
             sent = [NOT_ATTACHED if number > 0 else number for number in attachments]
         waits_while_stale = isinstance(deadline, StaleWaitDeadline)
         try:
-            # A stale member could not tell the owners what happens to their locks.
+            # A stale member fails keep-alives, as it could not tell the clients what happens to their locks.
             with self._freshness.required(
                 partial(self.stale_wait_s, *ids) if waits_while_stale else None
             ):
                 renewals = await self._keep_alives.keep_alive(ids, sent, deadline, periodic)
         except (asyncio.CancelledError, NotCurrent):
-            # A live client may have given up on this member for lack of a leader: the next one must not hear of it.
+            # A live client may have left this member because there was no leader. So its stream must not be reported to
+            # the next leader as broken.
             self._attachments.forget(ids)
             raise
         if sent is not attachments:

@@ -1,8 +1,9 @@
 """Before the leader ends sessions, it asks the members when they were overloaded.
 
-An overloaded member may hold keep-alives that it has not read yet, and it can't say so until it runs again. So the
-leader waits for its reply. A member that does not reply in time counts as failed: its clients move on, and later
-roll calls don't wait for it until it replies again. Members before 0.2.0 reply, but report no overloads.
+An overloaded member may have keep-alives that it has not read yet, and it can't say so until it runs again. So the
+leader waits for its reply. A member that does not reply in time counts as failed: its clients are assumed to move to
+other members, and later polls don't wait for it until it replies again. Members before 0.2.0 reply, but report no
+overloads.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ REPLY_S = 2.0
 
 
 class OverloadPoll:
-    """One roll call at a time, and what the members replied last."""
+    """Runs one overload poll at a time, and keeps the last reply of each member."""
 
     def __init__(self, consensus: Consensus, member_id: int, load: Load) -> None:
         self._consensus = consensus
@@ -52,11 +53,11 @@ class OverloadPoll:
         self._restarted_at = self._loop.time()
 
     def slowest(self) -> int:
-        """Returns the member whose reply has been awaited longest. A roll call must be under way."""
+        """Returns the member whose reply has been awaited longest. A poll must be under way."""
         return min(self._awaited, key=self._asked_at.__getitem__)
 
     def extensions(self) -> Extensions:
-        """Returns what excuses sessions, as far as is known."""
+        """Returns the TTL extensions that follow from this member's load and the last replies of the other members."""
         now, load, members = self._loop.time(), self._load, self._consensus.members
         reports = {peer.id: self._report_of(peer.id, now) for peer in members}
         reports[self._member_id] = Report(
@@ -101,7 +102,7 @@ class OverloadPoll:
             overloads,
             overloads if message.lags is None else periods_of(message.lags, now),
             -math.inf if message.left_ms is None else now - max(message.left_ms, 0) / 1000,
-            math.inf if message.lags is None else -math.inf,  # Earlier releases name no sessions.
+            math.inf if message.lags is None else -math.inf,  # Earlier releases report no routes.
         )
         self._asked_at.pop(member, None)
         if message.number == self._number:
@@ -111,14 +112,14 @@ class OverloadPoll:
         self._wait()
 
     def peer_lost(self, member: int) -> None:
-        """Waits no longer for a member."""
+        """Stops waiting for a member whose connection broke."""
         self._lost_at[member] = self._loop.time()
         self._asked_at.pop(member, None)
         self._awaited.discard(member)
         self._wait()
 
     def _wait(self) -> None:
-        """Ends the roll call, unless a member still has time to reply."""
+        """Ends the poll, unless a member still has time to reply."""
         if self._timer is not None:
             self._timer.cancel()
         if self._awaited:
@@ -136,7 +137,7 @@ class OverloadPoll:
             done()
 
     def cancel(self) -> None:
-        """Ends the roll call without calling `done`."""
+        """Ends the poll without calling `done`."""
         self._awaited, self._done = set(), None
         if self._timer is not None:
             self._timer.cancel()

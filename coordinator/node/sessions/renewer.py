@@ -22,18 +22,18 @@ from coordinator.state.model import is_system
 from coordinator.work.jobs import Job, Jobs
 
 RENEWAL_SHARES = 3
-"""Keep-alives get this many times as much of a turn as other jobs."""
+"""Keep-alives may do this many times as much work in one turn of the event loop as other jobs."""
 RENEWAL_WAIT_S_MAX = 0.5
-"""Keep-alives that have waited longer are refused: their answer would come too late, and so would all later ones."""
+"""Keep-alives that have been queued for longer are refused: their answers would be late, and delay all later ones."""
 STEADY_PER_SESSION = 8
-"""In a job, this many keep-alives that only move a deadline count as one session."""
+"""In a job's budget, this many keep-alives that only move a deadline count as the work for one session."""
 
 _ENDING = -1
-"""In place of the number of a stream: the session was not renewed, as it is about to end."""
+"""Stands in for a stream number if the session was not renewed, because its expiry has been proposed."""
 
 
 class Renewer:
-    """Takes the keep-alives of all members, in a queue of their own."""
+    """Processes the keep-alives from all members, in a job queue that is separate from other work on sessions."""
 
     def __init__(
         self,
@@ -67,17 +67,19 @@ class Renewer:
         member: int = 0,
         member_term: int = 0,
     ) -> tuple[Renewal, ...] | None:
-        """As leader: renews sessions; see `node.messages.KeepAlive` for the attachments.
+        """Renews sessions, as the leader. `node.messages.KeepAlive` describes the `attachments`.
 
-        `member`: the one that received the keep-alives; 0: this one. Returns None if this member does not lead, or
-        could not confirm in time that it does. `member_term`: see `Consensus.confirm`.
+        `member` is the member that received the keep-alives, or 0 for this member. `member_term` is that member's term,
+        which can count as a confirmation of this leader (`Consensus.confirm`). Returns None if this member does not
+        lead, or could not confirm in time that it does.
         """
         term, notes = self._deadlines.term, self._deadlines.notes
         if notes is None:
             return None
         deadline = self._loop.time() + timeout_s
         member = member or self._member_id
-        # Before any wait, as the other sessions must not expire meanwhile.
+        # Renew first. The call may have to wait for a session whose expiry was proposed, and its other sessions must
+        # not expire meanwhile.
         numbers = await self._renew_in_turn(ids, attachments, member, notes)
         if _ENDING in numbers:
             with contextlib.suppress(TimeoutError):
@@ -95,7 +97,8 @@ class Renewer:
             return None
         steady = self._streams.steady
         if any(self._state.session(i) is None for i in ids if i not in steady):
-            # It may have been opened by an entry that another member has applied, but this one has not yet.
+            # An unknown session may have been opened by an entry that another member has applied, but this member has
+            # not applied yet.
             left = max(0.0, deadline - self._loop.time())
             if not await self._consensus.read_barrier(left) or self._deadlines.term != term:
                 return None
@@ -135,7 +138,10 @@ class Renewer:
         numbers: list[int],
         queued_at: float,
     ) -> Job:
-        """Extends the deadlines of sessions, unless it is too late, and adds their streams' numbers to `numbers`."""
+        """A job that moves the deadlines of sessions, and appends the number of each session's stream to `numbers`.
+
+        It renews nothing if it has been queued for longer than `RENEWAL_WAIT_S_MAX`.
+        """
         now = self._loop.time()
         self._load.kept_waiting(queued_at, now)
         if now - queued_at > RENEWAL_WAIT_S_MAX:

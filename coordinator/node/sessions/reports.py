@@ -1,4 +1,4 @@
-"""Takes what members tell the leader about their clients (`attachments`), and starts the disconnect grace."""
+"""Handles, on the leader, the members' reports about their clients' streams (`attachments`)."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ class Reports:
         self._loop = asyncio.get_running_loop()
 
     def renewed_before(self, member: int, ids: Sequence[int]) -> None:
-        """Takes the sessions that an earlier leader renewed through a member."""
+        """Records that an earlier leader renewed these sessions through `member`."""
         if ids:
             self._deadlines.run(self._deadlines.renewed_before(member, ids))
 
     def still_attached(self, attachments: Sequence[tuple[int, int]]) -> None:
-        """Takes open streams that an earlier leader numbered, so that the end of older ones has no effect."""
+        """Records open streams that an earlier leader numbered, so that the end of an older stream is ignored."""
         if attachments:
             self._deadlines.run(self._deadlines.attached(attachments, self._endings.due))
 
     def connection_lost(self, attachments: Sequence[tuple[int, int]]) -> None:
-        """Applies the disconnect grace of sessions whose stream broke, if they have one and no newer stream."""
+        """Starts the disconnect grace of sessions whose stream broke, if they have a grace and no newer stream."""
         if attachments:
             self._deadlines.run(
                 self._deadlines.broke(attachments, self._endings.due, self._loop.time())

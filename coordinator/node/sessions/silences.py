@@ -1,14 +1,17 @@
 """Passes on to the next leader how long sessions have been silent, so that elections don't restart their TTLs for ever.
 
-A leader does not know when its predecessor last renewed a session. But it knows which sessions it has not renewed
-itself. It declares these in the log, and then notes there how its time passes. The next leader deducts that silence
-from their TTLs. A keep-alive of a declared session is answered only after the log says that the session was heard, so
-every later leader knows it. That happens once for each session and term; when all were heard, nothing is written.
+A session is silent while no keep-alive arrives for it. A leader does not know when its predecessor last renewed a
+session, but it knows which sessions it has not renewed itself. It declares these sessions silent in a note in the log,
+and writes further notes that say how much time has passed. The next leader deducts that silence from their TTLs.
 
-The notes are not part of the state. A member that lacks some, because it loaded a snapshot, gives those sessions their
-full TTL, so the leader repeats its declarations when a member connects.
+A keep-alive of a declared session is answered only after a note in the log says that the session was heard, so that
+every later leader knows it. That happens at most once for each session and term. When all sessions were heard, no more
+notes are written.
 
-A session with a TTL of 10 s, whose client sends its last keep-alive at 0 s:
+The notes are not part of the state. A member that has loaded a snapshot lacks the earlier notes, and would give those
+sessions their full TTL if it became leader. So the leader repeats its declarations when a member connects.
+
+For example, a session has a TTL of 10 s, and its client sends the last keep-alive at 0 s:
 
      2.0 s  A is elected. It can't know of that keep-alive, so the TTL runs until 12.0 s.
      2.1 s  A declares the session: silent since 0 on its clock, which began with the term.
@@ -36,21 +39,27 @@ from coordinator.work.jobs import Jobs
 
 DECLARED_IDS_MAX = 2_000
 HEARD_IDS_MAX = 5_000
-"""Sessions that one note declares, and that it reports as heard."""
+"""The maximum numbers of sessions that one note declares silent, and that it reports as heard."""
 DECLARED_BESIDE_HEARD_MAX = 250
-"""Fewer are declared while keep-alives wait for the note. Then most sessions are about to be heard anyway."""
+"""The most sessions that a note declares while keep-alives wait for it. Most sessions will soon be heard anyway."""
 
 NOTE_PAUSE_S = 0.1
 NOTE_PAUSE_SHARE = 1 / 8
 NOTE_PAUSE_S_MAX = 30.0
-"""The time between two notes is this share of the term's length, within these limits. An election forgets that much."""
+"""The time between two notes is `NOTE_PAUSE_SHARE` of the term's length so far, within the other two limits.
+
+The silence since the last note is lost in an election.
+"""
 
 FIRST_NOTE_SYNCS = 3
-"""On a slow disk, the first note waits for the time of so many syncs, so that live sessions are heard before it. Their
-keep-alives would otherwise wait for two commits, after an election that has used up much of their TTL."""
+"""The first note of a term waits as long as this many disk syncs take, so that live sessions are heard before it.
+
+On a slow disk, their keep-alives would otherwise wait for two commits, after an election that has used up much of their
+TTL.
+"""
 
 COUNTED_SHARE_MIN = 0.1
-"""The leader's own overload is no silence of its sessions, except for this share, so that silence always grows."""
+"""Time in which the leader lags does not count as silence. But this share of all time does, so silence always grows."""
 
 
 class _SilentSeconds(Mapping[int, float]):
@@ -71,15 +80,15 @@ class _SilentSeconds(Mapping[int, float]):
 
 
 class SilenceLedger:
-    """What the log says about silent sessions. Every member keeps one."""
+    """Collects the notes about silent sessions from the applied entries. Every member has a ledger."""
 
     def __init__(self, state: StateMachine) -> None:
         self._state = state
         self._clock_ms = 0
         self._silent_from_ms: dict[int, int] = {}
-        """By session: the reading of the leader's clock at which its silence began."""
+        """For each silent session, the reading of the leader's clock at which its silence began."""
         self._opened_at: dict[int, int] = {}
-        """By session: the index that opened it, if that was in this term."""
+        """For each session that was opened in this term, the index of the entry that opened it."""
         self._loaded_at = 0
         """The index of the snapshot that was loaded last."""
 
@@ -94,7 +103,8 @@ class SilenceLedger:
         for note in applied.silences:
             self._clock_ms = note.clock_ms
             for session_id, from_ms in note.silent:
-                # A session that is newer than the note only has the same id as the one that the leader meant.
+                # A session that was opened after the note was made is not the session that the leader meant: it only
+                # reuses the id.
                 meant = self._opened_at.get(session_id, self._loaded_at) <= note.index
                 if meant and self._state.session(session_id) is not None:
                     self._silent_from_ms[session_id] = from_ms
@@ -102,7 +112,7 @@ class SilenceLedger:
                 self._silent_from_ms.pop(session_id, None)
 
     def close_term(self) -> Mapping[int, float]:
-        """Returns the seconds that sessions have been silent, and forgets them: the next leader may write no notes."""
+        """Returns each session's silence in seconds, and clears the ledger, as the next leader may write no notes."""
         silent_from_ms, self._silent_from_ms, self._opened_at = self._silent_from_ms, {}, {}
         return _SilentSeconds(silent_from_ms, self._clock_ms)
 
@@ -124,9 +134,9 @@ class SilenceNotes:
         load: Load,
         sync_s: float = 0.0,
     ) -> None:
-        """`any_silent`: whether earlier leaders have noted silence, which the first note then passes on at once.
+        """`any_silent` is whether earlier leaders have noted silence. If so, the first note repeats it without delay.
 
-        `sync_s`: how long a sync of the journal takes.
+        `sync_s` is how long a sync of the journal takes.
         """
         self._term = term
         self._propose = propose
@@ -141,16 +151,16 @@ class SilenceNotes:
         """The sessions that were not renewed in this term, with the clock's reading when their silence began."""
         self._to_declare: set[int] = set()
         self._declared: set[int] = set()
-        """Those of which the log may say that they are silent."""
+        """The sessions that the log may list as silent."""
         self._to_retract: set[int] = set()
-        """The declared ones that were heard."""
+        """The declared sessions that have been heard since, which a note must still report."""
         pause_s = min(max(FIRST_NOTE_SYNCS * sync_s, NOTE_PAUSE_S), OUTAGE_S)
         self._due_at = self._began_at + (0 if any_silent else pause_s)
         self._writing = self._stopped = False
         self._progressed = asyncio.Event()
 
     def add(self, session_id: int, silent_s: float) -> None:
-        """Takes a session of an earlier term, with its silence before this one."""
+        """Adds a session from an earlier term. `silent_s` is how long it had been silent before this term."""
         self._unheard[session_id] = -int(1000 * silent_s)
         self._to_declare.add(session_id)
 
@@ -166,7 +176,7 @@ class SilenceNotes:
         return session_id in self._unheard
 
     def all_unheard(self) -> Collection[int]:
-        """Returns all such sessions."""
+        """Returns all sessions from earlier terms that were not renewed in this term."""
         return self._unheard
 
     def heard(self, session_id: int) -> None:
@@ -183,7 +193,10 @@ class SilenceNotes:
             ids.discard(session_id)
 
     async def retracted(self, ids: Iterable[int], deadline: float) -> bool:
-        """Waits until the log does not call any of these sessions silent that was heard; False if it takes too long."""
+        """Waits until the log says that these sessions were heard, if it had declared them silent.
+
+        Returns False if the deadline passes or the term ends first.
+        """
         try:
             while self._to_retract and not self._to_retract.isdisjoint(ids):
                 if self._stopped:
@@ -196,7 +209,7 @@ class SilenceNotes:
         return True
 
     def restart(self) -> None:
-        """Begins the silence of all sessions anew."""
+        """Resets the silence of all sessions to zero, after an outage of this leader."""
         self._restarted_ms = self._read_clock_ms()
         self.repeat()
 

@@ -1,4 +1,4 @@
-"""What the leader knows of the streams that keep sessions alive: their numbers, and which have broken."""
+"""The leader's record of the streams that keep sessions alive: their numbers, and which streams have broken."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ from coordinator.state.model import Session
 from coordinator.work.jobs import Jobs
 
 RETURN_S = 0.005
-"""When many streams break at once, as with a proxy, their clients get this long for each before any grace ends."""
+"""The time for reconnecting that each broken stream adds before any disconnect grace ends.
+
+This matters when many streams break at once, for example because a proxy fails.
+"""
 RETURNS_FREE = 20
-"""So many streams may break at once without that."""
+"""This many streams may break at once before any grace is delayed."""
 RETURNS_S_MAX = 10.0
 
 
 class Steady(msgspec.Struct, frozen=True, gc=False):
-    """The last keep-alive of a session over a stream. Another like it only moves the deadline."""
+    """The last keep-alive of a session over a stream. A further keep-alive over that stream only moves the deadline."""
 
     member: int
     ttl_s: float
@@ -35,7 +38,7 @@ class Streams:
         self._attachment_count = 0
         # Sessions to which nothing has happened since they were renewed over a stream.
         self.steady: dict[int, Steady] = {}
-        # When the streams of sessions broke whose grace is running.
+        # For each session whose disconnect grace is running, the time at which its stream broke.
         self._lost: dict[int, float] = {}
         # Until when the clients of broken streams are expected to be reconnecting.
         self._returning_until = -math.inf
@@ -48,7 +51,7 @@ class Streams:
         return self._returning_until - RETURNS_FREE * RETURN_S
 
     def number_of(self, session_id: int) -> int:
-        """Returns the number of the newest stream of a session; 0: none is known."""
+        """Returns the number of the newest stream of a session, or 0 if none is known."""
         return self._attachments.get(session_id, 0)
 
     def broke_at(self, session_id: int) -> float | None:
@@ -60,11 +63,11 @@ class Streams:
         return session_id in self._lost
 
     def scattered_since(self, moment: float) -> bool:
-        """Returns whether many streams broke at once at this time, or later."""
+        """Returns whether many streams broke at once, at `moment` or later."""
         return moment <= self._scattered_at
 
     def renewed(self, session: Session, number: int, member: int, term: int) -> int:
-        """Takes a keep-alive with its attachment (`messages.KeepAlive`); returns the number of its stream, or 0."""
+        """Records a keep-alive with its attachment (`messages.KeepAlive`). Returns the number of its stream, or 0."""
         self._lost.pop(session.id, None)
         if number < 0:
             self.unsettle(session.id)
@@ -78,7 +81,7 @@ class Streams:
         return number
 
     def unsettle(self, session_id: int) -> None:
-        """Called when the next keep-alive of a session has more to do than to move its deadline."""
+        """Takes a session off the fast path, as its next keep-alive must do more than move the deadline."""
         self.steady.pop(session_id, None)
 
     def attached(self, session_id: int, number: int) -> None:
@@ -87,7 +90,7 @@ class Streams:
         self.unsettle(session_id)
 
     def start_grace(self, session_id: int, now: float) -> bool:
-        """Starts the grace of a session; returns False if it was running."""
+        """Starts the grace of a session; returns False if it was already running."""
         new = session_id not in self._lost
         self._lost[session_id] = now
         return new

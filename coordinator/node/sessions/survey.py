@@ -16,9 +16,9 @@ from coordinator.node.sessions.streams import Streams
 from coordinator.state.machine import StateMachine
 
 SURVEY_S = 1.0
-"""How long the list of postponements is used again."""
+"""How long the list of postponements is cached."""
 SURVEY_SESSIONS_MAX = 250
-"""If more sessions may be postponed for one kind of reason, the list is estimated from at most this many."""
+"""The most sessions that are examined for one kind of postponement. The count of a larger set is estimated."""
 
 
 class Survey:
@@ -38,7 +38,7 @@ class Survey:
         self._streams = streams
         self._endings = endings
         self._loop = asyncio.get_running_loop()
-        # The sessions that wait for the roll call.
+        # The sessions that are due, and wait for the end of the overload poll.
         self.suspects: dict[int, None] = {}
         self._surveyed_at = -math.inf
         self._survey: tuple[PostponedSessions, ...] = ()
@@ -48,7 +48,7 @@ class Survey:
         self._surveyed_at, self.suspects = -math.inf, {}
 
     def postponements(self) -> tuple[PostponedSessions, ...]:
-        """Returns why sessions have not ended that would have without the cluster's own trouble."""
+        """Returns how many sessions have outlived their deadline because of problems in the cluster, by cause."""
         now = self._loop.time()
         if now - self._surveyed_at >= SURVEY_S:
             counts = defaultdict[tuple[str, int], float](float)
@@ -64,7 +64,7 @@ class Survey:
         return self._survey
 
     def _postponed(self, now: float) -> Iterator[tuple[str, int, float, float]]:
-        """Yields the cause, the member and the delay of postponed sessions, and for how many each one stands."""
+        """Yields samples of postponed sessions: cause, member, delay, and how many sessions the sample stands for."""
         if self._deadlines.notes is None:
             return
         extensions, extended = self._overload_poll.extensions(), self._deadlines.extended
@@ -84,7 +84,8 @@ class Survey:
                 heard_at = self._deadlines.deadline_of(session) - session.ttl_ms / 1000
                 member = extensions.cause(*self._deadlines.way_of(session, extensions), heard_at)
                 yield "overload", member, delay_s, count
-        # Of these, nobody knows when they were due. Live clients would have renewed them by now.
+        # The sessions that this leader has never renewed have no known original deadline. They count as postponed after
+        # half their TTL, as live clients would have renewed them by then.
         for session_id, count in _sample(self._deadlines.notes.all_unheard()):
             session = self._deadlines.renewable(session_id)
             if session is None or session_id in extended or session_id in suspects:
@@ -94,6 +95,6 @@ class Survey:
 
 
 def _sample(ids: Collection[int]) -> Iterator[tuple[int, float]]:
-    """Yields evenly spaced sessions, each with the number of those that it stands for."""
+    """Yields an evenly spaced sample of sessions, each with the number of sessions that it stands for."""
     some = list(islice(ids, 0, None, max(math.ceil(len(ids) / SURVEY_SESSIONS_MAX), 1)))
     return ((session_id, len(ids) / len(some)) for session_id in some)

@@ -1,7 +1,8 @@
 """Automatic compaction: the leader proposes to drop history that is too long, too large or too old.
 
-It also does so when the state gets close to its quota. The state does not know the age of a revision, so the leader
-regularly notes the current one. A new leader has no notes: then history is kept longer than configured, never shorter.
+The leader also compacts when the state gets close to its quota. The state does not know the age of a revision, so the
+leader regularly notes the current revision with the time. A new leader has no notes, so it may keep history for longer
+than configured, but never for less time.
 """
 
 from __future__ import annotations
@@ -20,9 +21,9 @@ SLACK = 10
 NOTES_MAX = 100
 """The number of notes within `history_age_ms_max`. History may be older than that by 1/NOTES_MAX."""
 FULL_SHARE, EASED_SHARE, LEAST_SHARE = 0.9, 0.8, 0.05
-"""Shares of the quota. Above the first, history is compacted until the state is down to the second.
+"""Shares of the quota. A state above `FULL_SHARE` has its history compacted until it is down to `EASED_SHARE`.
 
-But history of up to the third share is kept, as far as whole revisions fit into it.
+But history of up to `LEAST_SHARE` is kept, as far as whole revisions fit into that size.
 """
 
 
@@ -64,9 +65,10 @@ class Compaction:
                 self._proposer.propose(Compact(revision))
 
     def _last_revision_blocks_writes(self) -> bool:
-        """Returns whether it is all that is left of history, and members may refuse writes only because of it.
+        """Returns whether history has only the last revision left, and its size alone may make members refuse writes.
 
-        It holds all values that it deleted or replaced, and no other follows while writes are refused.
+        The history of that revision holds all values that it deleted or replaced. While writes are refused, no newer
+        revision follows that would allow it to be compacted.
         """
         state, eased = self._state, space.EASED_SHARE * self._limits.state_size_bytes_max
         alone = state.compacted_revision == state.revision - 1
@@ -98,7 +100,7 @@ class Compaction:
 
 
 def room_for(state: StateMachine, limits: Limits, rest_size_bytes: int) -> int:
-    """Returns the size that the quota leaves for history or the archive, beside a rest that can't be dropped."""
+    """Returns how many bytes the quota leaves for history or the archive, beside data that can't be dropped."""
     quota = limits.state_size_bytes_max
     if state.size_bytes <= FULL_SHARE * quota:
         return quota

@@ -1,4 +1,4 @@
-"""What members do before and after the first leader of a restored cluster raises the revision."""
+"""The start of a restored cluster, whose first leader raises the revision to a value derived from the time."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.revision_jump import first_revision
 
 CLOCKS_WAIT_S = 30.0
-"""How long the first leader waits for a further clock, if those that it knows don't decide."""
+"""How long the first leader waits for the clock of a further member, if the clocks that it knows disagree."""
 
 _saving: set[asyncio.Task[None]] = set()
 
@@ -22,7 +22,7 @@ log = structlog.get_logger()
 
 
 class ClockWait:
-    """Delays the first term while the time is disputed, as the revision that comes from it can't be corrected.
+    """Delays the first term while the members' clocks disagree, as a revision from a wrong time can't be corrected.
 
     Restored nodes start one after the other, so the first leader often knows only two clocks. The time of the backup
     is too old to decide between them.
@@ -51,7 +51,8 @@ class ClockWait:
 def begin(consensus: Consensus, revision_before: int, revision: int) -> None:
     """Logs where the revisions begin, and writes a snapshot.
 
-    Earlier releases refuse the snapshot that the restore wrote. With this one, they can run the member again.
+    Earlier releases refuse the snapshot that the restore wrote. They accept the new snapshot, so the member can be
+    downgraded again.
     """
     if revision != first_revision(revision_before, clock_us=0):
         log.info("the restored cluster begins", before=revision_before, revision=revision)

@@ -1,8 +1,9 @@
 """Decides which versions leave the archive (`state/archive.py`); the leader proposes that.
 
-A version goes when it is neither among the last ones of its key nor was current recently. If the archive is too large
-all the same, the largest group loses the oldest version of its largest key, until it fits. So an application loses
-nothing while another one takes more space, and neither does a document within its application.
+A version is dropped when it is neither among the last versions of its key nor was current recently. If the archive is
+still too large, the largest group loses the oldest version of its largest key, repeatedly, until the archive fits. So
+an application loses no versions while another application takes more space. Likewise, a document loses none while
+another document of the same application takes more space.
 """
 
 from __future__ import annotations
@@ -24,9 +25,9 @@ from coordinator.state.machine import StateMachine
 RECORDS_MAX = 2000
 """The most records that one command drops."""
 DROPPED_BYTES_MAX = 32 * 1024 * 1024
-"""A command closes when it drops this much, as every member hashes it."""
+"""A command takes no more records once it drops this many bytes, as every member has to hash the dropped data."""
 NAMES_BYTES_MAX = 128 * 1024
-"""A command closes when its keys take this much."""
+"""A command takes no more records once the names of its keys and groups have this many bytes."""
 SLACK = 20
 """An archive that is too large is trimmed to 1/SLACK below its limit, so that this happens rarely."""
 PERIOD_S = 1.0
@@ -97,7 +98,7 @@ class Retention:
 
 
 def trim(records: Iterable[Record]) -> TrimArchive | None:
-    """Returns the command that drops records, or as many of the first ones as one command may; None: there are none."""
+    """Returns a command that drops the first records, as many as one command may, or None if there are no records."""
     revisions: dict[bytes, int] = {}
     groups: list[bytes] = []
     dropped = names = 0
@@ -115,7 +116,7 @@ def trim(records: Iterable[Record]) -> TrimArchive | None:
 
 
 def excess(archive: Archive, size_bytes_max: int) -> Iterator[Record]:
-    """Yields the records that must go for the archive to fit into a size."""
+    """Yields the records that must be dropped for the archive to fit into `size_bytes_max`."""
     left = archive.size_bytes - size_bytes_max
     groups = ((size, _records_of(archive, group)) for group, size in archive.largest_groups())
     for record in _from_the_largest(groups):
@@ -126,7 +127,7 @@ def excess(archive: Archive, size_bytes_max: int) -> Iterator[Record]:
 
 
 def _records_of(archive: Archive, group: bytes) -> Iterator[Record]:
-    """Yields the records of a group in the order in which they go."""
+    """Yields the records of a group in the order in which they are dropped."""
     yield from _from_the_largest(
         (versions.size_bytes, iter(versions)) for versions in archive.largest_keys(group)
     )
@@ -135,7 +136,10 @@ def _records_of(archive: Archive, group: bytes) -> Iterator[Record]:
 
 
 def _from_the_largest(sources: Iterator[tuple[int, Iterator[RecordT]]]) -> Iterator[RecordT]:
-    """Yields records, each from the source with the largest size left. `sources`: with their sizes, descending."""
+    """Yields records, always from the source that has the most bytes left.
+
+    `sources` yields pairs of a size and its records, the largest first.
+    """
     begun: list[tuple[int, int, Iterator[RecordT]]] = []  # a heap of (-size left, number, records)
     numbers = count()
     waiting = next(sources, None)

@@ -1,7 +1,8 @@
 """Raises the version of the state once all members know it, so that a cluster can be upgraded node by node.
 
 Operators know this version as the format. It also decides the formats of the journal and of snapshots, so until it is
-raised, the previous release can take over a data folder again. The setting `hold_format` leaves the moment to them.
+raised, the previous release can still use the data directory. With the setting `hold_format`, the version is only
+raised when an operator finalizes the upgrade.
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import VERSION
 
 PERIOD_S = 1.0
-"""How often the leader asks all members, until each of them knows its version."""
+"""How often the leader asks all members for their newest version, until the state has the leader's newest version."""
 REPLY_S = 2.0
 """How long a request to finalize the upgrade waits for the replies of the members to the leader."""
 CONNECT_S = 10.0
-"""How long it waits for a member to connect: the last one may have been restarted just now."""
+"""How long a request to finalize the upgrade waits for a member to connect, which may just have been restarted."""
 POLL_S = 0.05
 
 log = structlog.get_logger()
@@ -51,15 +52,15 @@ class StateVersion:
         self._next_at = 0.0
         self._known: dict[int, Progress] = {}  # by member, since the last question
         self._finalizing = False
-        """Whether an operator has asked for the switch. Lasts for one question, so no switch comes much later."""
+        """Whether an operator has asked for the switch. The next poll resets it, so that no switch comes much later."""
         self._told_of_hold = False
         self._elected = 0
         self._origins = {progress.origin}
-        """Those of all members that have replied since this one started."""
+        """The data origins (`messages.FOUNDER`) of this member and of all members that have replied to it."""
 
     @property
     def founding(self) -> bool:
-        """Whether this is a new cluster that waits for its first switch, and not an old one during its upgrade."""
+        """Whether this is a new cluster that waits to leave version 1, and not an old cluster during its upgrade."""
         return self._state.version == 1 and FOUNDER in self._origins and OLDER not in self._origins
 
     def term_opened(self, term: int) -> None:
@@ -68,7 +69,7 @@ class StateVersion:
         self.ask_soon()
 
     def ask_soon(self) -> None:
-        """Asks without waiting for the next period: this member was elected, or another one has connected."""
+        """Polls the members before the next period begins. Called after an election, or when a member connects."""
         if self._state.version < VERSION:
             self._next_at = 0.0
             self._loop.call_soon(lambda: self.check(self._loop.time()))
@@ -95,11 +96,11 @@ class StateVersion:
         self._decide()
 
     def answered(self, member: int, message: Progress) -> None:
-        """Takes the reply of a member; one of the first version does not name its version."""
+        """Takes a member's reply. A release that knows only version 1 does not name a version in it."""
         if self._state.version < VERSION:
             self._known[member] = message
-            # An earlier release names no origin. If it can't leave the first version, or holds data in it, that
-            # version may have to stay.
+            # An earlier release names no origin. Such a member counts as `OLDER` if it knows only version 1, or if it
+            # has `hold_format` set and the cluster has data. The cluster may then have to stay at version 1.
             holds_data = message.holds_format and self._state.revision > self._first_revision
             stays = message.state_version == 1 or (holds_data and not message.origin)
             self._origins.add(OLDER if stays else message.origin)
@@ -124,16 +125,20 @@ class StateVersion:
                     held_by=holding,
                 )
             return
-        # An entry of its own, which programs that don't know the version refuse: none of them gets beyond it.
+        # The command gets an entry of its own. Releases that don't know the version refuse that entry, so they never
+        # apply a later entry.
         entry = encode_bundle([encode_proposal(0, 0, UseVersion(version))])
         self._consensus.propose(entry, version)
 
     def _is_new(self) -> bool:
-        """Whether the cluster has no earlier release to go back to. Before its replay, any state has version 1."""
+        """Whether the cluster is new, so that there is no earlier release to go back to.
+
+        The leader must have caught up to tell, as every state has version 1 until its log is replayed.
+        """
         return self.founding and self._caught_up()
 
     async def finalize(self, deadline: float) -> None:
-        """Switches to the newest version, held or not; see `node.interface.Node.finalize_upgrade`."""
+        """Switches to the newest version, even if `hold_format` is set; see `node.interface.Node.finalize_upgrade`."""
         if self._state.version >= VERSION:
             return
         await self._require_upgraded(
@@ -172,6 +177,6 @@ class StateVersion:
                 )
 
     def finalize_asked(self) -> None:
-        """As leader, switches if all members still know the version."""
+        """As leader, polls the members again, and switches to the newest version if all of them know it."""
         if self._state.version < VERSION:
             self._ask(finalizing=True)

@@ -1,4 +1,7 @@
-"""Lets the leader set the time of the state back when it is ahead. Any write does that too, but there may be none."""
+"""Lets the leader set the state's time back if it is ahead of the cluster's time.
+
+Any write does that too, but an idle cluster has no writes.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ log = structlog.get_logger()
 
 
 class TimeCorrection:
-    """Appends an entry that has nothing but the time."""
+    """Appends an entry that contains only the current time, without commands."""
 
     def __init__(self, consensus: Consensus, state: StateMachine, clock: ClusterClock) -> None:
         self._consensus = consensus
@@ -25,7 +28,7 @@ class TimeCorrection:
         self._next_at = 0.0
 
     def check(self, now: float) -> None:
-        """Must be called regularly."""
+        """Proposes the entry if this member leads and the state's time is ahead. Must be called regularly."""
         version = self._state.version
         if now < self._next_at or version < SET_BACK_VERSION:
             return

@@ -1,4 +1,4 @@
-"""The leader frees the sequence counters of parents without keys, when many of the allowed counters are taken."""
+"""Lets the leader free the sequence counters of parents that have no keys, once many counters are in use."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import FREE_COUNTERS_VERSION
 
 FULL_SHARE = 0.5
-"""Below this share of the limit, all counters stay: each parent then counts from 0, without gaps."""
+"""No counter is freed below this share of `sequence_parents_max`. Each parent then counts from 0, without gaps."""
 PAGE_PARENTS = 200
-"""Parents that one check looks at, in less than a millisecond."""
+"""The number of parents that one check looks at, which takes less than a millisecond."""
 PAUSE_S = 5.0
 """The pause after a pass over all counters."""
 

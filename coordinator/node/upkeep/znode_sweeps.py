@@ -1,4 +1,4 @@
-"""Lets the leader remove containers that have become empty, and TTL nodes whose time is up."""
+"""Lets the leader remove ZooKeeper's container znodes that have become empty, and TTL znodes that have expired."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ PAGE_ZNODES = 250
 
 
 class ZnodeSweeps:
-    """Goes through these znodes regularly, in pages. The state checks again whether each is to be removed."""
+    """Scans container and TTL znodes regularly, in pages. The state machine checks each again before removing it."""
 
     def __init__(
         self,
