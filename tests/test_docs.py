@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import contextlib
 import json
 import os
@@ -364,9 +365,34 @@ def test_pages_that_the_source_names_exist() -> None:
     assert not missing
 
 
+SOURCES = [ROOT, ROOT / "coordinator", ROOT / "client", ROOT / "client/coordinator_client"]
+"""The folders to which the paths in descriptions of the code are relative."""
+
+
+def defines(path: Path, dotted_name: str) -> bool:
+    """Returns whether a file defines a function, a class, or a method such as `Journal.append`."""
+    body = ast.parse(path.read_text(encoding="utf-8")).body if path.is_file() else []
+    for name in dotted_name.split("."):
+        found = [node for node in body if getattr(node, "name", None) == name]
+        if not found:
+            return False
+        body = found[0].body
+    return True
+
+
+def test_the_functions_on_the_map_exist() -> None:
+    page = (ROOT / "docs/develop/architecture.md").read_text(encoding="utf-8")
+    named = re.findall(r"`([\w/]+\.py)::([\w.]+)`", page)
+    assert len(named) == page.count("::") > 0
+    assert [
+        f"{path}::{name}"
+        for path, name in named
+        if not any(defines(folder / path, name) for folder in SOURCES)
+    ] == []
+
+
 def test_named_modules_exist() -> None:
     """Descriptions of the code name files and packages that exist, such as `consensus/journal.py` and `tests/unit/`."""
-    sources = [ROOT, ROOT / "coordinator", ROOT / "client", ROOT / "client/coordinator_client"]
     designs = [
         page for tree in ("coordinator", "client") for page in (ROOT / tree).rglob("DESIGN.md")
     ]
@@ -374,7 +400,7 @@ def test_named_modules_exist() -> None:
     missing = []
     for page in [ROOT / "CONTRIBUTING.md", ROOT / "tests/README.md", *developers, *designs]:
         for name in re.findall(r"`(?!/)([\w./-]+(?:\.py|/))`", page.read_text(encoding="utf-8")):
-            found = any((folder / name).exists() for folder in sources)
+            found = any((folder / name).exists() for folder in SOURCES)
             # A design may name the modules below its own folder without the folder.
             found = found or (page in designs and any(page.parent.rglob(name)))
             if not found and name not in ONLY_IN_WHEELS:
