@@ -307,7 +307,8 @@ def test_leaving_slow_nodes_is_no_crash(run, answers_are_slow) -> None:
 def test_watches_learn_of_a_node_that_still_owes_a_keep_alive(run, delay_s, elected, reported):
     async def scenario(world: World) -> None:
         await asyncio.sleep(1)
-        world.delays_s[1] = delay_s
+        # With a delay of 2.1 s, the first node answers after the client has left it, but before the second node.
+        world.delays_s[1], world.delays_s[2] = delay_s, 0.25
         if elected:
             world.bus.elect(3)
         for wait_s in (4.7, PERIOD_S):
