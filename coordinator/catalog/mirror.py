@@ -238,29 +238,41 @@ class Mirror:
         self._refused.pop(key, None)
         layout = next((each for each in self._layouts if key.startswith(each.prefix)), None)
         source, write, present = state.get(key), None, None
+        # The rights are checked here first. The node would refuse a write, too, but it would record each attempt in the
+        # audit log. The copy of a deleted source is always removed.
+        author = self._author_of(source) if layout and source else SYSTEM
+        rights = state.accounts.rights(author)
         if layout and source and (wanted := self._read(layout, source)):
             present = _keys_of(wanted.service, wanted.id)
             self._track(key, present)
-            author = "" if source.stamp is None else source.stamp.author
-            if author and state.accounts.enabled:
-                author = author_at(state, key, source.mod_revision)
             node = self._node_of(author)
             if changes := self._changes(node.user, layout, source, wanted, present):
                 write = node, self._if_unchanged(key, present, changes)
-            # The rights are checked here first. The node would refuse the write, too, but it would record each attempt
-            # in the audit log.
-            if write and state.accounts.rights(author).missing(write[1]):
+            if write and rights.missing(write[1]):
                 why = (
                     f"its author may not read it, or may not register the service {wanted.service}"
                 )
                 self._skip(key, why, refusal="PERMISSION_DENIED")
-                write = present = None
+                write = None
         for keys in [each for each in self._copies.get(key, ()) if each != present]:
-            if self._has_left_behind(key, keys, mirrored=layout is not None):
-                deletes = tuple(DeleteRange(Selector(each)) for each in keys)
-                return self._node, self._if_unchanged(key, keys, deletes)
-            self._forget(key, keys)
+            if not self._has_left_behind(key, keys, mirrored=layout is not None):
+                self._forget(key, keys)
+                continue
+            deletes = tuple(DeleteRange(Selector(each)) for each in keys)
+            removal = self._if_unchanged(key, keys, deletes)
+            if not rights.missing(removal):
+                return self._node, removal
+            why = "its author may not remove the instance that it had before"
+            self._skip(key, why, refusal="PERMISSION_DENIED")
         return write
+
+    def _author_of(self, source: KeyValue) -> str:
+        """Returns the user whose rights apply to the changes that a source causes in the catalog."""
+        state = self._node.state
+        author = "" if source.stamp is None else source.stamp.author
+        if author and state.accounts.enabled:
+            return author_at(state, source.key, source.mod_revision)
+        return author
 
     def _if_unchanged(self, key: bytes, keys: _Keys, changes: tuple[Put | DeleteRange, ...]) -> Txn:
         found = (writes.as_found(each, self._node.state.get(each)) for each in (key, *keys))

@@ -105,12 +105,15 @@ async def test_another_case_of_a_name_is_no_other_service(teams):
     assert "bank" not in await teams.read("/v1/catalog/services")
 
 
-async def test_a_znode_is_only_unlisted_by_who_may_register_it(teams):
+@pytest.mark.parametrize("value", [b"", b"{", {"address": THERE, "port": 80}])
+async def test_a_znode_is_only_unlisted_by_who_may_register_it(teams, value):
     await teams.put("root", "/zk/services/bank/b", {"address": HERE, "port": 80})
     await until(lambda: teams.catalog.service("bank"))
-    await teams.put("shop", "/zk/services/bank/b", b"")
+    await teams.put("shop", "/zk/services/bank/b", value)
     await idle(0.3)
     assert await passing(teams) == [HERE]
+    await teams.put("root", "/zk/services/bank/b", b"")
+    await until(lambda: not teams.catalog.service("bank"))
 
 
 @pytest.mark.parametrize("operator", [False, True])
