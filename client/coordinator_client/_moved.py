@@ -1,4 +1,7 @@
-"""Keeps the module paths of earlier releases working: `coordinator_client.tls` is `coordinator_common.tls`."""
+"""Keeps the module paths of earlier releases working: an import of an old path returns the moved module.
+
+For example, importing `coordinator_client.tls` returns `coordinator_common.tls`.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +57,8 @@ MOVED = {
 }
 """The new name of each module or package, by its old name below `coordinator_client`.
 
-A new name that begins with a dot is relative to `coordinator_client`. The modules of a package have moved with it.
+A new name that begins with a dot is relative to `coordinator_client`. The modules of a listed package have moved with
+the package, and are not listed separately.
 """
 
 KEPT = "coordinator_client.cli"

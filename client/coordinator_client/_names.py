@@ -13,7 +13,8 @@ RECORDS = (
 def homes(client: str, channel: str) -> dict[str, str]:
     """Returns a mapping from each module to its public names, for either the blocking or the asyncio client.
 
-    `client` is the package of that client (`_sync` or `_async`), and `channel` is the module of its gRPC channel.
+    `client` is the package of that client (`_sync` or `_async`). `channel` is the module that defines that client's
+    `grpc_channel`.
     """
     return {
         f".{client}.barrier": "Barrier DoubleBarrier",

@@ -158,11 +158,14 @@ class TlsMismatch(Unavailable):
 
 
 class DeadlineExceeded(CoordinatorError, TimeoutError):
-    """The timeout of the call has passed. A write never raises this error (see OutcomeUnknown)."""
+    """The timeout of the call has passed. A write that times out raises another error; see OutcomeUnknown."""
 
 
 class LockTaken(DeadlineExceeded):
-    """The wait for a lock, a permit or a leadership has timed out, and the cluster has answered that it is taken."""
+    """The wait for a lock, a semaphore's permit or a leadership has timed out.
+
+    The cluster has answered that other clients still hold it.
+    """
 
 
 class ReplyTooLarge(CoordinatorError):
@@ -170,24 +173,24 @@ class ReplyTooLarge(CoordinatorError):
 
 
 class PartlyDeleted(CoordinatorError):
-    """A delete that runs in several parts failed after some parts had succeeded.
+    """A large delete was split into several requests, and one of them failed after others had succeeded.
 
-    `__cause__` is the error of the failed part. Delete again to continue.
+    `__cause__` is the error of the failed request. Delete again to continue.
     """
 
     def __init__(self, message: str, deleted: int) -> None:
         super().__init__(message)
         self.deleted = deleted
-        """The number of deleted keys. If the cause is OutcomeUnknown, the failed part may have deleted more."""
+        """The number of deleted keys. If the cause is OutcomeUnknown, the failed request may have deleted more."""
 
 
 class OutcomeUnknown(CoordinatorError):
     """A write was sent and its answer was lost: the write may have been applied, or may still be applied.
 
-    By default, the client numbers its writes within a request session, so that it can retry them and the cluster
-    applies each at most once. Such a write raises this error only at its deadline, or when the request session has
-    ended. Before you repeat the write yourself, read the key or use a condition, so that the write can't be applied
-    twice.
+    By default, the client numbers its writes within a request session, which is a session that it opens for this
+    purpose. So the client can retry a write, and the cluster applies the write at most once. A numbered write raises
+    this error only at its deadline, or when the request session has ended. Before you repeat the write yourself, read
+    the key or use a condition, so that the write can't be applied twice.
     """
 
 
@@ -200,7 +203,7 @@ class SessionLost(CoordinatorError):
 
 
 class InvalidConfig(CoordinatorError, ValueError):
-    """The configuration can't be read, or does not fit the type that the program wants."""
+    """A configuration stored in the cluster can't be parsed, or does not fit the type that the program expects."""
 
 
 class NoInstance(CoordinatorError):
@@ -212,4 +215,4 @@ class NotUsableHere(CoordinatorError, RuntimeError):
 
 
 class Closed(CoordinatorError):
-    """The client, session, watch or view was closed before or during the call."""
+    """The client, or a session, watch or similar object of the client, was closed before or during the call."""

@@ -42,7 +42,7 @@ _log = logging.getLogger("coordinator_client")
 
 
 class FlagProvider(AbstractProvider):
-    """Evaluates the feature flags of a cluster in this program, and reports when they change."""
+    """Evaluates a cluster's feature flags locally, in this program, and reports when the flags change."""
 
     def __init__(
         self,
@@ -51,8 +51,9 @@ class FlagProvider(AbstractProvider):
         keep_in: str | os.PathLike[str] | None = None,
         keep_wait_s: float = KEEP_WAIT_S,
     ) -> None:
-        """`cluster` is either the cluster's endpoints or a client. A program that passes a client closes it itself.
+        """`cluster` is either the cluster's endpoints or a client. The provider does not close a given client.
 
+        `keep_in` is a file in which the flags are stored, so that the program can start while no node answers.
         `keep_in` and `keep_wait_s` mean the same as for `Client.flags`.
         """
         super().__init__()
@@ -63,7 +64,7 @@ class FlagProvider(AbstractProvider):
         self._flags: Flags | None = None
         self._closed = threading.Event()
         self._reporting = threading.RLock()
-        """A lock that keeps the STALE and READY events in the order in which the flags became stale and current."""
+        """A lock that makes sure that STALE and READY events are emitted in the order of the changes they report."""
 
     def get_metadata(self) -> Metadata:
         """Returns the name of the provider."""
@@ -115,7 +116,7 @@ class FlagProvider(AbstractProvider):
         self._close()
 
     def _close(self) -> None:
-        # The handler was only added if the provider started with stale flags from the `keep_in` file.
+        # The handler may be missing: it is only added if the provider starts with stale flags from the `keep_in` file.
         with contextlib.suppress(ValueError):
             api.remove_handler(ProviderEvent.PROVIDER_READY, self._correct_ready)
         flags, self._flags = self._flags, None

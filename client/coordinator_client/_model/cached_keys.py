@@ -13,7 +13,10 @@ from coordinator_common import validation
 __all__ = ["CacheChange"]
 
 SINGLE_MOVES_MAX = 64
-"""For up to this many added and deleted keys, the sorted list is edited in place. For more, it is sorted again."""
+"""The largest number of keys that one revision may add and delete for the sorted key list to be edited in place.
+
+After a larger change, the whole list is sorted again.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +27,7 @@ class CacheChange:
     kv: KeyValue | None
     """The current key and value; None if the key was deleted."""
     prev: KeyValue | None
-    """The key and value that the reader knew before; None if the key is new to the reader."""
+    """The key and value that the reader of the changes knew before; None if the key is new to that reader."""
     revision: int
     """The revision of the cache after the change."""
     cause: Cause = Cause.UNSPECIFIED
@@ -37,7 +40,7 @@ class SortedKeys:
     def __init__(self, prefix: bytes) -> None:
         self.prefix = prefix
         self.revision = 0
-        """All changes up to this revision are applied."""
+        """The revision up to which all changes are applied."""
         self._keys: list[bytes] = []
         self._kvs: dict[bytes, KeyValue] = {}
         self._changing = False
@@ -80,8 +83,9 @@ class SortedKeys:
         return tuple(self._kvs[key] for key in self._keys[first:last])
 
     def apply(self, batch: EventBatch) -> list[CacheChange]:
-        """Applies a snapshot, all events of one revision, or a progress mark; returns the changes."""
-        # A snapshot's revision is taken even if it is lower, which only happens if it comes from another cluster.
+        """Applies a snapshot, all events of one revision, or a progress notification; returns the changes."""
+        # A snapshot's revision is adopted even if it is lower than the current revision. That only happens if the
+        # snapshot comes from another cluster.
         self.revision = batch.revision if batch.snapshot else max(self.revision, batch.revision)
         self._changing = True
         changes = self._apply_snapshot(batch) if batch.snapshot else self._apply_events(batch)

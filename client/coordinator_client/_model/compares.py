@@ -5,8 +5,8 @@ Compare(/a version == 3)
 >>> Prefix("/locks/").missing()
 Compare(/locks/* exists == False)
 
-A condition on a prefix or span must be met by every key in it. If there is no such key, numbers are compared as 0, and
-a condition on the value is not met.
+A condition on a prefix or span (a range of keys) must be met by every key in it. If it contains no key, the version,
+the revisions and the session count as 0, and a condition on the value is not met.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def describe(selector: common_pb2.Selector) -> str:
 
 @dataclass(frozen=True, repr=False)
 class Compare:
-    """One condition, for `Txn.when`. It has no truth value, because the cluster evaluates it."""
+    """One condition, for `Txn.when`. It can't be used as a Python bool, because only the cluster evaluates it."""
 
     selector: Key
     target: str

@@ -14,14 +14,17 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 Class = TypeVar("Class", bound=type[Any])
 
 FORMER: Any = ...
-"""The default value of a parameter with a former name.
+"""The default value for a parameter that has the former name of a duration, such as `ttl`.
 
 Such a parameter is only in the signature so that type checkers accept the former name.
 """
 
 
 def with_former_names(function: Function) -> Function:
-    """Decorates a function with pairs of parameters such as `ttl` and `ttl_s`. Either argument arrives as `ttl_s`."""
+    """Decorates a function that has pairs of parameters such as `ttl` and `ttl_s`.
+
+    Whichever of the two names the caller uses, the function receives the value as `ttl_s`.
+    """
     code = function.__code__
     names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
     return _renaming(function, {name: f"{name}_s" for name in names if f"{name}_s" in names})

@@ -6,17 +6,17 @@ confirmed. So the client's count always runs out first: a program that stops wor
 before the cluster deletes the session's keys. For example, with a TTL of 9 s, a keep-alive that is sent at 3.0 s and
 confirmed at 3.4 s guarantees the session until 12.0 s.
 
-The next keep-alive is due after a third of the TTL, here at 6.0 s. That message also renews all other sessions whose
-last keep-alive is at least a sixth of their TTL old, here 1.5 s. So a program's sessions soon share their messages,
-whenever they were opened.
+The next keep-alive is due after a third of the TTL, here at 6.0 s. The message that carries it also renews every other
+session that has gone without a keep-alive for at least a sixth of its TTL, here 1.5 s. So a program's sessions soon
+share their messages, even if they were opened at different times.
 
-A session with a disconnect grace ends soon after its stream breaks. Its first keep-alive ties it to the stream, and is
-sent at once. That message does not take other sessions along, so that opening many sessions does not scan all of them
-each time.
+A session may have a disconnect grace: the cluster then ends it that long after its keep-alive stream breaks, without
+waiting for the TTL. The first keep-alive of such a session ties it to the stream, and is sent at once. That message
+renews no other sessions early, because finding them would take a scan of all sessions whenever one is opened.
 
 Sessions with the same TTL that were confirmed together have the same due times from then on. So only the first of them
-is scheduled, and the others are its followers. The group is split up again on any irregular event, such as a failed
-stream or a removed session.
+is scheduled, and the others, called its followers, share its schedule. The group is split up again on any irregular
+event, such as a failed stream or a removed session.
 """
 
 from __future__ import annotations
@@ -30,12 +30,13 @@ from coordinator_client._process.clock import LAST_LOOK_S, PauseAwareTimeout, ov
 from coordinator_client.pb import session_pb2
 
 EARLY_SHARE = 1 / 6
-"""A keep-alive may be sent early by up to this fraction of the TTL, so that it can share a message with others."""
+"""How early a keep-alive may be sent, as a fraction of the TTL, in order to share a message with other keep-alives."""
 MANY_CLIENTS_SHARE = 1 / 3 - 1 / 40
-"""The longest time, as a fraction of the TTL, from the answer of a node with many clients to the next keep-alive.
+"""The longest time from an answer to the next keep-alive, as a fraction of the TTL, if the node has many clients.
 
-Such a node answers in rounds that are a fortieth of the TTL apart. If all clients count from the answer, the clients of
-one round send their next keep-alives together again. That costs the node less than being woken for each keep-alive.
+Such a node collects keep-alives and answers them together, in rounds that are a fortieth of the TTL apart. Because
+every client counts this time from the answer, the clients of one round also send their next keep-alives together. That
+costs the node less than being woken for each keep-alive.
 """
 
 
@@ -59,7 +60,7 @@ class Lifetime:
 
     @property
     def pause_s(self) -> float:
-        """The pause between failed attempts."""
+        """The pause before a failed keep-alive is tried again."""
         return min(self.ttl_s / 20, 0.25)
 
     def sent(self, now_s: float) -> None:
@@ -88,7 +89,10 @@ class Lifetime:
 
 
 class PresumedLifetime(Lifetime):
-    """The lifetime of a session that may already have ended. The client waits one TTL for its first confirmation."""
+    """The lifetime of a lost session that the client tries to resume, and that may already have ended.
+
+    Until the first keep-alive is confirmed, the session is presumed to live for one more TTL.
+    """
 
     def __init__(self, ttl_s: float, now_s: float, on_confirmed: Callable[[], None]) -> None:
         super().__init__(ttl_s, now_s)
@@ -97,7 +101,10 @@ class PresumedLifetime(Lifetime):
         """Whether no keep-alive was confirmed yet."""
 
     def confirmed(self, sent_s: float, ttl_s: float) -> None:
-        """Records a confirmation. The first one replaces the presumed end of the session, even by an earlier time."""
+        """Records a confirmation.
+
+        The first confirmation replaces the presumed end of the session, even if the confirmed end is earlier.
+        """
         first, self.presumed = self.presumed, False
         if first:
             self._confirmed_s = sent_s
@@ -203,7 +210,10 @@ class KeepAliveSchedule:
         return found
 
     def _join(self, ids: list[int]) -> None:
-        """Groups sessions that were just confirmed together by TTL. In each group, the others follow the first."""
+        """Forms one group for each TTL from sessions that were just confirmed together.
+
+        The first session of a group stays scheduled, and the others become its followers.
+        """
         first_ids: dict[float, int] = {}
         for session_id in ids:
             first_id = first_ids.setdefault(self._entries[session_id].life.ttl_s, session_id)
@@ -225,7 +235,7 @@ class KeepAliveSchedule:
                 self._queue(session_id, entry)
 
     def add(self, session_id: int, life: Lifetime, now_s: float, tied: bool = True) -> bool:
-        """Adds a session whose id is not in the schedule yet. Returns whether it needs attention before all others.
+        """Adds a session whose id is not in the schedule yet. Returns whether it is due before all other sessions.
 
         `tied` means that the session has a disconnect grace, so it ends soon after its stream breaks. Its first
         keep-alive, which ties it to a stream, is then due at once.
@@ -243,7 +253,7 @@ class KeepAliveSchedule:
         self._ready.pop(session_id, None)
 
     def _queue(self, session_id: int, entry: _Entry) -> None:
-        """Puts a session into the heap, at the time when its next keep-alive is due or it would be lost."""
+        """Puts a session into the heap, for the time when its next keep-alive is due or the session counts as lost."""
         next_s = entry.lost_s if entry.pending else min(entry.due_s, entry.life.ends_s)
         if next_s != entry.queued_s:
             entry.queued_s = next_s
@@ -277,8 +287,8 @@ class KeepAliveSchedule:
     def due(self, now_s: float, spread_s: float = 0.0) -> list[int]:
         """Returns the sessions whose keep-alives the caller has to send now, in one message, and marks them as sent.
 
-        `spread_s` extends the timeout for the answer, but only so far that half of each session's remaining time is
-        left for trying other nodes.
+        `spread_s` is extra time that the node gets for its answer. It extends the timeout only so far that half of each
+        session's remaining time is left for trying other nodes.
         """
         self._collect_ready(now_s)
         due: dict[int, _Entry] = {}
@@ -337,8 +347,8 @@ class KeepAliveSchedule:
         for session_id in filter(self._entries.__contains__, request.ids):
             entry = self._entries[session_id]
             if request.number <= entry.added_after:
-                # The session was lost and resumed after this message was sent. Counted from so old a keep-alive, its
-                # lifetime could be over at once.
+                # The session was lost and resumed after this message was sent. The answer is ignored, because a
+                # lifetime that is counted from such an old keep-alive could be over at once.
                 continue
             entry.pending, entry.last_look_s = False, 0.0
             if session_id not in ttls_ms:
@@ -371,8 +381,8 @@ class KeepAliveSchedule:
     def tie_again(self, now_s: float) -> None:
         """Makes a keep-alive due for each session with a disconnect grace, to tie the session to the current stream.
 
-        This is needed when a keep-alive on an earlier stream may have arrived last, which would have tied the sessions
-        to that stream.
+        The cluster ties a session to the stream of the keep-alive that arrived last. So this call is needed when a
+        delayed keep-alive on an earlier stream may have arrived after the keep-alive on the current stream.
         """
         self._separate()
         for session_id, entry in self._entries.items():
@@ -400,8 +410,9 @@ class KeepAliveSchedule:
     def failed(self, now_s: float, wait_s: float = 0.0, *, broke: bool = False) -> None:
         """Called when the stream has ended. All sessions need a keep-alive on another stream.
 
-        Each session waits for `wait_s` first, but for at most a third of its remaining time. `broke` means that the
-        cluster may have noticed the end of the stream, so sessions with a disconnect grace don't wait at all.
+        Each session's keep-alive is delayed by `wait_s`, but by at most a third of the session's remaining time.
+        `broke` means that the cluster may have noticed the end of the stream, so the keep-alives of sessions with a
+        disconnect grace are not delayed at all.
         """
         self._separate()
         self._requests.clear()

@@ -45,7 +45,8 @@ def owner_id(session: Owner | int | None, name: str = "session", at_least: int =
         shown = validation.shown(session)
         raise InvalidArgument(f"{name} is {shown}, neither a session nor a session id") from None
     if number == 0 and not isinstance(session, int):
-        # A session that is not open has the id 0, which means no owner. The key would then outlive the session.
+        # A session that is not open has the id 0, which means no owner. A key that was written with this id would
+        # outlive the session.
         raise InvalidArgument(f"{name} is not open: open it first")
     return validation.whole(number, name, at_least)
 
@@ -136,7 +137,7 @@ class Delete:
 
 
 NESTED_DEPTH_MAX = 32
-"""The deepest nesting of transactions. A protobuf message has at most 100 levels, and each transaction needs 3."""
+"""The deepest nesting of transactions. Protobuf allows 100 levels of nested messages, and a transaction takes 3."""
 
 
 @dataclass(frozen=True)
@@ -157,8 +158,8 @@ class Nested:
         for compare in self.when:
             if not isinstance(compare, Compare):
                 raise InvalidArgument(f"when has {validation.shown(compare)}, not a compare")
-        # The parts are passed as dictionaries of fields, which protobuf sets directly. It would copy a finished message
-        # by encoding it, which is slower.
+        # The conditions and operations are passed as dictionaries of fields, which protobuf sets directly. If they were
+        # passed as messages, protobuf would copy each message by encoding it, which is slower.
         return kv_pb2.TxnRequest(
             compares=[compare.fields() for compare in self.when],
             success=[_wrap(operation, depth) for operation in self.then],

@@ -43,7 +43,7 @@ class Usage:
     """The number of keys whose last write was made by the user."""
     sessions: int
     space_bytes: int
-    """How much the user's keys, sessions and stored write results add to the size of the state."""
+    """The space that the user's keys and sessions take, including the results that are stored for retried writes."""
     watches: int
     """The user's watches on the member that answered. The following fields also count only that member."""
     subscriptions: int

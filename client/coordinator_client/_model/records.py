@@ -22,7 +22,7 @@ class SessionRecord:
     open_revision: int
     """The revision when the session was opened."""
     keys: tuple[bytes, ...] = ()
-    """The keys that the session owns. They are only filled in if a single session was requested.
+    """The keys that the session owns. They are only returned for a single session, not in a list of sessions.
 
     The list is incomplete if the keys don't fit into one reply.
     """
@@ -104,7 +104,7 @@ class MemberStatus:
     endpoint: str = field(default="", compare=False)
     """The endpoint that was called."""
     format: int | None = None
-    """The format version of the state and the journal that is in use; None if the member is too old to report it."""
+    """The version of the data format (of the state and the Raft log) in use; None if the member does not report it."""
     format_max: int | None = None
     """The newest format version that the member supports."""
     format_held: bool = False
@@ -114,7 +114,7 @@ class MemberStatus:
     backup_time: datetime | None = None
     """When the member took its newest scheduled backup; None if it has no such backup."""
     staleness_s: float | None = None
-    """The seconds since the member last had applied everything that the cluster had committed; None if unknown."""
+    """How many seconds ago the member was last up to date, with all committed entries applied; None if unknown."""
     trouble: str = ""
     """The member's health condition, such as `disk-hangs` or `cut-off`; empty if nothing is wrong."""
 

@@ -1,4 +1,4 @@
-"""Warns a program that has made an object, such as a view or a registration, and has forgotten to open it."""
+"""Logs a warning if a program creates an object, such as a service's registration, and forgets to open it."""
 
 from __future__ import annotations
 
@@ -11,14 +11,15 @@ from coordinator_common.logs import log as _log
 UNOPENED_S_MAX = 2.0
 """How long an object may stay unopened before a timer logs the warning.
 
-The timer is for objects that programs keep without ever reading them, such as registrations.
+The timer is needed for objects that a program keeps but never calls, such as registrations. For those objects, no call
+would trigger the warning.
 """
 
 
 class Reminder:
     """The warning about one object. It is logged at most once, and not after `cancel`.
 
-    It is logged instead of passed to `warnings`, whose filters would turn it into an exception in some programs.
+    The `warnings` module is not used, because in some programs its filters would turn the warning into an exception.
     """
 
     def __init__(self, thing: object, message: str, pending: dict[Reminder, str]) -> None:

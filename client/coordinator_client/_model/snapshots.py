@@ -23,7 +23,7 @@ class SnapshotDamaged(CoordinatorError):
 
 
 class IncomingSnapshot:
-    """Receives the parts of one snapshot file.
+    """Receives one snapshot file in chunks.
 
     Its methods may raise OSError. After `finish` or `discard`, the temporary file is gone.
     """
@@ -47,7 +47,7 @@ class IncomingSnapshot:
         return self._about.size_bytes
 
     def add(self, chunk: bytes) -> None:
-        """Writes the next part."""
+        """Writes the next chunk."""
         self._file.write(chunk)
         self.received += len(chunk)
         pending = self._tail + chunk

@@ -153,7 +153,10 @@ class KeyVersion:
 
 @dataclass(frozen=True, slots=True)
 class EventBatch:
-    """All events of one revision that match a watch, or a snapshot, or a progress mark."""
+    """One item from a watch: all matching events of one revision, a snapshot of the keys, or a progress mark.
+
+    A progress mark (etcd's progress notification) has no events, and only tells how far the watch has got.
+    """
 
     revision: int
     events: tuple[Event, ...] = ()
@@ -187,7 +190,7 @@ class PutResult(msgspec.Struct, frozen=True, gc=False):
     __dataclass_fields__: ClassVar[dict[str, Field[Any]]]
 
     key: bytes
-    """The key that was written, with its sequence number if one was requested."""
+    """The key that was written. If the put asked for a sequential key, this includes the appended number."""
     revision: int
     prev: KeyValue | None = None
     """The previous key and value, if requested and if the key existed."""
@@ -216,7 +219,7 @@ class RangeResult:
     kvs: tuple[KeyValue, ...]
     """The returned keys, in ascending order."""
     count: int
-    """The number of matching items after `start_after`, not limited by `limit`."""
+    """The number of matching items (keys and children) after the request's `start_after`, regardless of its `limit`."""
     more: bool
     """Whether there are further items, because `limit` or (in a transaction) the size of the reply was reached."""
     revision: int

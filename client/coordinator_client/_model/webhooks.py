@@ -27,7 +27,7 @@ class WebhookDelivery:
 
     time: datetime | None
     revision: int
-    """The request contained the changes up to this revision."""
+    """The revision up to which the request contained the changes."""
     attempts: int
     duration_s: float
     status: int | None
@@ -52,9 +52,9 @@ class Webhook:
     gone: bool
     """Whether the webhook is paused because its target answered 410 (Gone)."""
     revision: int
-    """All changes up to this revision are delivered. The number may lag behind the deliveries by about a second."""
+    """The revision up to which all changes are delivered. It may lag behind the deliveries by about a second."""
     behind: int
-    """How many revisions are newer than `revision`, if there is something to deliver."""
+    """How many revisions the cluster is ahead of `revision`; 0 if no change is waiting to be delivered."""
     error: str
     """Why the last request failed."""
     failing_since: datetime | None

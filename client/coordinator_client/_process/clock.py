@@ -15,9 +15,9 @@ from functools import partial
 LAST_LOOK_S = 0.05
 """How long a wait is extended if its time ran out during a pause, so that answers that have arrived can be read."""
 JUMP_S = 10.0
-"""A step of the time of day above this size counts as a jump. Ordinary clock corrections are smaller."""
+"""How far the time of day must step forward to count as a jump; see `jumps`. Ordinary clock corrections are smaller."""
 
-# Another clock is used on Linux and macOS, where `time.monotonic` stands still while the machine sleeps.
+# On Linux and macOS, `time.monotonic` stands still while the machine sleeps, so this clock is used instead.
 _CLOCK: int | None = getattr(
     time, "CLOCK_MONOTONIC_RAW" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None
 )
@@ -71,8 +71,8 @@ def overslept(due_s: float, now_s: float) -> bool:
 class PauseAwareTimeout:
     """A timeout for a node's answer that only counts while this program runs. All times are in seconds, on one clock.
 
-    The caller waits in short parts, and asks `wait_s` for the length of each. A pause of the program, however long,
-    only counts as one part.
+    The timeout is divided into `PARTS` short waits, and the caller asks `wait_s` for the length of each. A pause of the
+    program, however long, only counts as one of these waits.
     """
 
     __slots__ = ("_asked_s", "_extended", "_left_s", "_part_s")

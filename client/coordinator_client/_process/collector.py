@@ -2,9 +2,9 @@
 
 A collection can start at almost any allocation, so a finalizer may interrupt the client while the client holds a lock.
 
-The callbacks in `gc.callbacks` are composed of functions written in C. In a callback written in Python, a signal
-handler could run, and the collector would drop the handler's exception. `gc` calls each callback with the phase,
-`start` or `stop`, and a new dictionary, `info`.
+This module learns of collections through `gc.callbacks`. Its callbacks consist only of functions written in C. In a
+callback written in Python, a signal handler could run, and the collector would drop the handler's exception. `gc` calls
+each callback with the phase, `start` or `stop`, and a new dictionary, `info`.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from coordinator_client._process import greenlets
 class _Running(set[str]):
     """A set that is not empty during a collection.
 
-    A callback assigns `info` to the attribute that the phase names. Assigning to `start` adds the keys of `info` to the
-    set, and assigning to `stop` removes them again.
+    A callback of `gc` assigns the `info` dictionary to the attribute `start` or `stop`, depending on the phase.
+    Assigning to `start` adds the keys of `info` to the set, and assigning to `stop` removes them again.
     """
 
     start = property(fset=set.update)

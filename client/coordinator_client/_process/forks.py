@@ -33,7 +33,7 @@ INHERITED = "it belongs to the process that this one was forked from"
 """The reason that messages give for why an object, such as a session, can't be used in a child process."""
 
 MADV_WIPEONFORK = 18
-"""The `madvise` flag with which a child gets the pages filled with zeros. It exists since Linux 4.14."""
+"""The `madvise` flag that makes memory pages read as zeros in a forked child. It exists since Linux 4.14."""
 
 
 class _ProcessId:
@@ -150,7 +150,10 @@ _abandoned: list[object] = []
 _generation = 0
 _process_id = os.getpid()
 _restarts: dict[int, _Restart] = {}
-"""The reset in progress, by process id, so that a child does not wait for a reset that its parent had under way."""
+"""The reset that is in progress, keyed by process id.
+
+The key keeps a child from waiting for a reset that its parent had under way at the fork.
+"""
 
 
 def register(owner: Forkable) -> None:
@@ -159,15 +162,19 @@ def register(owner: Forkable) -> None:
 
 
 def register_lock(lock: Forkable) -> None:
-    """Like `register`, for an object with a lock. Such objects are reset first, so that others can use the locks."""
+    """Like `register`, for an object with a lock.
+
+    These objects are reset first, so that the other objects can use the locks during their own reset.
+    """
     _add(_locks, lock)
 
 
 def _add(registered: dict[int, _Reference], owner: Forkable) -> None:
-    check()  # Any pending reset comes first: it must not reset the child's own new object.
+    check()  # A pending reset is done first, so that it does not reset the child's own new object.
     # Unlike a WeakSet, a dict can be changed in one step, which a fork can't interrupt.
     number = next(_numbers)
-    # The callback is a C function, because a callback written in Python would drop the exception of a signal handler.
+    # The weak reference's callback is a C function. In a callback written in Python, a signal handler could run, and
+    # Python would drop the handler's exception.
     registered[number] = weakref.ref(owner, functools.partial(registered.pop, number))
 
 
@@ -250,5 +257,6 @@ def _after_fork() -> None:
 
 if hasattr(os, "register_at_fork"):  # not on Windows, which has no forks
     os.register_at_fork(after_in_child=_after_fork)
-    # With this hook, the views in a uWSGI worker follow changes even before the worker's first request.
+    # With this hook, a uWSGI worker resets its objects as soon as it starts. So its local copies of the cluster's data,
+    # such as service views, follow changes even before the worker's first request.
     uwsgi.after_fork(check)

@@ -8,9 +8,10 @@ poll, and gRPC starts them again after a fork.
 One problem remains: Python threads that were waiting for an answer at the fork. In the child, gRPC still tries to wake
 them, through a condition variable on their stacks. The C library reuses the stacks of these vanished threads for new
 threads that need the same size or less. Once a new thread has overwritten the condition variable, gRPC crashes. So the
-stacks of Python's threads are made slightly smaller than the default, and gRPC's new threads can't reuse them. This was
-measured with grpcio 1.86 and stacks of 8 MiB, beside an asyncio client: one in four child processes crashed without the
-smaller stacks, and at most one in a hundred with them. Other stack sizes do not help.
+stacks of Python's threads are made slightly smaller than the default, which makes them too small for gRPC's new threads
+to reuse. This was measured with grpcio 1.86 and stacks of 8 MiB, beside an asyncio client: one in four child processes
+crashed without the smaller stacks, and at most one in a hundred with them. Other sizes for the stacks of Python's
+threads do not help.
 
 With gevent, gRPC has to wait in gevent's own thread pool. Otherwise one greenlet that waits for an answer blocks all
 others.
@@ -33,7 +34,7 @@ EXPERIMENTS = "GRPC_EXPERIMENTS"
 POLLING = "pollset_alternative"
 FORK_SUPPORT = "GRPC_ENABLE_FORK_SUPPORT"
 STACK_LESS_BYTES = 64 * 1024
-"""How much smaller the stacks of Python's threads are than the default, which gRPC's threads have."""
+"""How many bytes the stacks of Python's threads are smaller than the default stacks, which gRPC's threads use."""
 UNLIMITED_STACK_SIZE_BYTES = 2 * 1024 * 1024
 """The default size of stacks if the system sets no limit."""
 PAGE_SIZE_BYTES = 4096

@@ -1,12 +1,12 @@
 """Runs work of the blocking client in another thread, when it would be unsafe to run it in the caller's thread.
 
 It is unsafe for two kinds of callers. The main thread may be interrupted or aborted by a signal handler at any point
-(see `signals`); work that is moved out of it is called shielded. A finalizer that the garbage collector runs may have
-interrupted code that holds a lock which the work needs (see `collector`).
+(see `signals`); work that is moved out of the main thread is called shielded. A finalizer that the garbage collector
+runs may have interrupted code that holds a lock which the work needs (see `collector`).
 
 Shielded work never calls the program's own code, because the waiting caller may hold a lock that this code needs, such
-as the lock of an import or of a log handler. So the caller itself emits the work's log records, and calls the program's
-validators.
+as the lock of an import or of a log handler. So the caller itself emits the work's log records, and calls any
+validation functions that the program has passed.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 
 FINISH_S_MAX = 0.1
-"""If an exception interrupts the wait for shielded work, it is delayed by up to this time.
+"""How long the main thread still waits for shielded work after an exception has interrupted its wait.
 
-So the code that cleans up after the exception usually finds the work finished.
+The exception propagates only then, so the code that cleans up after it usually finds the work finished.
 """
 LOOK_S = 0.25
 """How often the waiting main thread checks whether a signal handler has forked the process.
@@ -41,14 +41,15 @@ LOOK_S = 0.25
 A child would otherwise wait for ever, because the thread that does the shielded work only exists in the parent.
 """
 IDLE_S_MAX = 2.0
-"""The thread that works for the main thread ends if it gets no work for this long."""
+"""How long a thread that works for the main thread may be idle before it ends."""
 FINALIZER_S_MAX = 0.5
 """How long a finalizer waits for a call. After one timeout, no finalizer of the same garbage collection waits again."""
 
 _GIVING_BACK = {"__exit__": None, "cancel": None, "close": True, "release": True, "resign": True}
-"""The results that these methods return to a finalizer that can't wait for their end.
+"""For each method that releases something, the value that it returns to a finalizer whose wait has timed out.
 
-They don't raise OutcomeUnknown, because an exception would skip the rest of the finalizer's clean-up.
+Other methods raise OutcomeUnknown in that case. These methods don't, because an exception would skip the rest of the
+finalizer's clean-up.
 """
 _UNDOING = {
     "__enter__": methodcaller("__exit__", None, None, None),
@@ -59,8 +60,8 @@ _UNDOING = {
 }
 """For each method that acquires something, the call that undoes it.
 
-The call is made if the method succeeds after the finalizer that called it has timed out with an exception. Otherwise
-nobody would release the lock, for example.
+A finalizer that times out while waiting for such a method gets an exception, but the method keeps running. If the
+method then succeeds, it is undone. Otherwise a lock, for example, would be acquired and never released.
 """
 
 
@@ -98,7 +99,7 @@ def _locked() -> threading.Lock:
 
 
 class _Job(Generic[Result]):
-    """Work that is done once, however often it is started."""
+    """Work that is done only once, even if several threads try to run it."""
 
     def __init__(self, work: Callable[[], Result]) -> None:
         self._work = work
@@ -174,7 +175,7 @@ def shielded(work: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
 
     If the main thread calls the function, another thread runs it while the main thread waits.
 
-    The function must not need an interrupt in order to end, and its caller must hold no mutex.
+    The function must end by itself, because not even Ctrl-C can stop it. Its caller must hold no mutex.
     """
 
     @functools.wraps(work)
@@ -188,7 +189,8 @@ def shielded(work: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
             job = _Job(lambda: work(*arguments, **named))
             _complete(job)
         except BaseException:
-            # The work is done even if it had not begun before the exception, because it may have to release something.
+            # If the work had not begun before the exception, it is started now, because it may have to release
+            # something.
             _hurry(job or _Job(lambda: work(*arguments, **named)))
             raise
         return job.result()
@@ -217,7 +219,10 @@ def _hurry(job: _Job[Any]) -> None:
 
 
 class _Helper:
-    """A reusable thread that works for the main thread. Starting a thread for each call would double its CPU time."""
+    """A reusable thread that works for the main thread.
+
+    Starting a new thread for each call would double the CPU time of a call.
+    """
 
     def __init__(self) -> None:
         self.generation = forks.generation()
@@ -239,7 +244,8 @@ class _Helper:
         """Runs jobs until the helper is dismissed, or has been idle for `IDLE_S_MAX`."""
         _helpers.add(self)
         while job := self._next():
-            # The job is dropped before the caller wakes, so that its arguments are freed in the caller's thread.
+            # This thread drops its reference to the job before it wakes the caller, so that the job's arguments are
+            # freed in the caller's thread.
             ended, job = job.run(), None
             if not self._jobs:
                 _idle.append(self)

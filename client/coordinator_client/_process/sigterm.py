@@ -1,5 +1,8 @@
 """Implements `drain_on_sigterm`: on SIGTERM, it drains the program's registrations and then ends the program.
 
+To drain a registration means to set its service instance to `draining`, so that the instance gets no new calls, and to
+give the calls in progress time to finish.
+
 The signal handler only starts a thread, so the interrupted code, which may be the program's server, keeps running. That
 thread drains and deregisters the instances. Then it sends SIGTERM again, because only a signal handler can stop the
 main thread.
@@ -65,10 +68,13 @@ def track(registration: Drainable) -> None:
 def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> None:
     """Makes SIGTERM drain all registrations of this process, deregister them, and end the program with status 0.
 
-    Call it once in the main thread; with asyncio, in the main coroutine and without `await`. The program keeps running
-    during the drain, and a second SIGTERM cuts the drain short. Then `SystemExit` is raised in the main thread, or the
-    task that made this call is cancelled, so `finally` clauses and `with` blocks run. If SIGTERM already had a handler,
-    that handler is called instead, and has to end the program. docs/guides/deploy-a-service.md is the guide.
+    A drain sets the instances to `draining`, so that they get no new calls, and then waits for `drain_s` seconds.
+
+    Call this function once, in the main thread. With asyncio, call it in the main coroutine, without `await`. The
+    program keeps running during the drain, and a second SIGTERM cuts the drain short. After the drain, `SystemExit` is
+    raised in the main thread; with asyncio, the task that called this function is cancelled. Either way, `finally`
+    clauses and `with` blocks run. If SIGTERM already had a handler, that handler is called instead, and has to end the
+    program. docs/guides/deploy-a-service.md is the guide.
 
     `drain_s` is how many seconds to drain registrations that have no `drain_s` of their own. All registrations are
     deregistered together, after the longest of their drain times. `exit_timeout_s` is how many seconds the program then
@@ -93,7 +99,7 @@ def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> N
 def _block_during_forks() -> None:
     """Installs hooks that block SIGTERM during a fork, until the child has the program's own handler back.
 
-    Python would drop a signal that reaches the child so early.
+    Without the block, Python would drop a SIGTERM that reaches the child immediately after the fork.
     """
     masks = threading.local()
 
@@ -104,7 +110,8 @@ def _block_during_forks() -> None:
         signal.pthread_sigmask(signal.SIG_SETMASK, masks.before)
 
     if hasattr(os, "register_at_fork"):
-        # A child runs the hook of `forks`, which puts the handler back, before `restore`: it was registered earlier.
+        # In a child, the hook of `forks` puts the program's own handler back. That hook runs before `restore`, because
+        # it was registered earlier.
         os.register_at_fork(before=block, after_in_parent=restore, after_in_child=restore)
 
 
@@ -144,7 +151,7 @@ class _Shutdown:
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """Puts the earlier handler back in a forked child, which has not asked for this handler; see `forks`."""
+        """Puts the earlier handler back in a forked child, which has not called `drain_on_sigterm`; see `forks`."""
         earlier = self.earlier or signal.SIG_DFL
         if signal.getsignal(signal.SIGTERM) is self:
             # Only the main thread can set a handler, but after a fork by C code, any thread may get here first.
@@ -175,7 +182,7 @@ class _Shutdown:
                 sys.exit(0)
 
     def _end_task(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Cancels only the program's main task, so that its clean-up can wait for the tasks that answer calls."""
+        """Cancels only the program's main task, so that its clean-up can wait for tasks that still serve requests."""
         task = self._task
         if task is None or task.get_loop() is not loop or not task.cancel():
             sys.exit(0)

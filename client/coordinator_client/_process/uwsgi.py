@@ -2,8 +2,9 @@
 
 If one of the client's threads holds the GIL at such a fork, or waits for it, the worker hangs before any code of the
 client can run. So the client turns uWSGI's option for the fork hooks on when it starts its first thread in the master
-process. Where that is not possible, a call that has started threads only returns once they are idle. Threads are
-busiest just after their start, which is also when uWSGI forks.
+process. Where that is not possible, a call that has started threads only returns once they are idle. That helps because
+threads are busiest just after their start, and uWSGI forks at about the same time, when the application has been
+loaded.
 """
 
 from __future__ import annotations
@@ -27,13 +28,13 @@ OFF = (b"0", b"false", b"no", b"off")
 HOOKS = "py-call-uwsgi-fork-hooks"
 """The option that makes uWSGI run Python's fork hooks. It exists since uWSGI 2.0.21."""
 AGAINST_HOOKS = (HOOKS, "py-call-osafterfork", "mule", "mules", "mount")
-"""If any of these options is set, the client does not turn the hooks on.
+"""The uWSGI options that keep the client from turning the fork hooks on, if any of them is set.
 
-With the first two, the user has already decided. With the others, the hooks do harm: they crash uWSGI's mules
-(background workers), and delete the additional interpreters of mounted applications.
+With the first two options, the user has already decided whether the hooks run. With the other options, the hooks do
+harm: they crash uWSGI's mules (background workers), and delete the additional interpreters of mounted applications.
 """
 REST_S = 0.05
-"""Threads count as idle once they have used almost no CPU time for this long."""
+"""How long threads must have used almost no CPU time in order to count as idle."""
 REST_S_MAX = 1.0
 BUSY_S_MIN = 0.000_1
 
@@ -112,7 +113,8 @@ def note_thread() -> None:
 
 @functools.cache
 def _warn() -> None:
-    # Only the master is warned: it also forks workers later on, at times when it has released the GIL.
+    # The warning is only logged in uWSGI's master process. There, waiting for idle threads does not make every fork
+    # safe: the master also forks workers later on, at times when it has released the GIL.
     if _module().masterpid() == os.getpid():
         _log.warning(
             "the client runs threads in the master of uWSGI, so workers may hang when they are forked: start uWSGI "

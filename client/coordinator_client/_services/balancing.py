@@ -1,6 +1,7 @@
 """Chooses the instance of a service for each call, and temporarily ejects instances that fail.
 
-Does no input or output: instances usually come from a view, and the program makes the calls itself.
+Does no input or output: the instances usually come from a `ServiceView` (a local copy of a service's instances), and
+the program makes the calls itself.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ _log = logging.getLogger("coordinator_client")
 RING_POINTS = 64
 """The number of points on the ring of a consistent hash for an instance of weight 1."""
 RING_WEIGHT_MAX = 16
-"""On the ring, weights are scaled down so that the largest one is not greater than this."""
+"""The largest weight on the ring. If an instance has a greater weight, all weights are scaled down in proportion."""
 
 Load = Callable[[Instance], int]
 """Returns the number of calls of this program that are under way on an instance."""
@@ -50,7 +51,7 @@ Load = Callable[[Instance], int]
 class Policy(Protocol):
     """A load-balancing policy, which chooses one of several instances.
 
-    A balancer calls its policy while it holds its own lock, and always with at least one instance.
+    A balancer holds its own lock while it calls the policy, and always passes at least one instance.
     """
 
     def choose(self, among: Sequence[Instance], load: Load, key: bytes) -> Instance:
@@ -96,8 +97,9 @@ class Weighted:
         total = sum(weights)
         if not total:
             weights, total = [1] * len(among), len(among)
-        # Old credit is clamped, and dropped for instances with weight 0, because it may have built up under other
-        # weights or beside instances that are gone.
+        # Each call adds every instance's weight to its credit, and the instance with the most credit is chosen. Earlier
+        # credit may have built up under other weights, or beside instances that are gone. So it is clamped to plus or
+        # minus the total weight, and dropped for instances with weight 0.
         credit = {
             instance.id: max(-total, min(self._credit.get(instance.id, 0), total)) + weight
             for instance, weight in zip(among, weights, strict=True)
@@ -143,7 +145,9 @@ class PowerOfTwo:
 
 
 class ConsistentHash:
-    """Always sends the same key to the same instance. Adding or removing an instance moves few keys (Karger 1997).
+    """Sends all calls with the same key to the same instance.
+
+    Adding or removing an instance moves few keys (Karger 1997).
 
     An instance's id determines which keys it gets. If it was registered without an id, its address and port are used
     instead, so it gets the same keys after a restart. Calls without a key, or with an empty one, go to random
@@ -181,8 +185,8 @@ class ConsistentHash:
                 for instance in placed
                 for number in range(max(1, round(RING_POINTS * scale * _weight(instance))))
             ),
-            # If an instance has restarted at the same address and both runs are still listed, they have the same
-            # points. The newer run then gets the calls.
+            # If an instance has restarted at the same address and its old registration is still listed, both
+            # registrations have the same points. The newer registration then gets the calls.
             key=lambda point: (point[0], -point[1].create_revision, point[1].id),
         )
         self._points = [point for point, _ in ring]
@@ -225,7 +229,7 @@ class _Record:
         self.ejections = 0
         """The number of ejections without a successful call in between."""
         self.until = 0.0
-        """The instance is ejected until this time."""
+        """The time until which the instance is ejected."""
 
 
 class Call:
@@ -267,9 +271,9 @@ class Call:
 class Balancer(forks.Checked):
     """Spreads calls over the healthy instances of a service. Thread-safe; never waits.
 
-    Instances are healthy if they are passing or warning. An instance is ejected for a while if this program's calls to
-    it fail. If no instance is healthy, the calls go to spare instances, with which the cluster has only lost contact
-    (`Instance.spare`).
+    An instance is healthy if its status is `passing` or `warning`. An instance is ejected, and so gets no calls, for a
+    while if this program's calls to it fail. If no instance is healthy, the calls go to the spare instances
+    (`Instance.spare`). These may still work: they are unhealthy only because the cluster has lost contact with them.
     """
 
     def __init__(
@@ -284,7 +288,7 @@ class Balancer(forks.Checked):
     ) -> None:
         """`instances` is a function that returns all instances, such as `ServiceView.instances`.
 
-        It must return the same object as long as nothing changes.
+        The function must return the same object as long as the instances don't change.
 
         If `tag` or `zone` is given, only instances with that tag or in that zone are used. With `ejection=None`, no
         instance is ever ejected. A policy must not be used by several balancers.
@@ -299,7 +303,7 @@ class Balancer(forks.Checked):
         self._records: dict[tuple[object, ...], _Record] = {}
         self._seen: Sequence[Instance] | None = None
         self._healthy: tuple[Instance, ...] = ()
-        """The healthy instances, or the spare ones if there are none."""
+        """The healthy instances, or the spare instances if no instance is healthy."""
         self._candidates: tuple[Instance, ...] = ()
         self._fresh_until = 0.0
         """The time at which the next ejection ends, so that `_candidates` must be computed again."""
@@ -359,7 +363,7 @@ class Balancer(forks.Checked):
             return  # the call had started before the ejection
         if len(self._ejected(now)) >= self._ejected_max(ejection):
             return
-        # After the pause, one more failure ejects it again.
+        # After the ejection has ended, a single further failure ejects the instance again.
         record.failures = ejection.failures - 1
         record.ejections += 1
         record.until = now + min(ejection.pause_s * record.ejections, ejection.pause_s_max)
@@ -418,9 +422,10 @@ class Balancer(forks.Checked):
 
 
 def _identity(instance: Instance) -> tuple[object, ...]:
-    """Returns a value that tells the runs of an instance apart, that is, its processes before and after a restart.
+    """Returns a value that distinguishes an instance before a restart from the same instance after the restart.
 
-    `create_revision` is not enough, because a run that replaces a still listed run keeps the old `create_revision`.
+    `create_revision` alone can't distinguish them: if the restarted instance replaces a registration that is still
+    listed, it keeps the old `create_revision`.
     """
     ports = instance.port, *instance.ports.values()
     return instance.id, instance.create_revision, instance.address, ports, instance.version

@@ -1,4 +1,6 @@
-"""Health checks of instances, and their results; docs/guides/health.md describes them.
+"""Health checks of service instances, and their results; docs/guides/health.md describes them.
+
+The checks are stored in two kinds of keys. An instance's definition is the JSON value that describes the instance.
 
 /services/<service>/instances/<id>         the definition contains the checks, by name, under `checks`
 /services/<service>/checks/<id>/<check>    the result of one check
@@ -37,7 +39,7 @@ class Check:
     DURATIONS: ClassVar[tuple[str, ...]] = ("deregister_critical_after",)
 
     deregister_critical_after: float | None = None
-    """The instance is removed after the check has been critical for this time. None means that it is never removed."""
+    """How long the check may be critical before the instance is removed. None means that it is never removed."""
     if TYPE_CHECKING:
         deregister_critical_after_s: float | None = None
 
@@ -63,7 +65,7 @@ class Check:
 
 
 _ALWAYS = frozenset({"interval", "timeout", "url"})
-"""Fields that are always written, to make definitions easier to read."""
+"""The fields that `to_json` writes even if they have their default value, to make definitions easier to read."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -75,11 +77,11 @@ class _ActiveCheck(Check):
     interval: float = 10.0
     """The time from one run to the next."""
     timeout: float = 2.0
-    """A run of the check fails if it takes longer than this. The maximum is one minute."""
+    """How long a run of the check may take before it fails. The maximum is one minute."""
     failures_before_critical: int = 2
-    """After this number of failed runs in a row, the check is critical."""
+    """The number of failed runs in a row that make the check critical."""
     successes_before_passing: int = 1
-    """After this number of successful runs in a row, the check is passing."""
+    """The number of successful runs in a row that make the check passing."""
     initial: str = "starting"
     """The result before the first run. With `starting`, the instance is not healthy before a run has succeeded."""
     if TYPE_CHECKING:
@@ -118,7 +120,7 @@ class HttpCheck(_ActiveCheck):
     url: str = "/"
     """The URL to request, `http://…` or `https://…`.
 
-    A plain path is requested from the instance's address and port over HTTP.
+    If only a path is given, it is requested over HTTP from the instance's address and port.
     """
     method: str = "GET"
     headers: Mapping[str, str] = field(default_factory=dict)

@@ -1,6 +1,7 @@
 """The rule by which a balancer ejects instances (outlier detection).
 
-It has its own module so that service views can use it as a default argument without loading `balancing.py`.
+The rule has its own module so that the methods of `ServiceView` can use it as a default argument without loading
+`balancing.py`.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ class Ejection:
     """
 
     failures: int = 5
-    """An instance is ejected after this number of failed calls in a row."""
+    """The number of failed calls in a row after which an instance is ejected."""
     pause_s: float = 10.0
     """How long an ejection lasts.
 

@@ -21,7 +21,7 @@ PAUSE_S = 0.05
 """The pause after every instance has been tried, before the next round of attempts. It doubles with each round."""
 PAUSE_S_MAX = 1.0
 REFUSED_STREAM = 7
-"""An error code of HTTP/2: the server did not start to process the request."""
+"""The HTTP/2 error code which says that the server did not start to process the request."""
 
 
 class Attempts:
@@ -82,8 +82,8 @@ class Attempts:
 def is_idempotent(request: httpx.Request) -> bool:
     """Returns whether the request can be repeated without harm.
 
-    The request's `idempotent` extension decides if the program has set it. Otherwise the request needs an idempotent
-    method or an `Idempotency-Key` header.
+    If the program has set `idempotent` in the request's httpx extensions, that value is the answer. Otherwise the
+    request needs an idempotent method or an `Idempotency-Key` header.
     """
     said = request.extensions.get("idempotent")
     if said is not None:

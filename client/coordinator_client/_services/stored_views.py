@@ -1,8 +1,9 @@
 """Stores keys in a file, so that a program can start with its last known instances or settings if no node answers.
 
 The file contains one JSON object with its format and version, and all keys as of one revision. The keys are stored
-unfiltered, and each program that reads the file applies its own filters. The file is always replaced as a whole: a
-reader gets either the old or the new content. If several programs use the same file, the last write wins.
+unfiltered, and each program that reads the file applies its own filters, such as a tag or a zone. The file is always
+replaced as a whole: a reader gets either the old or the new content. If several programs use the same file, the last
+write wins.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ FORMAT = "coordinator-view"
 VERSION = 1
 FILE_SIZE_BYTES_MAX = 64 * 1024 * 1024
 LEFT_AFTER_S = 600.0
-"""A temporary file that is older than this is assumed to be left over from a program that was killed."""
+"""The age at which a temporary file is assumed to be left over from a program that was killed."""
 
 _NUMBERS = ("create_revision", "mod_revision", "version", "session")
 
@@ -116,7 +117,7 @@ def encode(view: StoredView) -> bytes:
 
 
 def decode(service: str, content: bytes, prefixes: Sequence[str] = ()) -> StoredView:
-    """Parses the content of a file; raises Unusable if it is damaged or is not a view of `service`.
+    """Parses the content of a file; raises Unusable if it is damaged or was not written for `service`.
 
     Every key must begin with one of `prefixes`. The default is the prefix of the service's keys.
     """
@@ -148,7 +149,7 @@ def _read_key(entry: dict[str, Any]) -> KeyValue:
 
 
 def _to_text(value: bytes) -> str:
-    # With surrogateescape, `_bytes` also restores bytes that are not UTF-8.
+    # surrogateescape preserves bytes that are not valid UTF-8, so that `_bytes` can restore them.
     return value.decode(errors="surrogateescape")
 
 

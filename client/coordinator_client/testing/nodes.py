@@ -32,14 +32,17 @@ START_TIMEOUT_S = 30.0
 END_TIMEOUT_S = 10.0
 POLL_S = 0.02
 START_ATTEMPTS_MAX = 3
-"""How often a start is tried. Another program may take a port that was found free before the node listens on it."""
+"""The maximum number of attempts to start a new cluster.
+
+An attempt can fail because another program takes a chosen port before the node listens on it.
+"""
 
 
 _STARTER = ThreadPoolExecutor(1, "coordinator-starter")
 """The one long-lived thread that starts all nodes.
 
-Nodes are set to die with their parent, and Linux takes the thread that started a process for its parent. So a node that
-a short-lived thread started would die with that thread.
+Nodes are set to die with their parent, and for this purpose Linux regards the starting thread as the parent. So a node
+that a short-lived thread started would die with that thread.
 """
 
 
@@ -235,7 +238,7 @@ class Nodes(Sequence[Node]):
         raise NodeError("no node leads")
 
     def recover(self) -> None:
-        """Continues paused nodes and starts those that do not run; waits until the cluster answers."""
+        """Resumes the paused nodes and starts the stopped ones; waits until the cluster answers."""
         for node in self._nodes:
             if node.running:
                 node.resume()

@@ -3,7 +3,8 @@
 grpc.aio returns a call object at once, but here a call may first have to wait for an instance. In grpc.aio, only the
 call objects of channels with interceptors can delay their start. So a call is made on the `facade`, a channel with
 interceptors that never connects. The interceptors wait for an instance, and then make the real call on that instance's
-sub-channel. The function that does this is passed to them in the context variable `_begin`.
+sub-channel (the real gRPC channel to the instance). The function that does both steps is passed to the interceptors in
+the context variable `_begin`.
 """
 
 from __future__ import annotations
@@ -53,13 +54,15 @@ def grpc_channel(
     options: Sequence[tuple[str, Any]] = (),
     compression: grpc.Compression | None = None,
 ) -> Channel:
-    """Returns a channel whose calls are balanced over the healthy instances of an open view; any stub works on it.
+    """Returns a channel whose calls are balanced over the healthy instances of an open `ServiceView`.
 
-    For `policy`, `tag`, `zone` and `ejection`, see `ServiceView.balancer`. `port` names one of the instances' further
-    ports; instances without a TCP port of that name get no calls. `hash_key` names the metadata entry of a call that
-    ConsistentHash uses as the key. `drain_s` is how many seconds calls may continue after their instance was removed or
-    began to drain; None means no limit. `credentials`, `options` and `compression` are used for the connection to each
-    instance. Without `credentials`, the connections are insecure.
+    Any gRPC stub works on the channel.
+
+    For `policy`, `tag`, `zone` and `ejection`, see `ServiceView.balancer`. `port` is the name of a port in
+    `Instance.ports`, which is called instead of the main port; instances without a TCP port of that name get no calls.
+    `hash_key` names the metadata entry of a call that ConsistentHash uses as the key. `drain_s` is how many seconds
+    calls may continue after their instance was removed or began to drain; None means no limit. `credentials`, `options`
+    and `compression` are used for the connection to each instance. Without `credentials`, the connections are insecure.
 
     Raises InvalidArgument for an invalid argument. The channel belongs to the running event loop. Close the channel
     before you close the view.
@@ -113,7 +116,7 @@ class BalancedChannel(Channel):
     def obtain_now(self, key: str | bytes) -> Pick | None:
         """Assigns a call to a connected instance, or returns None if there is none. Raises UsageError after `close`.
 
-        The caller must pass the returned pick to `finish` when the call has ended.
+        The returned `Pick` records the assignment. The caller must pass it to `finish` when the call has ended.
         """
         self.check_open()
         self._refresh()
@@ -124,7 +127,8 @@ class BalancedChannel(Channel):
     ) -> Pick:
         """Like `obtain_now`, but waits for an instance to connect, under the same rules as any gRPC channel.
 
-        Raises AioRpcError with UNAVAILABLE, DEADLINE_EXCEEDED, or CANCELLED if the channel is closed meanwhile.
+        Raises AioRpcError with UNAVAILABLE or DEADLINE_EXCEEDED if no instance connects, and with CANCELLED if the
+        channel is closed during the wait.
         """
         while not self._closed:
             pick = self.obtain_now(key)
@@ -136,7 +140,7 @@ class BalancedChannel(Channel):
             remaining_s = None if deadline_s is None else deadline_s - time.monotonic()
             if not await self._wait_for_change(remaining_s):
                 raise _failed(grpc.StatusCode.DEADLINE_EXCEEDED, f"{reason}, and time ran out")
-        # The call was made before the channel was closed.
+        # The call was made before the channel was closed, so it counts as cancelled and raises no UsageError.
         raise _failed(grpc.StatusCode.CANCELLED, "Channel closed!")
 
     def finish(self, pick: Pick, ok: bool | None) -> None:
@@ -160,7 +164,7 @@ class BalancedChannel(Channel):
         changed.set()
 
     async def _wait_for_change(self, timeout_s: float | None) -> bool:
-        """Waits until something changes; returns whether it has."""
+        """Waits until the sub-channels or their states change; returns False if the timeout passes first."""
         changed = self._changed
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
@@ -315,7 +319,7 @@ def interceptors() -> Sequence[grpc.aio.ClientInterceptor]:
 
 
 class _Calls(MethodCalls[BalancedChannel]):
-    """The base class of the four kinds of multi-callables."""
+    """The base class of the four kinds of multi-callables (gRPC's objects for calling one method)."""
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
         super().__init__(*arguments, **named)
@@ -393,7 +397,8 @@ class UnaryStream(_UnaryRequest, grpc.aio.UnaryStreamMultiCallable):  # type: ig
 
     async def _has_failed(self, pick: Pick, call: Any) -> bool:
         await call.initial_metadata()
-        # A failed call has initial metadata, too, and gets its status right after it.
+        # `initial_metadata` also returns for a failed call, whose status then follows at once. So a call that is still
+        # running on a live connection has not failed.
         if not call.done() and not pick.lost:
             return False
         return await call.code() is not grpc.StatusCode.OK

@@ -1,6 +1,7 @@
 """A grpc.Channel that balances calls over the instances of a service.
 
-The channel only chooses an instance for each call. grpcio then makes the call on that instance's sub-channel.
+The channel only chooses an instance for each call. grpcio then makes the call on that instance's sub-channel, which is
+a real gRPC channel to the instance.
 """
 
 from __future__ import annotations
@@ -36,14 +37,14 @@ __all__ = ["BalancedChannel", "grpc_channel"]
 _log = logging.getLogger("coordinator_client")
 
 UNSUBSCRIBED_S = 0.25
-"""How long it takes grpcio to notice that a channel has no subscribers any more; see `_wait_unwatched`."""
+"""How long grpcio usually takes to notice that a channel's state has no subscribers left; see `_wait_unwatched`."""
 UNWATCHED_S_MAX = 5.0
 """The longest wait for grpcio to notice that a channel has no subscribers, which can take long on a busy machine."""
 NOTICE_S = 0.5
 """How long a failed call waits for another thread to notice that the call's connection was lost."""
 JOIN_S = 5.0
 WAIT_S_MAX = 3600.0
-"""The longest single wait on a condition. A longer wait is split into several."""
+"""The longest single wait on a `threading.Condition`. A longer wait is split into several."""
 
 
 def grpc_channel(
@@ -60,13 +61,15 @@ def grpc_channel(
     options: Sequence[tuple[str, Any]] = (),
     compression: grpc.Compression | None = None,
 ) -> Channel:
-    """Returns a channel whose calls are balanced over the healthy instances of an open view; any stub works on it.
+    """Returns a channel whose calls are balanced over the healthy instances of an open `ServiceView`.
 
-    For `policy`, `tag`, `zone` and `ejection`, see `ServiceView.balancer`. `port` names one of the instances' further
-    ports; instances without a TCP port of that name get no calls. `hash_key` names the metadata entry of a call that
-    ConsistentHash uses as the key. `drain_s` is how many seconds calls may continue after their instance was removed or
-    began to drain; None means no limit. `credentials`, `options` and `compression` are used for the connection to each
-    instance. Without `credentials`, the connections are insecure.
+    Any gRPC stub works on the channel.
+
+    For `policy`, `tag`, `zone` and `ejection`, see `ServiceView.balancer`. `port` is the name of a port in
+    `Instance.ports`, which is called instead of the main port; instances without a TCP port of that name get no calls.
+    `hash_key` names the metadata entry of a call that ConsistentHash uses as the key. `drain_s` is how many seconds
+    calls may continue after their instance was removed or began to drain; None means no limit. `credentials`, `options`
+    and `compression` are used for the connection to each instance. Without `credentials`, the connections are insecure.
 
     Raises InvalidArgument for an invalid argument. Close the channel before you close the view.
     """
@@ -132,7 +135,7 @@ class BalancedChannel(Channel, forks.Checked):
     def obtain_now(self, key: str | bytes) -> Pick | None:
         """Assigns a call to a connected instance, or returns None if there is none. Raises ValueError after `close`.
 
-        The caller must pass the returned pick to `finish` when the call has ended.
+        The returned `Pick` records the assignment. The caller must pass it to `finish` when the call has ended.
         """
         with self._changed:
             if self._closed:
@@ -235,7 +238,8 @@ class BalancedChannel(Channel, forks.Checked):
             self._table.note_state(subchannel, state)
             self._changed.notify_all()
             if state is grpc.ChannelConnectivity.IDLE:
-                # The connection was lost. Only a new subscription makes grpcio connect again.
+                # The connection was lost. grpcio only connects again when it gets a new subscription with
+                # `try_to_connect`.
                 subchannel.channel.subscribe(_ignore, try_to_connect=True)
                 subchannel.channel.unsubscribe(_ignore)
         self._deliver()
@@ -332,10 +336,10 @@ def _ignore(state: grpc.ChannelConnectivity) -> None:
 # --- calls ----------------------------------------------------------------------------------------
 
 CANCELED = "Locally cancelled by application!"
-"""The details of a cancelled call, in the same words as in grpcio."""
+"""The status message of a cancelled call, in the same words as in grpcio."""
 
 Invoke = Callable[[Any], Any]
-"""A function that makes a call with the multi-callable of a sub-channel."""
+"""A function that makes a call with a sub-channel's multi-callable (gRPC's object for calling one method)."""
 
 
 class _Calls(MethodCalls[BalancedChannel]):
@@ -398,7 +402,8 @@ class _Calls(MethodCalls[BalancedChannel]):
         except BaseException:
             self._channel.finish(pick, None)
             raise
-        # The reference is weak, because grpcio ends a call when the program drops it. A strong one would prevent that.
+        # grpcio cancels a call when the program drops its last reference to the call. A strong reference here would
+        # prevent that, so the reference is weak.
         report = partial(self._report, pick, weakref.ref(call))
         if not call.add_callback(report):
             report()
@@ -423,7 +428,7 @@ class _Calls(MethodCalls[BalancedChannel]):
 
 
 class _UnaryResponse(_Calls):
-    """Calls with one response. They can be made directly, with `with_call`, or with `future`."""
+    """Calls with one response. A program makes them in one of three ways: `__call__`, `with_call` or `future`."""
 
     def __call__(self, request: Any, *arguments: Any, **named: Any) -> Any:
         """Returns the response; see grpc."""

@@ -28,7 +28,7 @@ class CallOptions:
         self.compression = compression
 
     def arguments(self) -> dict[str, Any]:
-        """Returns the arguments for the multi-callable of a sub-channel.
+        """Returns the arguments for the real call, which is made on the gRPC channel to the chosen instance.
 
         `wait_for_ready` is always False, because the call has already waited until an instance was connected. If that
         connection is lost just now, the call should fail at once, so that another instance gets it.

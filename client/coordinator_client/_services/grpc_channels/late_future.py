@@ -1,4 +1,4 @@
-"""The future of a blocking channel's call, which may have to wait for an instance first."""
+"""The future of a call on a blocking balanced channel. The call may first have to wait for a service instance."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class LateFuture(grpc.Call, grpc.Future):  # type: ignore[type-arg]  # generic i
         try:
             begun = calls.begin_now(invoke, options)
         except grpc.RpcError as error:
-            # The request could not be serialized. The error is also a future.
+            # The request could not be serialized. grpcio's error object is also a future, so it takes the call's place.
             self._follow(error, None)
             return
         if begun is None:

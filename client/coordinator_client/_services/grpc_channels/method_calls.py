@@ -27,7 +27,7 @@ class MethodCalls(Generic[ChannelT]):
         self._method = (method, request_serializer, response_deserializer)
 
     def _invocation(self, pick: Pick) -> Any:
-        """Returns the picked sub-channel's multi-callable for this method, and creates it on first use."""
+        """Returns this method's multi-callable on the channel to the picked instance, and creates it on first use."""
         invocations = pick.subchannel.invocations
         invocation = invocations.get(self)
         if invocation is None:

@@ -11,15 +11,15 @@ FAILURES = frozenset(
         grpc.StatusCode.UNAVAILABLE,
         grpc.StatusCode.DEADLINE_EXCEEDED,
         grpc.StatusCode.INTERNAL,
-        grpc.StatusCode.UNKNOWN,  # how gRPC servers report that a method raised something
+        grpc.StatusCode.UNKNOWN,  # gRPC servers report this if a method raises an exception
         grpc.StatusCode.DATA_LOSS,
     }
 )
 """The status codes that count as a failure of the instance. Any other status is a regular answer."""
 NOT_SERIALIZED = "Exception serializing request!"
-"""The details of the INTERNAL status that grpcio reports when the program's own serializer has failed."""
+"""The message (`details`) of the INTERNAL status that grpcio reports when the program's own serializer has failed."""
 NOT_CONNECTED = "failed to connect to all addresses"
-"""The beginning of the status details when gRPC found no connection for a call."""
+"""The beginning of the status message when gRPC found no connection for a call."""
 
 
 def verdict(code: grpc.StatusCode | None, details: str | None = None) -> bool | None:
@@ -40,7 +40,7 @@ def never_left(code: grpc.StatusCode | None, details: str | None, target: str) -
     if code is not grpc.StatusCode.UNAVAILABLE or not details:
         return False
     host, _, port = target.rpartition(":")
-    # Only an IPv4 target appears literally in the details, so for other targets only the port is compared. A host name
-    # is replaced by its address, and IPv6 addresses are spelled differently.
+    # Only an IPv4 target appears literally in the status message: gRPC replaces a host name by its address, and spells
+    # IPv6 addresses differently. So for other targets, only the port is compared.
     named = f":{target}:" if host.replace(".", "").isdigit() else f":{port}:"
     return details.startswith(NOT_CONNECTED) and named in details

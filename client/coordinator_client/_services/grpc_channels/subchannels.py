@@ -1,6 +1,10 @@
 """Tracks the sub-channels (one per instance) of a balanced channel, and picks one for each call.
 
-This module does no input or output. It is not thread-safe: a channel holds its own lock while it uses the module.
+A balanced channel spreads gRPC calls over the instances of a service. A sub-channel is the real gRPC channel to one of
+these instances.
+
+This module does no input or output. It is not thread-safe: the blocking channel holds its own lock while it uses the
+module.
 """
 
 from __future__ import annotations
@@ -30,7 +34,7 @@ class Subchannel:
 
     def __init__(self, instance: Instance, target: str) -> None:
         self.instance = instance
-        """The instance as the view last returned it."""
+        """The instance, as it was last passed to `SubchannelTable.update`."""
         self.target = target
         self.state = grpc.ChannelConnectivity.IDLE
         self.failed = False
@@ -44,7 +48,10 @@ class Subchannel:
         self.channel: Any = None
         """The real channel, a grpc.Channel or a grpc.aio.Channel."""
         self.invocations: WeakKeyDictionary[Any, Any] = WeakKeyDictionary()
-        """The real channel's multi-callables, keyed by the corresponding multi-callable of the balanced channel."""
+        """The real channel's multi-callables (gRPC's objects for calling one method).
+
+        Each is keyed by the corresponding multi-callable of the balanced channel.
+        """
 
     @property
     def pending(self) -> bool:
@@ -188,7 +195,7 @@ class SubchannelTable:
 
 
 def target_of(instance: Instance, port: str | None) -> str | None:
-    """Returns the address:port to call. `port` names one of the instance's further ports; None means its main port.
+    """Returns the address:port to call. `port` is a name in `Instance.ports`; None means the instance's main port.
 
     Returns None if the instance has no TCP port of that name. That is not an error, as other instances may have the
     port.

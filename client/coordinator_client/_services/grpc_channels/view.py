@@ -1,4 +1,4 @@
-"""The interface of a view of a service, as channels and transports use it."""
+"""The interface through which gRPC channels and HTTP transports read a view: a local copy of a service's instances."""
 
 from __future__ import annotations
 
