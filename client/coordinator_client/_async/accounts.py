@@ -34,7 +34,7 @@ class Accounts(io.LoopBound):
         return model.AuthStatus(reply.enabled, reply.user, tuple(reply.roles), reply.auth_revision)
 
     async def issue_token(self, user: str, password: str) -> model.Token:
-        """Returns a token for calls without this library, such as the header `Authorization: Bearer …` over HTTP.
+        """Returns a login token for use outside this library, such as in the HTTP header `Authorization: Bearer …`.
 
         Raises LoginFailed, or RequestRefused with the reason AUTHENTICATION_OFF.
         """
@@ -45,7 +45,10 @@ class Accounts(io.LoopBound):
         return model.Token(reply.token, reply.ttl_ms / 1000)
 
     async def enable_auth(self) -> None:
-        """Turns authentication on: from then on, every call needs a user. Needs a user `root` with the role `root`."""
+        """Turns authentication on: from then on, every call must come from an authenticated user.
+
+        A user `root` with the role `root` must already exist.
+        """
         await self._change(calls.AUTH_ENABLE, auth_pb2.AuthEnableRequest())
 
     async def disable_auth(self) -> None:
@@ -117,7 +120,7 @@ class Accounts(io.LoopBound):
         await self._change(calls.GRANT_ROLE, request)
 
     async def revoke_role(self, user: str, role: str) -> None:
-        """Takes a role from a user."""
+        """Revokes a role from a user."""
         request = auth_pb2.RevokeRoleRequest(
             user=validation.text(user, "user"), role=validation.text(role, "role")
         )
@@ -130,7 +133,8 @@ class Accounts(io.LoopBound):
     ) -> model.ApiToken:
         """Creates a long-lived token for programs that can't log in. Raises NotFound or AlreadyExists.
 
-        `secret`: an existing secret that programs already use. By default, a random secret is generated.
+        `secret`: the secret to give the token, for programs that already send this secret. By default, a random secret
+        is generated.
         """
         request = auth_pb2.CreateTokenRequest(
             user=validation.text(user, "user"),
@@ -163,7 +167,7 @@ class Accounts(io.LoopBound):
         await self._change(calls.ADD_ROLE, request)
 
     async def delete_role(self, name: str) -> None:
-        """Deletes a role, and takes it from all users. Raises NotFound."""
+        """Deletes a role, and revokes it from all users. Raises NotFound."""
         request = auth_pb2.DeleteRoleRequest(name=validation.text(name, "name"))
         await self._change(calls.DELETE_ROLE, request)
 
@@ -208,7 +212,7 @@ class Accounts(io.LoopBound):
         prefix: bool = False,
         range_end: str | bytes | None = None,
     ) -> None:
-        """Takes the permission for exactly these keys from a role. Raises NotFound."""
+        """Revokes a role's permission for exactly these keys. Raises NotFound."""
         request = auth_pb2.RevokePermissionRequest(
             role=validation.text(role, "role"),
             selector=selector(key, prefix=prefix, range_end=range_end),

@@ -29,7 +29,10 @@ PROMOTE_PAUSE_S = 0.2
 
 
 class Administration(io.LoopBound):
-    """Operations on the cluster itself; a part of `Client`. `member` is the name or the id of a member."""
+    """Operations on the cluster itself; a part of `Client`.
+
+    An argument `member` is the name or the id of a member.
+    """
 
     _connection: Connection
 
@@ -94,10 +97,9 @@ class Administration(io.LoopBound):
     async def remove_member(
         self, member: int | str, *, force: bool = False, timeout_s: float | None = None
     ) -> None:
-        """Removes a member permanently, and its node stops. If the member is the leader, it hands over first.
+        """Removes a member permanently, and its node stops. A leader first transfers its leadership.
 
-        The cluster refuses if the remaining voters could not form a majority now. `force` removes the member
-        nevertheless.
+        The cluster refuses if the remaining voters could not form a majority now. `force` skips that check.
         """
         id = await self._id_of(member, timeout_s)
         request = cluster_pb2.MemberRemoveRequest(id=id, force=validation.flag(force, "force"))
@@ -128,7 +130,7 @@ class Administration(io.LoopBound):
         reply = await self._connection.call(
             calls.TRANSFER_LEADERSHIP,
             request,
-            # Asking twice for the same member does no harm.
+            # The call may be retried if it names a target, because a second transfer to the same member does no harm.
             safe=target is not None,
             timeout_s=timeout_s,
         )
@@ -158,8 +160,8 @@ class Administration(io.LoopBound):
 
         The saved state is at least as new as the start of the call. An existing file is replaced, but only after the
         new file is complete, verified and synced to disk. `progress` is called with the number of bytes received and
-        the total. `timeout_s`: how long to wait for the transfer to start, and then for each part. Raises OSError if
-        the file can't be written.
+        the total. `timeout_s`: how long to wait for the transfer to start, and then for each chunk of the snapshot.
+        Raises OSError if the file can't be written.
         """
         callbacks.check(progress=progress)
         target = Path(path)

@@ -30,9 +30,12 @@ __all__ = ["BalancedTransport", "Connections"]
 PAUSE_S = 1.0
 """How long an instance gets no requests after a failure, unless there is no other instance."""
 PAUSE_S_MAX = 60.0
-"""The longest pause that an instance can demand with the header `Retry-After`."""
+"""The longest time without requests that an instance can demand with the header `Retry-After`."""
 BODY_SIZE_BYTES_MAX = 1024 * 1024
-"""Responses up to this size are read completely first, so that a request can be repeated if its response breaks off."""
+"""The size of the largest response body that is read completely before the response is returned to the caller.
+
+Reading the body first allows the request to be repeated if the response breaks off.
+"""
 LIMITS = httpx.Limits(max_connections=100, max_keepalive_connections=20)
 """The default connection limits of httpx."""
 JOIN_S = 5.0
@@ -62,7 +65,7 @@ class Connections:
 
 
 class _Target(NamedTuple):
-    """Identifies one run of an instance. After a restart, the same instance is a different target."""
+    """An instance as a destination of requests. After a restart, the same instance is a different target."""
 
     id: str
     create_revision: int
@@ -78,7 +81,10 @@ class _Pool:
 
 
 class BalancedTransport(httpx.AsyncBaseTransport, forks.Checked):
-    """An httpx transport that balances requests over a view's instances. `http_transport` describes the options."""
+    """An httpx transport that balances requests over the instances of a service.
+
+    `view` is the up-to-date local list of those instances. The function `http_transport` describes the options.
+    """
 
     def __init__(
         self,
@@ -110,7 +116,7 @@ class BalancedTransport(httpx.AsyncBaseTransport, forks.Checked):
         """The targets that can get requests."""
         self._pools: dict[_Target, _Pool] = {}
         self._paused: dict[_Target, float] = {}
-        """The targets that have failed, each with the time until which it is only used if there is no other target."""
+        """Maps each target that has failed to the end of its pause. Until then, other targets are preferred."""
         self._mutex = io.Mutex()
         self._closed = io.Flag()
         self._changes = view.changes()
@@ -175,8 +181,8 @@ class BalancedTransport(httpx.AsyncBaseTransport, forks.Checked):
     ) -> tuple[httpx.Response, float | None]:
         """Sends a request to one instance.
 
-        Returns the response and a pause. If the instance refused the request because it accepts none now, the pause is
-        the number of seconds for which it wants no requests. Otherwise the pause is None.
+        Returns the response and a pause. If the instance answered that it accepts no requests now, the pause is the
+        number of seconds for which it wants to be left alone. Otherwise the pause is None.
         """
         exchange = self._begin(request, tried)
         try:
@@ -199,8 +205,9 @@ class BalancedTransport(httpx.AsyncBaseTransport, forks.Checked):
             raise
         pause_s = retry_after_s(response)
         if response.status_code == httpx.codes.SERVICE_UNAVAILABLE and pause_s is None:
-            # A draining instance may send no `Retry-After`, and only report its state to the cluster. So a 503 also
-            # counts as a refusal if the view no longer offers the instance.
+            # An instance that is shutting down (draining) might announce that only to the cluster, and send no
+            # `Retry-After`. So a 503 without that header also counts as a refusal if the view no longer lists the
+            # instance as usable.
             pause_s = None if exchange.target in self._present() else 0.0
         if pause_s is not None:
             self._pause(exchange.target, max(PAUSE_S, min(pause_s, PAUSE_S_MAX)))

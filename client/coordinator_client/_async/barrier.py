@@ -56,10 +56,11 @@ class Barrier(io.LoopBound):
         return (await self._keys.delete(self.key)).deleted > 0
 
     async def wait(self, timeout_s: float | None = None) -> bool:
-        """Waits until the barrier is open, at most `timeout_s` seconds; 0 checks once. Raises DeadlineExceeded.
+        """Waits until the barrier is open; raises DeadlineExceeded after `timeout_s` seconds.
 
-        Always returns True, so that the call can be used as a condition. Programs that are waiting when the barrier is
-        opened get through even if it is closed again at once. The wait continues when nodes fail.
+        With a timeout of 0, the barrier is checked once. The method always returns True, so that the call can be used
+        as a condition. Programs that are waiting when the barrier is opened get through even if it is closed again at
+        once. The wait continues when nodes fail.
         """
         deadline = Deadline(timeout_s)
         closed_at = 0
@@ -138,8 +139,8 @@ class DoubleBarrier(io.LoopBound):
         """Waits until `count` participants have entered, at most `timeout_s` seconds, by default without limit.
 
         A participant whose session ends while it waits no longer counts. A participant that arrives during a round
-        waits until that round is over. Raises DeadlineExceeded, after which this participant no longer counts, and
-        SessionLost if its session ended.
+        waits until that round is over. Raises DeadlineExceeded after `timeout_s`; this participant then no longer
+        counts. Raises SessionLost if this participant's session ended.
         """
         deadline = Deadline(timeout_s)
         if self._session is not None:
@@ -157,7 +158,8 @@ class DoubleBarrier(io.LoopBound):
         """Leaves, and waits until all participants of the round have left, at most `timeout_s` seconds.
 
         By default it waits without limit. A participant whose session has ended counts as having left. Raises
-        DeadlineExceeded; this participant has left nevertheless, and may call `leave` again to continue waiting.
+        DeadlineExceeded after `timeout_s`. Even then this participant has left, and it may call `leave` again to
+        continue waiting.
         """
         deadline = Deadline(timeout_s)
         if not self._round:
@@ -246,7 +248,10 @@ class DoubleBarrier(io.LoopBound):
             late = not await self._await_change(result, deadline, _any_event)
 
     async def _end_round(self, session: Session | None) -> TxnResult:
-        """Removes this participant, ends the round if it was the last one, and reads the round's key."""
+        """Removes this participant, and ends the round if no participant is left.
+
+        The result has one response: the key `open`, which exists while a round is in progress.
+        """
         over = Nested((Prefix(self._members).missing(),), (Delete(self._open_key),))
         steps = [] if session is None else [Delete(self._key_of(session))]
         txn = self._keys.txn().when(Key(self._open_key).create_revision == self._round)
@@ -259,7 +264,7 @@ class DoubleBarrier(io.LoopBound):
     async def _await_change(
         self, seen: TxnResult, deadline: Deadline, wanted: Callable[[EventBatch], bool]
     ) -> bool:
-        """Waits for a change after the result `seen`; returns False at the deadline."""
+        """Waits for a `wanted` change of the barrier's keys after the result `seen`; returns False at the deadline."""
         return await await_change(
             self._keys,
             self.prefix,

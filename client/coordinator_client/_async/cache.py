@@ -53,7 +53,10 @@ class Cache(LiveView[CacheChange]):
         self._waiting: dict[io.Flag, int] = {}
         """The waiting calls of `wait_for_revision`. Maps the flag that wakes a call to the revision that it needs."""
         self._origin = (0, 0)
-        """The id of the cluster that the keys are from, and how often a snapshot has taken the revision backwards."""
+        """The id of the cluster that the keys are from, and the number of times that the revision went backwards.
+
+        A change of either number shows that the cluster was replaced, for example by a restore from a backup.
+        """
         self._progress_request = SingleFlight()
 
     def restart_in_child(self) -> None:
@@ -76,12 +79,12 @@ class Cache(LiveView[CacheChange]):
 
     @property
     def revision(self) -> int:
-        """The cache contains all changes up to this revision; 0 before it was opened."""
+        """The revision up to which the cache contains all changes; 0 before the cache was opened."""
         return self._keys.revision
 
     @property
     def stale(self) -> bool:
-        """Whether no node sends changes now: before `open`, after `close`, and while the cache looks for a node."""
+        """Whether the cache gets no updates now. True before `open`, after `close`, and while it looks for a node."""
         return self._worker is None or self._ended or not self._following
 
     # --- reads ----------------------------------------------------------------------------------
@@ -159,11 +162,11 @@ class Cache(LiveView[CacheChange]):
             return reader
 
     async def wait_for_revision(self, revision: int, timeout_s: float | None = None) -> bool:
-        """Waits until the cache contains all changes up to `revision`, by default without limit. Returns True.
+        """Waits until the cache contains all changes up to `revision`, and then returns True.
 
-        Pass the revision that a write returned to make sure that the cache contains that write. Raises DeadlineExceeded
-        after `timeout_s` seconds, ClusterMismatch if another cluster replaces the cluster that was written to, and
-        Closed after `close`.
+        By default the wait has no time limit. Pass the revision that a write returned to make sure that the cache
+        contains that write. Raises DeadlineExceeded after `timeout_s` seconds, ClusterMismatch if another cluster
+        replaces the cluster that was written to, and Closed after `close`.
         """
         validation.whole(revision, "revision")
         deadline = Deadline(timeout_s)
@@ -181,8 +184,9 @@ class Cache(LiveView[CacheChange]):
                         f"revision {revision} belongs to the cluster before this one",
                         "CLUSTER_MISMATCH",
                     )
-                # The revision only counts if the cache follows the cluster that was written to. If the client's calls
-                # have already reached a new cluster, the cache will switch to it soon.
+                # Revisions of different clusters can't be compared, so the cache must be watching the cluster that was
+                # written to. If the write went to a new cluster that has replaced the old one, keep waiting: the cache
+                # will switch to the new cluster soon.
                 if self.revision >= revision and written_to in (0, origin[0]):
                     return True
                 self.check_open()
@@ -191,8 +195,9 @@ class Cache(LiveView[CacheChange]):
                         f"the cache is at revision {self.revision} after {timeout_s} s, "
                         f"not at {revision}"
                     )
-                # If the revision changed only keys outside the prefix, the watch learns of it only by asking for its
-                # progress. If the node had not applied the revision yet, it is asked again after a pause.
+                # If the revision changed only keys outside the prefix, the watch gets no event for it. So ask the node
+                # which revision the watch has reached. If the node has not applied the revision yet, the loop asks
+                # again after a pause.
                 await self.request_progress()
                 await reached.wait(deadline.limit_s(pauses.next_s()))
         finally:

@@ -1,4 +1,7 @@
-"""Calls the callbacks that a program has passed in. A callback's coroutine is run or refused, but never dropped."""
+"""Calls the callbacks that a program has passed to the client.
+
+If a callback returns a coroutine, the client either runs that coroutine or reports an error. It never ignores it.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ def check(**named: object) -> None:
 
 
 def notify(title: str, callback: Callable[[Any], object] | None, news: object) -> None:
-    """Calls a callback for a background worker, and logs the exception if the callback fails.
+    """Calls a callback from a background worker, and logs the exception if the callback fails.
 
     If the callback returns a coroutine, the coroutine runs independently of the caller.
     """
@@ -45,7 +48,10 @@ def notify(title: str, callback: Callable[[Any], object] | None, news: object) -
 
 
 async def call(name: str, callback: Callable[..., Any] | None, *arguments: object) -> Any:
-    """Calls a callback during one of the program's own calls. If it returns a coroutine, waits for the coroutine."""
+    """Calls a callback from a client method that the program has called, and returns the callback's result.
+
+    If the callback returns a coroutine, the non-blocking client waits for it, and the blocking client raises an error.
+    """
     result: Any = None if callback is None else callback(*arguments)
     if _BLOCKING or not _needs_running(result):
         return validation.no_coroutine(result, name)

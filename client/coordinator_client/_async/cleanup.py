@@ -2,9 +2,10 @@
 
 The rule is that every resource is either owned by a live object or being released.
 
-A program can interrupt the client wherever the client waits. The program may cancel a task, perhaps again at every
-later wait, or a signal handler may raise an exception. So code that opens a resource runs in an `OnFailure` block, and
-code that releases a resource runs in `Cleanup.run`. client/DESIGN.md has the reasons.
+A program can interrupt the client wherever the client waits. A signal handler may raise an exception, or the program
+may cancel the task. A cancelled task may be cancelled again each time it waits, even while it cleans up. So code that
+opens a resource runs in an `OnFailure` block, and code that releases a resource runs in `Cleanup.run`. client/DESIGN.md
+has the reasons.
 """
 
 from __future__ import annotations
@@ -25,14 +26,15 @@ Result = TypeVar("Result")
 Step = Callable[[], Awaitable[object]]
 
 AGAIN = object()
-"""The value that a background step returns in order to be repeated after a pause."""
+"""The value that a step (a cleanup function that runs in the background) returns to be called again after a pause."""
 CLOSE_TIMEOUT_S = 1.0
 """How long closing a client waits for interrupted cleanup work to finish."""
 
 _worker = ContextVar[object]("_worker", default=None)
 """The task that runs cleanup steps in the background.
 
-A boolean would not do, because any task that the worker starts inherits the value of this variable.
+The variable holds the task rather than a boolean, because any task that the worker starts inherits the variable's
+value, and must not be mistaken for the worker.
 """
 _FINAL = (errors.RequestRefused, errors.SessionLost, errors.Closed, errors.NotUsableHere)
 
@@ -40,7 +42,7 @@ _FINAL = (errors.RequestRefused, errors.SessionLost, errors.Closed, errors.NotUs
 class OnFailure:
     """A context manager for code that opens a resource. It calls `undo` if any exception ends the block.
 
-    `undo` can be interrupted too, so it may only wait inside `Cleanup.run`.
+    `undo` can be interrupted too. So it must do all its waiting inside `Cleanup.run`, which finishes interrupted work.
     """
 
     def __init__(self, undo: Step) -> None:
@@ -66,7 +68,7 @@ class Cleanup:
     def restart_in_child(self) -> None:
         """Drops all pending steps in a forked child (see `forks`), because the parent releases its own resources."""
         self._interrupted: set[io.Flag] = set()
-        """For each step that continues interrupted work, a flag that is set when it ends."""
+        """One flag for each step that continues interrupted work. The flag is set when the step ends."""
         self._failed: deque[Step] = deque()
         """The steps that failed and must be retried.
 
@@ -77,8 +79,9 @@ class Cleanup:
         """Calls `work` and returns its result.
 
         If `work` is interrupted or fails with a temporary error, the exception is raised, and `rest` runs in the
-        background. `rest` is `work` by default. It must be correct no matter how far `work` got. It is repeated until
-        it succeeds, the cluster refuses it, or the client is closed.
+        background. `rest` is the step that finishes the work; by default it is `work` itself. `rest` must be correct no
+        matter how far `work` got. `rest` is repeated until it succeeds, the cluster refuses it, or the client is
+        closed.
         """
         try:
             return await work()

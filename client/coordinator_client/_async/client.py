@@ -66,15 +66,19 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     moves to the next one. While the client makes many calls, it sends them to the leader, if the leader is one of its
     endpoints. Each call takes at most `timeout_s` seconds; the default is the `timeout_s` given to `connect`.
 
-    The client numbers its writes, under a session that the first write opens. So it can send a write again when the
-    answer is lost, and the cluster still applies the write only once. `connect` can turn this off.
+    The client gives each write a sequence number, which the cluster records in a session that the first write opens. So
+    it can send a write again when the answer is lost, and the cluster still applies the write only once. `connect` can
+    turn this off.
 
     Every call may raise Unavailable and InvalidArgument. Every read may also raise DeadlineExceeded, and every write
     may raise OutcomeUnknown.
     """
 
     _generation: int | None = None
-    """The `forks.generation` of the process that created the client; None if the constructor failed."""
+    """The value of `forks.generation()`, which changes in a forked child, when the client was created.
+
+    It is None if the constructor failed.
+    """
 
     def __init__(
         self,
@@ -92,7 +96,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         self._generated = weakref.WeakValueDictionary[str, "api.Registration"]()
         """The registrations whose ids this client has generated, by id.
 
-        A program that updates such a registration passes the id explicitly, but the id still counts as generated.
+        To update such a registration, a program calls `register` again and passes the id explicitly. This table lets
+        `register` recognise the id, so that the instance keeps its field `generated_id`.
         """
 
     def __del__(self, exiting: Callable[[], bool] = sys.is_finalizing) -> None:
@@ -121,7 +126,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
 
         The session that numbers the client's writes is closed too, if a node answers within a second.
         """
-        # Use a new `Cleanup`: `_close` waits for the work of the connection's `Cleanup`, and so would wait for itself.
+        # Use a new `Cleanup` rather than the connection's. `_close` waits for all work of the connection's `Cleanup`,
+        # so if it ran there, it would wait for itself.
         await Cleanup().run(self._close, self._close_anyway)
 
     async def _close(self) -> None:
@@ -131,7 +137,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         await self._connection.close()
 
     async def _close_anyway(self) -> None:
-        """Closes the connections even if the event loop ends first."""
+        """Finishes an interrupted `close`. Closes the connections even if the event loop ends in the meantime."""
         async with OnFailure(self._connection.close):
             await self._close()
 
@@ -236,10 +242,10 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         each entry of `ports` that is not TCP, by the name of the port. `checks`: health checks by name
         (docs/guides/health.md). docs/reference/keys.md describes the other arguments.
 
-        `wait_s` lets a program start while no node can be reached, or while the cluster has no room for the instance.
-        After waiting for this many seconds, the block is entered anyway, and the instance is registered in the
-        background as soon as possible. If `wait_s` is None, entering the block raises Unavailable or LimitExceeded
-        instead.
+        `wait_s` lets a program start while no node can be reached, or while a lack of space or a quota keeps the
+        cluster from accepting the instance. After `wait_s` seconds, the block is entered anyway, and the instance is
+        registered in the background as soon as possible. If `wait_s` is None, entering the block raises Unavailable or
+        LimitExceeded instead.
         """
         instance = layout.validate_for_callers(
             api.Instance(
@@ -281,8 +287,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
             registration, f"register({service!r})", "the instance is not registered"
         )
         if (reminder := registration._reminder) is not None:
-            # A service usually never uses its registration object. Without a timer, it would only be warned about a
-            # forgotten `open` when it exits.
+            # The warning about a forgotten `open` is normally logged when the object is used. But most programs never
+            # use their registration object, so without this timer they would only get the warning when they exit.
             reminder.cancel_timer = io.call_later(reminders.UNOPENED_S_MAX, reminder.give)
         return registration
 
@@ -301,18 +307,18 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.ServiceView:
         """Returns a view of a service's instances: a context manager that is updated in the background.
 
-        `healthy`: show only instances that are passing or warning. If there are none, the view shows the instances that
-        the cluster keeps because too many were lost at once (self-preservation). `tag`, `zone`: show only instances
-        with this tag, or in this zone. `proxies`: if False, show the instances themselves, even if the service
-        publishes proxies in their place. `on_error`: called in the background with the reason when the view can't
-        follow changes; see the view's `error`.
+        `healthy`: show only instances whose status is `passing` or `warning`. If there are none, the view shows the
+        instances that the cluster still lists although their sessions were lost, which it does when too many are lost
+        at once (self-preservation). `tag`, `zone`: show only instances with this tag, or in this zone. `proxies`: if
+        False, show the instances themselves, even if the service publishes proxies in their place. `on_error`: called
+        in the background with the error when the view can't be kept up to date; see the view's `error`.
 
         `keep_in`: a file in which the view stores the instances. When a program later opens a view with this file and
         reaches no node within `keep_wait_s` seconds, the view opens with the instances in the file, and is `stale`.
 
         `allow_stale`: the view may also open with the last instances known to a node that is cut off from the majority.
-        Before it does so, the view looks for an up-to-date node for another `keep_wait_s` seconds. The view is `stale`
-        until it finds such a node.
+        Before it opens with those instances, the view spends `keep_wait_s` more seconds looking for an up-to-date node.
+        The view is `stale` until it finds such a node.
         """
         callbacks.check(on_error=on_error)
         watch = self._watch_services(layout.service_prefix(service), allow_stale)
@@ -373,7 +379,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         return service_table.read_instances(service, kvs, validation.flag(proxies, "proxies"))
 
     async def set_instance_state(self, service: str, id: str, status: str, note: str = "") -> None:
-        """Sets the state of another program's instance: `draining`, `maintenance`, or `passing` again.
+        """Sets the state of another program's instance to `draining` or `maintenance`, or back to `passing`.
 
         Raises NotFound if there is no such instance.
         """
@@ -394,10 +400,10 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     async def set_service_proxies(
         self, service: str, proxies: Sequence[str | api.Instance]
     ) -> None:
-        """Publishes proxies, which callers get in place of the service's instances. An empty sequence removes them.
+        """Publishes proxies, which discovery then returns in place of the service's instances.
 
-        Each proxy is either host:port, or an `Instance` of the service, which can also have an id, tags, a weight and
-        so on.
+        An empty sequence removes the proxies. Each proxy is either host:port, or an `Instance` of the service, which
+        can also have an id, tags, a weight and so on.
         """
         published = service_settings.make_proxies(layout.validate_service(service), proxies)
         await stored_proxies.write_proxies(self._connection, self._writes, service, published)
@@ -409,7 +415,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         )
 
     async def services(self, *, local: bool = False) -> tuple[str, ...]:
-        """Returns the names of all services that have keys, in ascending order.
+        """Returns the names of all services for which the cluster stores any key, in ascending order.
 
         If the user may only discover some services, the result has the permitted services that have an instance or a
         proxy.
@@ -444,7 +450,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
 
         `on_change`: called in the background with the names of the flags that have changed. `on_stale`: called with
         True when no node sends changes any more, and with False when a node sends them again. `on_error`: called with
-        the reason when the flags can't be kept up to date; see `Flags.error`.
+        the error when the flags can't be kept up to date; see `Flags.error`.
 
         `keep_in`: a file in which the flags are stored, so that the program can start without a node next time.
         `keep_in` and `keep_wait_s` work as for `discover`.
@@ -456,8 +462,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         watch = self.watch(FLAGS, prefix=True, snapshot=True, readable_only=True)
         saver = saver_for(keep_in, STORED_AS, (FLAGS,))
         wait_s = validation.wait(keep_wait_s, "keep_wait_s")
-        # The use of flags is reported with unnumbered writes, because numbered writes would cost every program a
-        # session.
+        # The client records in the cluster when each flag was last evaluated. Those writes get no sequence numbers for
+        # deduplication, because numbering them would make every program open a session.
         keys = KeySpace(self._connection, Writes(self._connection))
         flags = api.Flags(keys, watch, on_change, on_stale, saver, wait_s, on_error)
         return self._connection.reminders.add(flags, "flags()", "every flag gives its default")
@@ -465,8 +471,10 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     async def put_flag(self, name: str, definition: Mapping[str, Any]) -> model.PutResult:
         """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument for a wrong definition.
 
-        If the definition lowers the percentage of a rollout but keeps its earlier scheduled steps, the nodes remove
-        those steps. A flag that is switched off stays off. In both cases, this call logs a warning.
+        A rollout gives a variant to a percentage of users, and scheduled steps can raise that percentage later. If the
+        new definition lowers the percentage but still contains the steps that were scheduled before, the cluster
+        removes those steps. A flag that was switched off with `switch_flag` stays off, whatever the new definition
+        says. In both cases, this call logs a warning.
         """
         with lazy.importing():
             from coordinator_client._async.flag_edits import put_flag
@@ -477,9 +485,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> model.PutResult:
         """Switches a feature flag on or off (docs/guides/switch-a-feature.md); raises NotFound or InvalidArgument.
 
-        While the flag is off, everybody gets its off variant, whatever defaults the programs have. Switching off also
-        removes the scheduled steps of a rollout. When the flag is switched on, its rule and rollout apply again. If it
-        has neither, everybody gets the on variant.
+        A variant is one of a flag's named values. While the flag is off, everybody gets its off variant, whatever
+        defaults the programs have. Switching off also removes the scheduled steps of a rollout. When the flag is
+        switched on, its rule and rollout apply again. If it has neither, everybody gets the on variant.
 
         `variant`: the variant that everybody gets while the flag is off. The default is the variant named `off`, or
         else the variant whose value is False.
@@ -497,7 +505,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> int:
         """Sends a message to the current subscribers of a channel; returns the number of deliveries.
 
-        Nothing is stored, and nobody gets the message twice. Raises OutcomeUnknown if it may have been delivered.
+        Nothing is stored, and nobody gets the message twice. Raises OutcomeUnknown if the call failed but the message
+        may have been delivered.
         """
         request = channel_pb2.PublishRequest(
             channel=validation.to_bytes(channel, "channel"),
@@ -520,7 +529,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         return api.Subscription(self._connection, names, matching)
 
     async def channels(self, pattern: str | bytes | None = None) -> tuple[api.ChannelInfo, ...]:
-        """Returns the channels that are in use, or those that match a pattern, in ascending order."""
+        """Returns the channels that are in use, in ascending order. With `pattern`, returns only matching channels."""
         wanted = None if pattern is None else validation.to_bytes(pattern, "pattern")
         request = channel_pb2.ChannelListRequest(pattern=wanted)
         reply = await self._connection.call(calls.CHANNEL_LIST, request, safe=True)
@@ -594,7 +603,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """Returns a copy of all keys that start with `prefix`: a context manager that is updated in the background.
 
         `on_change`: called in the background with every change after the cache was first filled. `on_error`: called
-        with the reason when the cache can't follow changes; see `Cache.error`.
+        with the error when the cache can't be kept up to date; see `Cache.error`.
         """
         callbacks.check(on_change=on_change, on_error=on_error)
         watch = self.watch(prefix, prefix=True, snapshot=True, progress=True)
@@ -621,18 +630,19 @@ def connect(
     `http://`, which changes nothing. If an endpoint begins with `https://`, `tls` defaults to `Tls()` for all
     endpoints.
 
-    Without `endpoints`, the client finds the cluster as `coordctl` does. It uses the first of these that is set: the
-    context named in $COORDINATOR_CONTEXT, $COORDINATOR_ENDPOINTS, the current context, and 127.0.0.1:2379. The defaults
-    of `tls` and `user` then come from the context and the environment.
+    Without `endpoints`, the client finds the cluster as `coordctl` does. A context is a named set of endpoints,
+    certificates and user that `coordctl context` has saved. The client uses the first of these that is set: the context
+    that $COORDINATOR_CONTEXT names; the endpoints in $COORDINATOR_ENDPOINTS; the current context of `coordctl`;
+    127.0.0.1:2379. The defaults of `tls` and `user` then come from the context and the environment.
 
     The client only connects when it needs a connection. `timeout_s`: how long a call may take, including retries.
     `shuffle`: start with a random endpoint, so that clients are spread over the nodes, and prefer learners. With False,
     the client starts with the first endpoint, and keeps to the given order.
 
-    `numbered_writes`: number the writes under a session, so that they can be sent again when an answer is lost, and are
-    still applied only once. With False, a write whose answer is lost raises OutcomeUnknown. `request_window`: how many
-    writes may be in flight at once, from 1 to 1024; further writes wait. `request_ttl_s`: the TTL of the session that
-    numbers the writes, in seconds.
+    `numbered_writes`: give each write a sequence number within a session, so that a write can be sent again when its
+    answer is lost, and is still applied only once. With False, a write whose answer is lost raises OutcomeUnknown.
+    `request_window`: how many writes may be in flight at once, from 1 to 1024; further writes wait. `request_ttl_s`:
+    the TTL of the session that numbers the writes, in seconds.
 
     `tls`: how connections are encrypted, for nodes that require TLS. None means no encryption.
 
@@ -655,8 +665,8 @@ def connect(
         return NumberedWrites(connection, ttl_s, window)
 
     numbered = validation.flag(numbered_writes, "numbered_writes")
-    # The default is `...`, not None. An unset environment variable yields None, and that mistake must not silently
-    # connect the program to another cluster.
+    # The default is `...`, not None. A program that passes `os.environ.get(…)` passes None if the variable is unset,
+    # and that mistake must not silently connect the program to the default cluster.
     if endpoints is ...:
         with lazy.importing():
             from coordinator_common.contexts import find_target

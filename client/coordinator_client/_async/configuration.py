@@ -27,7 +27,10 @@ REPORT_TTL_S = 10.0
 
 
 class Configuration(KeySpace):
-    """Configuration of programs; a part of `Client`. docs/guides/app-settings.md describes the documents."""
+    """Configuration of programs; a part of `Client`.
+
+    The settings are stored in keys that are called documents; docs/guides/app-settings.md describes them.
+    """
 
     @overload
     def config(
@@ -82,11 +85,12 @@ class Configuration(KeySpace):
     ) -> api.LiveConfig[Any]:
         """Returns the configuration of an application: a context manager that is updated in the background.
 
-        `profile`: one profile, or several as a list or separated by commas; later profiles override earlier ones.
-        `into`: the type of the settings, which is a dataclass, msgspec Struct or pydantic model; by default a
-        dictionary. `on_change`: called in the background with the new settings. `on_error`: called with the reason if a
-        change does not fit that type (InvalidConfig), or if changes can't be followed, for example after the user has
-        lost a right. In both cases the program keeps its settings.
+        `profile`: the name of a set of additional settings, such as `production`. Several profiles can be given as a
+        list or separated by commas; later profiles override earlier ones. `into`: the type of the settings, which is a
+        dataclass, msgspec Struct or pydantic model; by default a dictionary. `on_change`: called in the background with
+        the new settings. `on_error`: called with the error if changed settings do not fit the type `into`
+        (InvalidConfig), or if the client can't watch for changes, for example after the user has lost a permission. In
+        both cases the program keeps its settings.
 
         `keep_in`: a file that stores the last valid settings. If no node can be reached within `keep_wait_s` seconds at
         the next start, the program starts with the stored settings.
@@ -155,8 +159,8 @@ def _name(value: str, name: str) -> str:
 
 
 def _one_name(value: str, name: str) -> str:
-    # The Spring Cloud Config API (below /spring) reads a name with commas as a list. Here it would count as one name,
-    # and silently match no documents.
+    # The server's Spring Cloud Config API reads a name with commas as a list of names, so users may expect the same
+    # here. But this client would treat the text as one name, which would silently match no documents.
     if "," in _name(value, name):
         raise errors.InvalidArgument(f"{name} has a comma, but a program has only one")
     return value

@@ -69,7 +69,8 @@ class Counter(io.LoopBound):
                     f"{self.key}: nothing was added, other programs were faster for {timeout_s} s"
                 )
             txn = self._keys.txn().when(Key(self.key).mod_revision == revision)
-            # If the sum is out of range, read the key, as the last known value may be outdated.
+            # If the sum is out of range, write nothing, but still run the transaction. The last known value may be
+            # outdated, and the sum with the current value may be in range.
             total = sum_of(value, n)
             txn.then(Get(self.key) if total is None else Put(self.key, str(total)))
             result = await txn.otherwise(Get(self.key)).commit(timeout_s=left_s)

@@ -1,4 +1,4 @@
-"""Views of the instances of one service, or of several services, that a watch keeps up to date."""
+"""Views of services: local copies of the instances of one or several services, which a watch keeps up to date."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ FILL_TIMEOUT_S = 10.0
 class Changes(Reader[Change]):
     """An iterator over the changes of a service's instances; made by iterating over a ServiceView.
 
-    The iterator starts with one `added` for every existing instance. If a reader falls behind, the changes that it
-    missed are merged into one change for each instance.
+    The iterator starts with one `added` change for every existing instance. If a reader falls behind, the changes that
+    it missed are merged into one change for each instance.
     """
 
 
@@ -68,7 +68,7 @@ async def _first_snapshot(
 
 
 def _replaces(batch: EventBatch, revision: int) -> bool:
-    """Returns whether a view that is at `revision` should apply a batch.
+    """Returns whether a view that is at `revision` should apply a batch of its watch.
 
     Only a stale snapshot that is older than the view is skipped. An up-to-date batch is always applied, even if it
     comes from a new cluster and has a lower revision.
@@ -99,7 +99,7 @@ class ServiceView(LiveView[Change]):
         self._saver = keeper
         self._keep_wait_s = keep_wait_s
         self._confirmed = False
-        """Whether the instances come from an up-to-date node, rather than a file or a node that is cut off."""
+        """Whether the instances come from an up-to-date node, rather than a file or a node without a quorum."""
 
     def restart_in_child(self) -> None:
         """Restarts the view in a forked child; see `LiveView.restart_in_child`."""
@@ -124,7 +124,7 @@ class ServiceView(LiveView[Change]):
 
     @property
     def stale(self) -> bool:
-        """Whether no node sends changes now, so that `instances()` is the last known state, perhaps from a file."""
+        """Whether the view gets no updates now. `instances()` is then the last known state, perhaps from a file."""
         return not (self._confirmed and self._following)
 
     def balancer(
@@ -139,7 +139,7 @@ class ServiceView(LiveView[Change]):
         return api.Balancer(self.instances, policy, tag=tag, zone=zone, ejection=ejection)
 
     def instances(self) -> tuple[Instance, ...]:
-        """Returns all instances in order of registration, which is the same for every client."""
+        """Returns all instances in the order of their registration. That order is the same for every client."""
         self._warn_unless_opened()
         return self._table.instances
 
@@ -169,7 +169,7 @@ class ServiceView(LiveView[Change]):
         return self.changes()
 
     def changes(self) -> Changes:
-        """Returns a new iterator over changes, which starts with an `added` for every existing instance."""
+        """Returns a new iterator over changes, which starts with an `added` change for every existing instance."""
         with self._mutex:
             reader = Changes(self, ChangeBuffer(self._table.instances))
             self._readers.add(reader)
@@ -218,7 +218,7 @@ class ServicesView(LiveView[Change]):
         self._tables = tables
         self._prefix = prefix
         self._confirmed = False
-        """Whether the instances come from an up-to-date node, rather than a node that is cut off."""
+        """Whether the instances come from an up-to-date node, rather than a node without a quorum."""
 
     def restart_in_child(self) -> None:
         """Restarts the view in a forked child; see `LiveView.restart_in_child`."""
@@ -235,7 +235,7 @@ class ServicesView(LiveView[Change]):
 
     @property
     def stale(self) -> bool:
-        """Whether no node sends changes now, so that the view only has the last known state."""
+        """Whether the view gets no updates now, and so only has the last known state."""
         return not (self._confirmed and self._following)
 
     def services(self) -> Mapping[str, tuple[Instance, ...]]:
@@ -266,7 +266,7 @@ class ServicesView(LiveView[Change]):
         return self.changes()
 
     def changes(self) -> Changes:
-        """Returns a new iterator over changes, which starts with an `added` for every existing instance."""
+        """Returns a new iterator over changes, which starts with an `added` change for every existing instance."""
         with self._mutex:
             reader = Changes(
                 self, ChangeBuffer(chain.from_iterable(self._tables.services.values()))

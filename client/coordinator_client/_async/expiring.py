@@ -24,7 +24,7 @@ async def put_expiring(
     ttl_s: float,
     timeout_s: float | None,
 ) -> kv_pb2.PutResponse:
-    """Makes a put whose key is deleted after `ttl_s` seconds; raises the same errors as a plain put."""
+    """Writes a key that is deleted after `ttl_s` seconds; raises the same errors as a plain put."""
     opening = open_request(ttl_s, None, METADATA)
     timeout_s = connection.timeout_s if timeout_s is None else validation.timeout(timeout_s)
     deadline = Deadline(timeout_s)
@@ -35,7 +35,8 @@ async def put_expiring(
                 calls.SESSION_OPEN, opening, safe=True, timeout_s=_left_s(deadline, timeout_s)
             )
         except errors.DeadlineExceeded as error:
-            # A write never raises DeadlineExceeded. It raises Unavailable if it was certainly not applied.
+            # Convert the error, because the client's writes never raise DeadlineExceeded. A write that was certainly
+            # not applied raises Unavailable.
             raise errors.Unavailable(f"nothing was written: {error}") from error
         request.session = session.id
         try:
@@ -45,8 +46,8 @@ async def put_expiring(
         except errors.RequestRefused:
             await _close_if_unused(connection, session.id)
             raise
-        # Close the session of the key's previous TTL. Otherwise a key that is often written with a long TTL would use
-        # up the cluster's limit of sessions.
+        # If the key had a TTL before this put, close the session that was opened for that TTL. Otherwise a key that is
+        # often written with a long TTL would use up the cluster's limit of sessions.
         if reply.prev_kv.session:
             await _close_if_unused(connection, reply.prev_kv.session)
         if not request.prev_kv:

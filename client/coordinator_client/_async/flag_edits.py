@@ -41,7 +41,10 @@ class Edited(NamedTuple):
     after: Definition
     revision: int
     fault: str | None
-    """Why the replaced value was invalid; None if it was valid. If it was invalid, `before` is the last valid one."""
+    """The error in the stored definition that the edit replaced; None if that definition was valid.
+
+    If there was an error, `before` is the last valid definition from the flag's history.
+    """
 
 
 def checked(name: str, document: Mapping[str, Any], before: bytes = b"") -> Replacement:
@@ -62,7 +65,8 @@ def checked(name: str, document: Mapping[str, Any], before: bytes = b"") -> Repl
 async def replacement(keys: KeySpace, name: str, document: Mapping[str, Any]) -> Replacement:
     """Returns the value to write for a new definition of a flag.
 
-    A flag that was switched off stays off, and a rollout schedule that was stopped stays stopped.
+    The value can differ from the definition in two ways. A flag that was switched off stays off. A rollout schedule
+    (the timed steps that raise the percentage of users) that was stopped stays stopped.
     """
     new, kv = checked(name, document), None
     with contextlib.suppress(errors.PermissionDenied):
@@ -71,7 +75,11 @@ async def replacement(keys: KeySpace, name: str, document: Mapping[str, Any]) ->
 
 
 async def put_flag(keys: KeySpace, name: str, document: Mapping[str, Any]) -> PutResult:
-    """Creates or replaces a flag. Logs a warning if the flag stays off or its schedule is stopped nevertheless."""
+    """Creates or replaces a flag.
+
+    Logs a warning if the new definition does not take full effect: either the flag was switched off and stays off, or
+    the scheduled steps of its rollout will not be taken.
+    """
     value, stays_off, stopped = await replacement(keys, name, document)
     result = await keys.put(ROOT + name, value)
     if stays_off:
@@ -82,7 +90,10 @@ async def put_flag(keys: KeySpace, name: str, document: Mapping[str, Any]) -> Pu
 
 
 async def find_flag(keys: KeySpace, name: str) -> tuple[FlagTable[KeyValue], KeyValue]:
-    """Returns a table with a flag's last valid definition, and the flag's key; raises NotFound or InvalidArgument."""
+    """Returns a table that contains the flag's last valid definition, and the flag's current key and value.
+
+    Raises NotFound if there is no such flag, and InvalidArgument if the flag has no valid definition.
+    """
     kv = await keys.get(ROOT + name)
     if kv is None:
         raise errors.NotFound(f"there is no flag {name}", "FLAG_NOT_FOUND")
@@ -121,7 +132,7 @@ async def edit_flag(keys: KeySpace, name: str, edit: Callable[[Definition], Defi
 async def switch_flag(keys: KeySpace, name: str, on: bool, variant: str | None = None) -> Edited:
     """Switches a flag on or off; raises InvalidArgument if the flag does not allow that.
 
-    `variant` is the variant that everybody gets while the flag is off.
+    `variant` names the value that everybody gets while the flag is off.
     """
     if (wrong := key_fault(name)) is not None:
         raise errors.InvalidArgument(f"the name {wrong}")

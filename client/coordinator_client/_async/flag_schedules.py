@@ -1,4 +1,8 @@
-"""Finds out whether a write of a flag has stopped the flag's rollout schedule, so that the writer can be warned."""
+"""Finds out whether a write of a flag has stopped the flag's rollout schedule, so that the writer can be warned.
+
+A rollout gives a feature to a percentage of users. Its schedule is a list of timed steps that raise the percentage. The
+cluster removes those steps if, for example, a write lowers the percentage.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reports to the cluster which flags a program evaluates."""
+"""Reports to the cluster which feature flags a program evaluates, by storing each flag's time of last use."""
 
 from __future__ import annotations
 
@@ -19,17 +19,18 @@ PERIOD_S = 600.0
 TIMEOUT_S = 1.0
 """The timeout of each call that reports the use of flags. It is short, because an exiting program waits for it."""
 PART_FLAGS = 100
-"""The number of flags whose times are written in one transaction."""
+"""The largest number of flags whose times of last use are written in one transaction."""
 JOIN_TIMEOUT_S = 10.0
 REFUSALS_MAX = 3
-"""Reporting stops after this many flags were refused, on the assumption that the user may only read.
+"""The number of flags for which the cluster may deny permission before reporting stops.
 
-The limit exists because each refusal adds an entry to the audit log.
+After that many refusals, the user is assumed to have read-only access. Further attempts are avoided because each
+refusal adds an entry to the audit log.
 """
 
 
 class UseReporter:
-    """Writes the time of last use of each evaluated flag in the background, unless a recent time is already stored."""
+    """A background worker that stores when each flag was last evaluated, unless a recent time is already stored."""
 
     def __init__(self, keys: KeySpace, table: FlagTable[KeyValue]) -> None:
         self._keys = keys
@@ -70,8 +71,8 @@ class UseReporter:
             if evaluated and not (
                 self._reads_all and await self._renew(evaluated, use.ROOT, prefix=True)
             ):
-                # The user may not access the times of all flags, but may have the rights for some. So try the flags one
-                # by one.
+                # The user lacks the permission for the whole prefix, but might have it for some flags. So try the flags
+                # one by one.
                 self._reads_all = False
                 for name in sorted(evaluated):
                     if len(self._refused) >= REFUSALS_MAX:
@@ -82,7 +83,7 @@ class UseReporter:
             _log.debug("the use of feature flags could not be reported: %s", error)
 
     async def _renew(self, flags: set[str], key: str | bytes, *, prefix: bool) -> bool:
-        """Updates the outdated times of `flags`; returns False if the user lacks a right.
+        """Updates each time of last use of `flags` that is outdated; returns False if permission is denied.
 
         `key` and `prefix` select the keys from which the stored times are read.
         """

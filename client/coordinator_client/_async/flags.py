@@ -1,4 +1,4 @@
-"""Feature flags, evaluated in the program."""
+"""Feature flags. The client keeps a copy of their definitions, and evaluates them locally."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ NO_ATTRIBUTES: Mapping[str, Any] = {}
 
 
 class FlagNames:
-    """The names of flags that have changed and that a reader has not taken yet, each once."""
+    """The buffer of a `FlagChanges` iterator: the names of changed flags that it has yet to return, each only once."""
 
     def __init__(self, names: Sequence[str] = ()) -> None:
         self._pending = dict.fromkeys(names)
@@ -82,9 +82,9 @@ class Flags(LiveView[str]):
         self._from_node = False
         """Whether the flags come from a node, rather than from a file."""
         self._known_stale: bool | None = None
-        """The last value of `stale` that the program saw after `open` or got from `on_stale`; None until then."""
+        """The value of `stale` that was last passed to `on_stale`, or else its value at `open`; None before `open`."""
         self._reported: dict[str, str] = {}
-        """The last fault that was logged for each flag, by the flag's name."""
+        """Maps the name of each flag with an invalid definition to the error that was last logged for it."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__}: {self._state}, {len(self._table.flags)} flags as of revision {self._revision}>"
@@ -117,7 +117,7 @@ class Flags(LiveView[str]):
         user: str | int | UUID | None = None,
         attributes: Mapping[str, Any] = NO_ATTRIBUTES,
     ) -> Evaluation:
-        """Like `get`, but also returns the name of the variant, and the reason why the user gets that variant."""
+        """Like `get`, but also returns the name of the value (its variant), and the reason why the user gets it."""
         self._warn_unless_opened()
         return self._table.evaluate(key, user, attributes).for_default(key, default)
 
@@ -147,7 +147,7 @@ class Flags(LiveView[str]):
 
     @property
     def stale(self) -> bool:
-        """Whether no node sends changes now, so that the flags are the last known ones, perhaps from a file."""
+        """Whether the flags get no updates now. They are then the last known flags, perhaps from a file."""
         return not (self._from_node and self._following)
 
     # --- updates --------------------------------------------------------------------------------

@@ -33,15 +33,15 @@ def http_transport(
     http2: bool = False,
     limits: httpx.Limits | None = None,
 ) -> httpx.AsyncBaseTransport:
-    """Returns a transport for `httpx.AsyncClient` that sends each request to a healthy instance of an open view.
+    """Returns a transport for `httpx.AsyncClient` that sends each request to a healthy instance of a service.
 
-    The host in URLs must be the service's name, or `host` if that is given, and the instances' certificates must be
-    valid for that name. For `policy`, `tag`, `zone` and `ejection`, see `ServiceView.balancer`. `port`: the name of an
-    entry in the instances' `ports`, to use instead of their main port. `hash_key`: the header whose value a
-    ConsistentHash policy hashes. `retries`: how often a request is sent again after an instance may have processed it;
-    only idempotent requests are repeated in that case. `retry_s`: the number of seconds after which a request is no
-    longer sent again. `verify`, `http1`, `http2` and `limits` are passed to the `httpx.AsyncHTTPTransport` of each
-    instance.
+    `view` is an open view of the service, from `Client.discover`. The host in URLs must be the service's name, or
+    `host` if that is given, and the instances' certificates must be valid for that name. For `policy`, `tag`, `zone`
+    and `ejection`, see `ServiceView.balancer`. `port`: the name of an entry in the instances' `ports`, to use instead
+    of their main port. `hash_key`: the header whose value a ConsistentHash policy hashes. `retries`: how many times a
+    failed request is sent again if an instance may already have processed it; only idempotent requests are repeated in
+    that case. `retry_s`: the number of seconds after which a request is no longer sent again. `verify`, `http1`,
+    `http2` and `limits` are passed to the `httpx.AsyncHTTPTransport` of each instance.
 
     Raises InvalidArgument, and ImportError if httpx is not installed. Close the httpx client before the view.
     """

@@ -1,9 +1,11 @@
-"""Follows the keys under several prefixes at a common revision, so that a transaction across them is one change.
+"""Keeps a copy of the keys under several prefixes, and presents all of them as of one common revision.
+
+So the reader (the caller of `JointKeys.next`) sees a transaction that writes under several prefixes as one change.
 
 Each prefix has its own watch, because the user may have no right to read the keys between the prefixes. Suppose that
 one watch reports revision 9 while another is at revision 7. The reader then still sees the keys of revision 7, and the
-second watch is asked for its progress. The reader sees revision 9 once the second watch has reached it too, either
-through the progress answer or through its own events of that transaction.
+second watch asks its node which revision it has reached. The reader sees revision 9 once the second watch has reached
+it too. The second watch learns that either from the node's answer, or from an event of revision 9.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import Backoff
 
 STATES_MAX = 256
-"""How many states of one prefix are kept while the watch of another prefix lags behind."""
+"""How many states (copies of the keys at a revision) of one prefix are kept while another prefix's watch lags."""
 
 Keys = tuple[KeyValue, ...]
 
@@ -41,7 +43,7 @@ class _Part(Cache):
 
     @property
     def lost_at_s(self) -> float | None:
-        """The time (by `io.now_s`) at which the watch last lost its node; None if no node has ever served the watch."""
+        """The time (by `io.now_s`) at which the watch last lost its node; None if the watch never had a node."""
         return self._watch.lost_at_s
 
     @property
@@ -95,13 +97,13 @@ class _Part(Cache):
 
 
 class JointKeys:
-    """Follows several prefixes, and returns their keys at a common revision to a single reader."""
+    """Watches several prefixes, and returns their keys at a common revision to a single reader."""
 
     def __init__(self, watches: Mapping[str, Watch], on_error: OnError) -> None:
-        """`watches` has a watch for each prefix, made with `snapshot` and `progress`.
+        """`watches` has a watch for each prefix, made with the options `snapshot=True` and `progress=True`.
 
-        `on_error` is called when changes can't be followed. If several prefixes fail with the same type of error, it is
-        called only once.
+        `on_error` is called when a watch fails. If the watches of several prefixes fail with the same type of error,
+        `on_error` is called only once.
         """
         self._news = io.Flag()
         self._parts = [
@@ -114,18 +116,21 @@ class JointKeys:
         self._returned: list[Keys | None] = []
         """The keys that `next` returned last, with one entry for each prefix."""
         self._refills = 0
-        """The sum of the parts' `refills` when the reader was last up to date. If the sum differs, it is stale."""
+        """The sum of `refills` over the caches of all prefixes, at the time when the reader was last up to date.
+
+        If the current sum differs, a cache has read its keys again since then, so the reader's keys count as stale.
+        """
 
     @property
     def stale(self) -> bool:
-        """Whether a prefix gets no changes now, or the reader has not yet received current keys of all prefixes."""
+        """Whether a prefix gets no updates now, or the reader has not yet received current keys of all prefixes."""
         if not self._returned or any(part.stale for part in self._parts):
             return True
         return self._refills != sum(part.refills for part in self._parts)
 
     @property
     def lost_at_s(self) -> list[float | None]:
-        """For each prefix that gets no changes now, the time (by `io.now_s`) at which its watch lost its node.
+        """For each prefix that gets no updates now, the time (by `io.now_s`) at which its watch lost its node.
 
         An entry is None if no node has sent the keys yet.
         """
@@ -135,7 +140,7 @@ class JointKeys:
 
     @property
     def error(self) -> errors.CoordinatorError | None:
-        """The reason why one of the prefixes can't be followed now; None if all of them can."""
+        """The error that keeps one of the prefixes from being updated now; None if there is no such error."""
         return next(filter(None, (part.error for part in self._parts)), None)
 
     def _note_error(self, error: errors.CoordinatorError) -> None:
@@ -158,9 +163,10 @@ class JointKeys:
             await part.close()
 
     async def next(self, timeout_s: float | None = None) -> list[KeyValue]:
-        """Returns all keys as of one revision. The first call waits until they are known, later calls for a change.
+        """Returns all keys as of one revision.
 
-        Raises DeadlineExceeded after `timeout_s` seconds, and Closed after `close`.
+        The first call waits until the keys are known. Later calls wait until the keys have changed. Raises
+        DeadlineExceeded after `timeout_s` seconds, and Closed after `close`.
         """
         deadline = Deadline(timeout_s)
         pauses, ask_at_s = Backoff(1), 0.0
@@ -180,7 +186,8 @@ class JointKeys:
                 pauses, ask_at_s = Backoff(1), 0.0
                 await self._news.wait(deadline.left_s())
                 continue
-            # A node that has not applied the revision yet is asked again after a pause.
+            # Ask the lagging watches for their progress. Their nodes may not have applied the newest revision yet, so
+            # ask again after each pause.
             if io.now_s() >= ask_at_s:
                 ask_at_s = io.now_s() + pauses.next_s()
                 for part in behind:
@@ -188,7 +195,10 @@ class JointKeys:
             await self._news.wait(deadline.limit_s(max(0.0, ask_at_s - io.now_s())))
 
     def _take(self) -> list[KeyValue] | None:
-        """Returns the keys at the revision that all parts have reached; None if they are unknown or unchanged."""
+        """Returns the keys at the newest revision that all watches have reached.
+
+        Returns None if those keys are not known, or have not changed since they were last returned.
+        """
         revision = min(part.revision for part in self._parts)
         states = [part.state_at(revision) for part in self._parts]
         clusters = {part.cluster_id for part in self._parts}

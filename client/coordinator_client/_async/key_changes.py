@@ -1,4 +1,4 @@
-"""Waiting for a certain change of keys, without polling."""
+"""Waits for a certain change of keys by watching them, without polling."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ async def await_change(
     prefix: bool = True,
     cluster_id: int = 0,
 ) -> bool:
-    """Waits for a batch of changes after `revision` for which `wanted` is true; returns False at the deadline.
+    """Watches from after `revision` until `wanted` accepts a batch of changes; returns False at the deadline.
 
     `key`: the key to watch or, with `prefix`, the prefix of the keys to watch. `cluster_id`: the cluster that
     `revision` belongs to. After a result of True, the caller must read the keys again, because the function also

@@ -24,9 +24,9 @@ from coordinator_common import validation
 DELETED_KEYS_MAX = 100_000
 """The most keys that the cluster deletes in one revision."""
 TOO_MUCH_WORK = "TOO_MUCH_WORK"
-"""The reason with which the cluster refuses to delete more than DELETED_KEYS_MAX keys."""
+"""The `reason` in the error with which the cluster refuses to delete more than DELETED_KEYS_MAX keys."""
 PART_KEYS_MAX = 5_000
-"""The number of keys that `delete(in_parts=True)` deletes in one part."""
+"""The number of keys that `delete(in_parts=True)` deletes with one request."""
 READ_ATTEMPTS_MAX = 3
 
 
@@ -89,7 +89,8 @@ class KeySpace(io.LoopBound):
         A large result is fetched in pages, and `timeout_s` applies to each page. To get keys as they arrive, use
         `range_all`. With `limit`, at most that many keys are returned. The result's `more` is then True if there are
         further keys, and `start_after=result.last` continues with them. With `delimiter`, keys that contain the
-        delimiter after the prefix are grouped into `children`.
+        delimiter after the prefix are not returned one by one. Like subdirectories, they are grouped by their text up
+        to the delimiter, and the result's `children` lists the groups.
         """
         request = kv_pb2.RangeRequest(
             selector=selector(key, prefix=prefix, range_end=range_end),
@@ -205,10 +206,10 @@ class KeySpace(io.LoopBound):
     ) -> tuple[model.KeyVersion, ...]:
         """Returns the versions of a key, the newest first: who changed it, when, and to what.
 
-        The versions reach back to the last compaction. For configuration documents and flags, they reach back as far as
-        the cluster's archive keeps them. With `prefix`, the result has the versions of all keys that begin with `key`,
-        which must lie below /config/ or /flags/. The changes of one revision are never split, so the result may then be
-        longer than `limit`.
+        The versions reach back to the last compaction. For configuration documents and feature flags they can reach
+        back further, because the cluster archives old versions of these keys. With `prefix`, the result has the
+        versions of all keys that begin with `key`, which must lie below /config/ or /flags/. The changes of one
+        revision are never split, so the result may then be longer than `limit`.
 
         `limit`: the largest number of versions to return; 0 returns all. `before_revision`: return only versions before
         this revision. Use it to continue after the last version that an earlier call returned.
@@ -272,9 +273,9 @@ class KeySpace(io.LoopBound):
     ) -> model.PutResult:
         """Writes a key.
 
-        `session`: the key is deleted when that session ends. `sequence`: append a ten-digit number to the key, from a
-        counter that each parent path has; the result contains the complete key. `prev`: also return the previous key
-        and value. Raises SessionNotFound or LimitExceeded.
+        `session`: the key is deleted when that session ends. `sequence`: append a ten-digit number to the key, taken
+        from a counter that belongs to the key's parent path; the result contains the complete key. `prev`: also return
+        the previous key and value. Raises SessionNotFound or LimitExceeded.
 
         `ttl_s` is an alternative to `session`: the key is deleted this many seconds after the call began, whether or
         not this program still runs. A later put replaces the TTL, and a put without `ttl_s` removes the TTL. Each key
@@ -304,10 +305,10 @@ class KeySpace(io.LoopBound):
         """Deletes a key, all keys that start with it (`prefix`), or those in [key, range_end), in one revision.
 
         The cluster deletes at most 100,000 keys in one revision; for more, the call raises LimitExceeded. `in_parts`
-        deletes any number of keys, a few thousand at a time, in ascending order. Other programs then see the parts
-        disappear one after the other, and `timeout_s` applies to each part. After each part, `on_part` is called with
-        the result of that part, and `progress` with the number of keys deleted so far. If a part fails after others
-        have succeeded, the call raises PartlyDeleted.
+        deletes any number of keys, in ascending order and in parts of a few thousand keys each. Other programs then see
+        the parts disappear one after the other, and `timeout_s` applies to each part. After each part, `on_part` is
+        called with the result of that part, and `progress` with the number of keys deleted so far. If a part fails
+        after others have succeeded, the call raises PartlyDeleted.
         """
         request = Delete(key, prefix, range_end, prev).message()
         if validation.flag(in_parts, "in_parts"):

@@ -1,6 +1,7 @@
 """The base classes of views such as `Cache` and `ServiceView`.
 
-A view is a local copy of some keys. A watch keeps the copy up to date, and iterators return its changes.
+A view is a local copy of some keys. A watch keeps the copy up to date. A *reader* is an iterator that returns the
+changes of the copy.
 """
 
 from __future__ import annotations
@@ -136,7 +137,7 @@ class LiveView(Opening, Generic[Item]):
         self._ended = False
         """Whether the watch has ended, because the view or its client was closed."""
         self._outdated = False
-        """Whether the copy is from before a fork or a long pause of this program."""
+        """Whether the copy must be replaced by a new snapshot, because this program was forked or paused for long."""
         self._refills = 0
         """How often an outdated copy was replaced by a new snapshot."""
         defer_progress(watch)
@@ -162,22 +163,23 @@ class LiveView(Opening, Generic[Item]):
 
     @property
     def _following(self) -> bool:
-        """Whether a node serves the watch now, and no changes are missing between the copy and that watch."""
+        """Whether the copy gets updates now: a node serves the watch, and the copy is not waiting for a snapshot."""
         if not self._watch.served:
             return False
         if self._outdated:
-            # The mutex waits for a snapshot that is being applied. A caller that has already seen a key of the new
-            # snapshot must not be told that the copy is stale.
+            # Take the mutex in order to wait until a snapshot that is being applied is complete. Otherwise a caller
+            # that has already seen a key of the new snapshot could be told that the copy is stale.
             with self._mutex:
                 return not self._outdated
         return True
 
     @property
     def error(self) -> errors.CoordinatorError | None:
-        """The reason why changes can't be followed now; None if they can, or if the node was only just lost.
+        """The error that keeps the view from being updated now; None if there is no such error.
 
         Examples are PermissionDenied, LoginFailed, and Unavailable if no node has answered within the client's timeout.
-        The client keeps trying in the background, and catches up when the cause is gone.
+        Just after the connection to a node broke, the value is still None. The client keeps trying in the background,
+        and catches up when the cause is gone.
         """
         return self._error
 
@@ -193,7 +195,7 @@ class LiveView(Opening, Generic[Item]):
         return "stale" if self.stale else f"at {self._watch.endpoint}"
 
     def _start(self) -> None:
-        """Starts to follow the watch, after the first snapshot was applied."""
+        """Starts the background worker that reads the watch. The caller has applied the first snapshot."""
         self._watch.on_error = self._note_error
         self._worker = io.Worker(self._follow, self._worker_name)
 

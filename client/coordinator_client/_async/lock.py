@@ -39,7 +39,7 @@ ALREADY_HELD = "ALREADY_HELD"
 
 
 class BaseLock(io.LoopBound):
-    """The base class of Lock, Semaphore and Election: it acquires and releases, detects a loss, and has the fence.
+    """The base class of Lock, Semaphore and Election. It acquires and releases a lock, and detects the lock's loss.
 
     One object represents at most one holder at a time. Creating an object costs nothing, so make one for each task or
     thread.
@@ -117,7 +117,7 @@ class BaseLock(io.LoopBound):
     def fence(self) -> int:
         """The fencing token: a number that is greater for every later holder.
 
-        It is 0 while the lock is not held, but keeps its value after the lock was lost.
+        It is 0 before the lock is acquired and after it is released. Losing the lock does not reset the value.
         """
         contender = self._contender
         return 0 if contender is None else contender.fence
@@ -130,7 +130,7 @@ class BaseLock(io.LoopBound):
 
     @property
     def session(self) -> Session | None:
-        """The holder's session, whose loss also loses the lock; None while the lock is not held."""
+        """The holder's session; None while the lock is not held. If this session is lost, so is the lock."""
         contender = self._contender
         return None if contender is None else contender.session
 
@@ -162,8 +162,8 @@ class BaseLock(io.LoopBound):
         operation = Put(key, value, session, prev=prev)
         await wait_until_confirmed(self._held_by().session, timeout_s)
         holder = self._held_by()
-        # Also compare the key's session, because in a cluster that was restored from a backup, the key outlives its
-        # session.
+        # Also check that the holder's key still belongs to the holder's session. The existence of the key does not
+        # prove that the lock is held, because a restore from a backup can keep the key without its session.
         holds = holder.guard(), Key(holder.key).session == holder.session.id
         return await put_guarded(self._queue.keys, holds, operation, timeout_s)
 
@@ -247,7 +247,8 @@ class BaseLock(io.LoopBound):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        # A signal handler can raise an exception in any function call, so no function is called before `try`.
+        # No function is called before `try`, because a signal handler can raise an exception in any function call, and
+        # the lock would then not be released.
         contender, depth = self._contender, self._depth
         relied_on = contender is not None or self._held_at_fork
         try:
@@ -269,8 +270,8 @@ class BaseLock(io.LoopBound):
         with self._mutex:
             if self._contender is contender:
                 self._mark_lost(contender.session.lost_reason)
-        # Call `on_lost` even if the contender is no longer the holder: the program may have seen `lost` first, through
-        # the clock, and released the lock already.
+        # Call `on_lost` even if the contender is no longer the holder: `lost` also checks the clock, so the program may
+        # have noticed the loss before this call, and released the lock already.
         if contender.has_held:
             callbacks.notify(f"on_lost of {self!r}", self._on_lost, self)
 
@@ -293,17 +294,17 @@ class Lock(BaseLock):
         self._reentrant = validation.flag(reentrant, "reentrant")
 
     def restart_in_child(self) -> None:
-        """Also resets the count of reentrant acquisitions in a forked child; see `forks`."""
+        """Marks a held lock as lost in a forked child (see `forks`), and resets the count of reentrant acquisitions."""
         super().restart_in_child()
         self._holder, self._depth = None, 0
 
     async def acquire(self, timeout_s: float | None = None) -> int:
         """Waits for the lock, at most `timeout_s` seconds; returns the fence (the fencing token).
 
-        The default is the `timeout_s` that this object was made with, or no limit. With 0, the lock is acquired only if
-        it is free. After `timeout_s`, the call raises LockTaken if others hold the lock, and Unavailable or a plain
-        DeadlineExceeded if no node answers. It raises SessionLost if its session ended during the wait. A call that
-        raises or is cancelled gives up its place in the queue.
+        The default timeout is the `timeout_s` that this object was made with, or no limit. With 0, the lock is acquired
+        only if it is free. After `timeout_s`, the call raises LockTaken if others hold the lock, and Unavailable or a
+        plain DeadlineExceeded if no node answers. It raises SessionLost if its session ended during the wait. A call
+        that raises or is cancelled gives up its place in the queue.
 
         The task or thread that holds a reentrant lock may acquire it again. Any other attempt to acquire this object
         while it is held raises RequestRefused with the reason ALREADY_HELD.
@@ -382,8 +383,8 @@ class Semaphore(BaseLock):
     async def acquire(self, timeout_s: float | None = None) -> int:
         """Waits for a permit, at most `timeout_s` seconds; returns the fence (the fencing token).
 
-        The default is the `timeout_s` that this object was made with, or no limit. With 0, a permit is acquired only if
-        one is free. Raises the same errors as `Lock.acquire`, and InvalidArgument if another program uses this
+        The default timeout is the `timeout_s` that this object was made with, or no limit. With 0, a permit is acquired
+        only if one is free. Raises the same errors as `Lock.acquire`, and InvalidArgument if another program uses this
         semaphore with a different number of permits.
         """
         return await self._acquire(self._queue.describe_owner(), timeout_s)
@@ -407,10 +408,10 @@ class Semaphore(BaseLock):
 
 
 async def still_held(lock: BaseLock) -> bool:
-    """Returns whether the lock is held, for callers that abandon their work if it is not.
+    """Returns whether the lock is held. This function is for callers that abandon their work if the answer is False.
 
     After a jump of the clock, `held` is False until a node has confirmed the session. This function waits for that
-    confirmation instead.
+    confirmation, so that the caller does not give up a lock that it still holds.
     """
     if lock._is_held():
         return True
@@ -459,7 +460,7 @@ class ContenderQueue:
     call_timeout_s: float
     """How long one call to the cluster may take."""
     owner: str | None = None
-    """A description of this program for people, stored in the contender's key. None means its host and process id."""
+    """A human-readable description of this program, stored in the contender's key. None means its host and pid."""
     timeout_s: float | None = None
     """How long a contender waits for the lock by default. None means without limit."""
 
@@ -545,8 +546,9 @@ class Contender:
     async def contend(self, value: str | bytes, timeout: _AcquireTimeout) -> bool:
         """Joins the queue, and waits until this contender holds the lock.
 
-        Returns False if the process may have been copied meanwhile, so that two processes may share this contender. The
-        caller must then start again with a new contender.
+        Returns False if the process may have been copied meanwhile, for example by a fork or by cloning its virtual
+        machine. In that case two processes may share this contender. The caller must then start again with a new
+        contender.
         """
         try:
             await self.enter(value, timeout)
@@ -575,7 +577,8 @@ class Contender:
             except errors.SessionNotFound:
                 self.session.declare_lost(SESSION_UNKNOWN)
             except errors.OutcomeUnknown:
-                # No other program uses this key, and it is only written if it is missing, so repeating that is safe.
+                # No other program uses this key, and it is only written if it is missing, so repeating the write is
+                # safe.
                 await self._pause(pauses, timeout)
         found, counted = done.responses
         assert isinstance(counted, RangeResult)
@@ -627,9 +630,9 @@ class Contender:
                 await self._pause(pauses, timeout)
 
     async def _holds(self, timeout: _AcquireTimeout) -> bool:
-        """Returns True if one comparison proves that this contender holds the lock; False if it proves nothing.
+        """Returns True if a transaction condition proves that this contender holds the lock. False proves nothing.
 
-        The comparison is cheaper than reading all contenders.
+        Testing the condition is cheaper than reading all contenders.
         """
         holds = self._queue.rule.holds_if(self._queue.prefix, self.fence)
         if holds is None:

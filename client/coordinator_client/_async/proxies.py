@@ -1,4 +1,7 @@
-"""Reads and writes the settings of a service, which contain its proxies."""
+"""Reads and writes the key with the settings of a service.
+
+The settings contain the service's proxies: addresses that discovery returns in place of the service's instances.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,7 @@ async def write_proxies(
 
 
 async def read_settings(connection: Connection, service: str) -> KeyValue | None:
-    """Returns the settings of a service."""
+    """Returns the key with the settings of a service; None if that key does not exist."""
     reading = Txn(connection, Writes(connection)).then(Get(settings_key(service)))
     found = (await reading.commit()).responses[0]
     return found if isinstance(found, KeyValue) else None

@@ -1,4 +1,8 @@
-"""Queues: each item goes to one program, in the order of the queue."""
+"""Queues: each item goes to one program, in the order of the queue.
+
+A program either *takes* an item, which removes it at once, or *claims* it, which reserves it until the work is done. An
+item that is not claimed is *free*.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +43,7 @@ class _FreeItems:
 
 
 class ItemQueue(io.LoopBound):
-    """The base class of `Queue` and `PriorityQueue`, which has all of their methods except `put`."""
+    """The base class of `Queue` and `PriorityQueue`. It has all of their methods except `put`."""
 
     _with_priority = False
 
@@ -49,7 +53,10 @@ class ItemQueue(io.LoopBound):
         self._layout = Layout(f"{root}{name}/")
         self._spread = Spread()
         self._uncertain_claims: dict[str, str] = {}
-        """The claims whose write had an unknown outcome. Maps the random value of each claim to the id of its item."""
+        """The claims whose write had an unknown outcome.
+
+        Maps the random value that was written to the claim's key to the id of the claimed item.
+        """
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name}>"
@@ -65,7 +72,7 @@ class ItemQueue(io.LoopBound):
         return self._layout.root
 
     async def take(self, timeout_s: float | None = None) -> QueueItem:
-        """Removes the first item that is not claimed from the queue, and returns it.
+        """Removes the first unclaimed item from the queue, and returns it.
 
         No other program gets the item, so the item is lost if this program dies. If the queue is empty, the call waits
         at most `timeout_s` seconds for an item, and then raises DeadlineExceeded. By default it waits without limit;
@@ -160,7 +167,7 @@ class ItemQueue(io.LoopBound):
         if session is None:
             return await txn.then(Delete(item_key, prev=True)).commit()
         session.check_alive()
-        # Each claim has its own value, so that it can be recognised later if the reply is lost.
+        # The claim's key gets a random value, so that this client can recognise its own claim if the reply is lost.
         mark = secrets.token_hex(8)
         txn.then(Put(claim_key, mark, session), Get(item_key))
         connection = self._keys._connection
@@ -186,7 +193,7 @@ class ItemQueue(io.LoopBound):
             raise
 
     def _free_item_reads(self, after: bytes = b"") -> tuple[Operation, ...]:
-        """Returns the reads that show which of the first items after `after` are free."""
+        """Returns two read operations: one for a page of the items after the key `after`, and one for all claims."""
         items = self._layout.items.encode()
         # The end of the prefix's range: "0" is the byte after the "/" with which the prefix ends.
         end = items[:-1] + b"0"
@@ -403,5 +410,5 @@ class Claim(io.LoopBound):
 
 
 def _lives(session: Session) -> bool:
-    """Returns whether the client still keeps a session alive. If not, the session's claims will end with it."""
+    """Returns whether the client still keeps this session alive. If not, the session's claims will end with it."""
     return not (session.lost.is_set() or session._stop.is_set())

@@ -34,11 +34,11 @@ class Quotas(io.LoopBound):
         writes_per_s: int | None = None,
         timeout_s: float | None = None,
     ) -> None:
-        """Sets the quota of a prefix or of a user, or replaces all of its limits. Needs the role root.
+        """Sets the quota of a prefix or of a user, replacing all limits of an existing quota. Needs the role root.
 
-        The limits of a prefix are `keys` and `size_bytes`, the total size of its keys and values. The limits of a user
-        are `sessions`, `watches` and `writes_per_s`; the last two apply to each member separately. Requests beyond a
-        quota raise LimitExceeded.
+        The limits of a prefix are `keys` (the number of its keys) and `size_bytes` (the total size of its keys and
+        values). The limits of a user are `sessions`, `watches` and `writes_per_s`; the last two are counted on each
+        cluster member separately. Requests beyond a quota raise LimitExceeded.
         """
         given = {
             "keys": keys,

@@ -59,7 +59,7 @@ SessionMaker = Callable[[Callable[[Session], None]], Session]
 REGISTER_ATTEMPTS_MAX = 5
 REPORTS_CLOSE_TIMEOUT_S = 1.0
 FIRST_TIMEOUT_S_MIN = 1.0
-"""The shortest timeout of the first attempt to register. It applies even if `open` waits for less time."""
+"""The shortest timeout of the first attempt to register. It applies even if the program's `wait_s` is shorter."""
 
 REMOVALS = {
     Cause.DEREGISTERED: "an operator deregistered it",
@@ -67,12 +67,13 @@ REMOVALS = {
 }
 """The causes of deletion after which an instance is not registered again, with the text to log for each cause.
 
-The instance stays removed until its program makes a new registration.
+The instance stays removed until its program makes a new registration. An instance that a health check removed is also
+registered again if its session is lost and a new session is opened.
 """
 
 
 _last_written = weakref.WeakValueDictionary[tuple[Connection, str], "Registration"]()
-"""The registration that last wrote an instance, by the client's connection and the key of the definition.
+"""Maps a client's connection and the key of a definition to the registration that last wrote that key.
 
 If the same client opens another registration for that key, the new registration may be an update of the one stored
 here.
@@ -106,9 +107,9 @@ class Registration(Opening):
 
     If no node can be reached for longer than the TTL, the client considers the session lost. The cluster may still have
     that session, for example after an outage of the whole cluster. The registration then resumes the session, and
-    subscribers see no change. The exception is a session that the program has obtained from the property `session`.
-    Such a session may own other keys, such as locks, which must end with the loss, so the registration opens a new
-    session instead.
+    programs that watch the service see no change. The exception is a session that the program has obtained from the
+    property `session`. Such a session may own other keys, such as locks, which must be deleted once the program was
+    told of the loss, so the registration opens a new session instead.
     """
 
     def __init__(
@@ -152,13 +153,13 @@ class Registration(Opening):
         """The revision up to which this registration has seen all changes of the definition."""
         self._watch: Watch | None = None
         self._state_unwritten = False
-        """Whether the program has set a state that may not be written yet."""
+        """Whether the program has set a state that might not have been written yet."""
         self._state_failed = False
         """Whether `set_state` has failed to write the state, so that the background worker must write it."""
         self._programs_states = {_as_read(instance.state)}
-        """The states set by the program that may be in the cluster: the last one written, and all set since then.
+        """The states from this program that the cluster might hold: the last one written, and all that were set later.
 
-        A drain or maintenance that is not in this set was set by an operator.
+        If the cluster holds a state `draining` or `maintenance` that is not in this set, an operator has set it.
         """
         self._reporters = {
             name: CheckReporter(
@@ -171,9 +172,15 @@ class Registration(Opening):
             if definition.get("kind") == service_reader.TTL
         }
         self._predecessor: Registration | None = None
-        """The earlier registration of this client that is being updated; None once the update is surely written."""
+        """The earlier registration of this client that this registration updates.
+
+        It is None if there is no such registration, and once the update is known to be written.
+        """
         self._may_change_results = True
-        """False once the cluster has denied access to the results of checks. A user can register without that right."""
+        """Whether to read and change the results of health checks; False once the cluster has denied access to them.
+
+        A user can register an instance without that permission.
+        """
         self._mutex = io.Mutex()
         self._stop = io.Flag()
         self._registered = io.Flag()
@@ -260,8 +267,8 @@ class Registration(Opening):
     async def open(self) -> Self:
         """Registers the instance and returns the registration; raises Unavailable, LimitExceeded, …
 
-        If `Client.register` was given a `wait_s`, this method does not raise when no node can be reached or the cluster
-        has no room. The instance is then registered in the background as soon as possible.
+        If `Client.register` was given a `wait_s`, this method does not raise when no node can be reached, or when the
+        cluster lacks space or quota. The instance is then registered in the background as soon as possible.
         """
         if self._opened or self._stop.is_set():
             raise errors.Closed(
@@ -335,15 +342,15 @@ class Registration(Opening):
         if session is not None:
             await session.close(timeout_s=timeout_s)
         for reporter in self._reporters.values():
-            # Readers ignore the check results of an instance that is gone. Results that can't be deleted now expire
-            # after their TTL.
+            # A short timeout is enough. Check results that can't be deleted now expire after their TTL, and until then
+            # discovery ignores them, because their instance is gone.
             await reporter.close(REPORTS_CLOSE_TIMEOUT_S)
         if self._worker is not None:
             # If the worker is still waiting for a session to open, the worker will close that session itself.
             await self._worker.join(self._connection.timeout_s if session_alive else 0.0)
 
     async def _drain(self, drain_s: float, state: InstanceState) -> None:
-        """Sets the instance's last state, then waits for `drain_s` seconds or until the session is lost."""
+        """Sets the instance's final state, then waits for `drain_s` seconds or until the session is lost."""
         try:
             await self.set_state(state.status, state.note)
         except errors.CoordinatorError as error:
@@ -357,8 +364,8 @@ class Registration(Opening):
         """Writes the instance's state: a status from docs/reference/keys.md, such as `draining`, and a note.
 
         Raises SessionLost while the instance is not registered, and Unavailable or DeadlineExceeded if no node answers.
-        After these errors, the state is written in the background as soon as possible, unless an operator has set a
-        drain or maintenance.
+        After these errors, the state is written in the background as soon as possible, unless an operator has set the
+        instance to `draining` or `maintenance`.
         """
         state = InstanceState(status, note)
         state.to_json()
@@ -436,8 +443,8 @@ class Registration(Opening):
     async def _stay_registered(self) -> None:
         """The background worker: registers the instance and watches it, again and again until `close`."""
         pauses = Backoff(1)
-        # The first attempt times out at about the time when `open` stops waiting, so that `open` can raise the reason
-        # of a refusal.
+        # Give the first attempt about as much time as `open` waits. If the attempt ends with a permanent error, `open`
+        # is then still waiting, and can raise that error.
         timeout_s = None if self._wait_s is None else max(self._wait_s, FIRST_TIMEOUT_S_MIN)
         while not self._stop.is_set():
             try:
@@ -468,7 +475,7 @@ class Registration(Opening):
             return True
 
     def _log_error(self, error: errors.CoordinatorError) -> None:
-        """Logs an error as a warning, but at debug level if the same type of error repeats without a success."""
+        """Logs an error as a warning. Repeats of the same type of error are logged at debug level until a success."""
         level = logging.DEBUG if self._logged_error is type(error) else logging.WARNING
         self._logged_error = type(error)
         if self._registered.is_set():
@@ -492,8 +499,9 @@ class Registration(Opening):
     async def _register(self, timeout_s: float | None = None) -> None:
         """Opens a session if there is none, and writes the instance if necessary.
 
-        `timeout_s` limits the time for opening the session. The first registration waits for its turn, so that a client
-        that starts many registrations at once does not delay its other calls.
+        `timeout_s` limits the time for opening the session. A registration that has no session yet first waits for its
+        turn. The client lets only a limited number of them proceed at once, so that starting many registrations does
+        not delay its other calls.
         """
         if self._session is not None:
             await self._register_now(timeout_s)
@@ -544,9 +552,9 @@ class Registration(Opening):
         return session
 
     async def _resume_session(self, lost: Session) -> Session | None:
-        """Resumes a lost session if the cluster still has it, as after an outage, so that subscribers see no change.
+        """Resumes a session that the client considers lost, if the cluster still has it, as after an outage.
 
-        Returns None if a new session is needed.
+        Programs that watch the service then see no change. Returns None if a new session is needed.
         """
         session = None if lost in self._shared else await resume(lost, self._note_loss)
         if session is None:
@@ -608,8 +616,8 @@ class Registration(Opening):
         else:
             last = previous = None
         if self._predecessor is not None:
-            # The predecessor will see this session replace its own, and must not warn that another program has taken
-            # its id.
+            # The registration that is being updated will see that this session has taken over its instance. It must not
+            # warn that another program has taken its id.
             self._predecessor._other = session.id
         wanted = self._instance.state
         txn = self._new_txn().when(
@@ -653,7 +661,7 @@ class Registration(Opening):
         return Txn(self._connection, Writes(self._connection))
 
     async def _read(self) -> tuple[dict[str, KeyValue | None], int]:
-        """Returns the definition, the state and the results of checks, by key, and the revision of the read.
+        """Reads the definition, the state and the check results. Returns them by key, with the revision of the read.
 
         The revision is 0 if the read was skipped.
         """
@@ -695,8 +703,10 @@ class Registration(Opening):
     def _result_keys(self) -> dict[str, str]:
         """Returns the keys of the check results that a registration may have to move or delete, by the check's name.
 
-        Readers ignore results that nodes wrote under another session. So the results of the checks that nodes run are
-        only included for an update, which may have to move them to its new session.
+        The keys of TTL checks, which the program reports itself, are included. The keys of checks that the cluster's
+        nodes run are only included when this registration updates an earlier one, because an update may have to move
+        those results to its new session. In other cases old results need not be deleted, because discovery ignores a
+        node's result if it belongs to another session than the instance.
         """
         instance = self._instance
         names = self._reporters if self._predecessor is None else instance.check_definitions
@@ -732,7 +742,8 @@ class Registration(Opening):
         except errors.RequestRefused as error:
             if not _is_refusal(error):
                 raise
-            # History can't be read. It is better to register with the program's own state than not at all.
+            # The cluster refuses to return the history, so the previous state is unknown. It is better to register with
+            # the state that the program has set than not to register at all.
             return None
         return runs.recall(
             definitions,
@@ -780,9 +791,9 @@ class Registration(Opening):
         guarded = state is not None and service_reader.parse_state(state.value).guarded
         if runs.has_precedence(self._rank, definition, guarded=guarded):
             return True
-        # After the loss of a session, an identical definition may have been written by an earlier session of this
-        # registration. That is only assumed while the new session is unused. Otherwise two identical registrations
-        # would replace each other forever.
+        # A definition that is identical to this registration's may be its own, written under an earlier session that
+        # was then lost. Assume so only until the new session is first used. Without that limit, two programs with
+        # identical registrations would replace each other forever.
         may_be_own = (
             runs.rank_of(definition) == self._rank or session.cluster_id != self._cluster_id
         )
@@ -847,9 +858,9 @@ class Registration(Opening):
             return
         listed = self._status is _Status.LISTED
         if event.is_put and not listed:
-            # The definition probably still belongs to another registration. But that registration may be lost, and this
-            # write may come from the guard (self-preservation), which keeps lost instances listed. Read the keys again
-            # to find out.
+            # This event probably means that another registration still has the id. But the cluster also rewrites a
+            # definition when it keeps an instance listed whose session was lost (self-preservation), and this
+            # registration may replace such an instance. Read the keys again to find out which is the case.
             self._status = _Status.MISSING
             return
         self._registered.clear()

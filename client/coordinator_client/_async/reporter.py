@@ -1,4 +1,8 @@
-"""Reports a program's configuration faults, or the version that it uses, to the cluster for operators to see."""
+"""Writes a program's reports about its configuration to the cluster, for operators to see.
+
+A report contains either an error in the configuration, or the version of the configuration that the program uses.
+Reports of the version are called *routine* reports.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,10 @@ from coordinator_common.logs import log as _log
 RETRY_S = 10.0
 JOIN_TIMEOUT_S = 10.0
 ROUTINE_DELAY_S = 3.0
-"""The longest random delay of a routine report, so that programs don't all write while a change is being delivered."""
+"""The longest random delay before a routine report is written.
+
+The delay keeps all programs from writing at once while the cluster is still sending them a changed configuration.
+"""
 ROUTINE_JOIN_TIMEOUT_S = 1.0
 
 

@@ -21,9 +21,9 @@ from coordinator_common import validation
 
 
 class Topic(io.LoopBound):
-    """Messages that are kept for a while, in order; made by `Client.topic`.
+    """An ordered sequence of messages that the cluster stores for a while; made by `Client.topic`.
 
-    Each message is a key, so it is as durable as any other write, and every reader gets it.
+    Each message is stored in a key, so it is as durable as any other write. Every reader gets every message.
     """
 
     def __init__(
@@ -40,7 +40,10 @@ class Topic(io.LoopBound):
         self._keep = None if keep is None else validation.whole(keep, "keep", at_least=1)
         self._keep_s = None if keep_s is None else validation.timeout(keep_s, "keep_s")
         self._session = 0
-        """The session that owns newly published messages. Nobody keeps it alive, so its expiry deletes them."""
+        """The session that owns newly published messages if their age is limited; 0 if there is none.
+
+        Nobody keeps this session alive, so it expires after its TTL, and its expiry deletes the messages.
+        """
         self._session_until_s = 0.0
         """The time from which new messages need a new session."""
 
@@ -132,9 +135,10 @@ class TopicReader(Closing, Iterating[TopicMessage]):
 
     @property
     def revision(self) -> int:
-        """The revision of the last message that was returned; before the first one, the revision after which it began.
+        """The revision of the last message that was returned.
 
-        Pass it to `Topic.read(after=…)` to continue there.
+        Before the first message, it is the revision after which the reader starts. Pass the value to
+        `Topic.read(after=…)` to continue there.
         """
         return self._after
 

@@ -1,4 +1,7 @@
-"""Saves the keys of a view, such as a ServiceView or a LiveConfig, to a file whenever they change."""
+"""Saves the keys of a view, such as a ServiceView or a LiveConfig, to a file whenever they change.
+
+A view is a local copy of some of the cluster's keys. With the file, a program can start while no node can be reached.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,11 @@ class ViewSaver:
     """Writes the keys of a view to a file in the background, some time after they changed."""
 
     def __init__(self, path: Path, service: str, prefixes: Sequence[str] = ()) -> None:
-        """`service` names the content of the file, and `prefixes` are the prefixes of its keys; see `stored_views`."""
+        """Creates a saver that writes to `path`; see `stored_views` for the format.
+
+        `service` is a name for the file's content, such as the name of a service. `prefixes` are the prefixes of the
+        keys that the file contains.
+        """
         self._path = path
         self._service = service
         self._prefixes = prefixes

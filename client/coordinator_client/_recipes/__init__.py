@@ -1,1 +1,4 @@
-"""The key layouts and rules of locks, elections, queues and topics, which both variants of the client share."""
+"""The key layouts and rules of locks, elections, queues and topics.
+
+The blocking and the non-blocking variant of the client share this code.
+"""

@@ -5,9 +5,9 @@
     /semaphores/<name>/<permits>-<token>     holds or waits for one permit of a semaphore
     /elections/<name>/candidate-<token>      leads or waits to lead; the candidate publishes the key's value
 
-A contender is a program that holds or waits for a lock. Each contender has one key, which belongs to a separate
-session. Contenders are ordered by the revisions at which their keys were created, and that revision is also a holder's
-fence (fencing token). docs/reference/keys.md specifies all this.
+A contender is a program that holds or waits for a lock. Each contender has one key, which belongs to a session that no
+other contender uses. Contenders are ordered by the revisions at which their keys were created, and a contender's
+revision is also its fence (fencing token). docs/reference/keys.md specifies all this.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def make_key(prefix: bytes, rule: Rule) -> bytes:
 
 
 def describe_program() -> str:
-    """Returns a description of this program for people: its host and process id."""
+    """Returns a human-readable description of this program: its host and process id."""
     return f"{socket.gethostname()} pid {os.getpid()}"
 
 
@@ -79,10 +79,11 @@ class Rule(Protocol):
         ...
 
     def holds_if(self, prefix: bytes, fence: int) -> Compare | None:
-        """Returns a condition that proves that a contender holds the lock, provided that its key exists.
+        """Returns a transaction condition that proves that a contender holds the lock.
 
-        Returns None if this rule has no such condition. `fence` is the contender's fence. The contender may also hold
-        the lock when the condition is not met.
+        The proof is only valid if the contender's key still exists. A false condition proves nothing: the contender may
+        hold the lock anyway. `fence` is the revision at which the contender's key was created. Returns None if this
+        rule has no such condition.
         """
         ...
 
@@ -97,7 +98,7 @@ class Exclusive:
     label: str = "write"
 
     def wait_for(self, prefix: bytes, ahead: Sequence[KeyValue]) -> Wait | None:
-        """Waits for the last of the earlier contenders."""
+        """Returns a `Wait` for the deletion of the last earlier contender; None if there is no earlier contender."""
         return _deletion_of(ahead[-1]) if ahead else None
 
     def holds_if(self, prefix: bytes, fence: int) -> Compare | None:
@@ -112,13 +113,13 @@ class Shared:
     label: str = "read"
 
     def wait_for(self, prefix: bytes, ahead: Sequence[KeyValue]) -> Wait | None:
-        """Waits for the last of the earlier writers."""
+        """Returns a `Wait` for the deletion of the last earlier writer; None if there is no earlier writer."""
         readers = prefix + self.label.encode() + b"-"
         writers = [kv for kv in ahead if not kv.key.startswith(readers)]
         return _deletion_of(writers[-1]) if writers else None
 
     def holds_if(self, prefix: bytes, fence: int) -> Compare | None:
-        """Returns None, because a condition can't ignore the earlier readers."""
+        """Returns None, because a transaction condition can't test for earlier writers while it ignores readers."""
         return None
 
 
@@ -134,7 +135,7 @@ class Permits:
         return str(self.permits)
 
     def wait_for(self, prefix: bytes, ahead: Sequence[KeyValue]) -> Wait | None:
-        """Waits until enough of the earlier contenders are gone, whichever they are.
+        """Returns a `Wait` until fewer than `permits` earlier contenders are left; None if that is already so.
 
         Raises InvalidArgument if an earlier contender uses a different number of permits.
         """
@@ -149,7 +150,7 @@ class Permits:
         return Wait(prefix, True, frozenset(kv.key for kv in ahead), self.permits - 1)
 
     def holds_if(self, prefix: bytes, fence: int) -> Compare | None:
-        """Returns None, because a condition can't count keys."""
+        """Returns None, because a transaction condition can't count keys."""
         return None
 
 

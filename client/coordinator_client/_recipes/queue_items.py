@@ -1,12 +1,12 @@
-"""The keys of queues, and which free item a program tries to take.
+"""The keys of queues, and the choice of the free (unclaimed) item that a program tries to take.
 
     /queues/<name>/items/<number>                          an item; the key's value is the item's value
     /queues/<name>/claims/<number>                         a claim on that item, owned by the claimer's session
     /priority-queues/<name>/items/<priority>-<number>      an item of a priority queue; the priority has six digits
     /priority-queues/<name>/claims/<priority>-<number>     a claim on that item
 
-The numbers have ten digits, and the cluster assigns them in sequence (`put` with `sequence`). So the keys sort in the
-order of the queue.
+A claim reserves an item for one program. The numbers have ten digits, and the cluster assigns them in sequence (`put`
+with `sequence`). So the keys sort in the order of the queue.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ __all__ = ["QueueItem"]
 
 PRIORITY_MAX = 999_999
 SPREAD_MAX = 32
-"""When many programs take items at once, each picks at random from at most this many items at the queue's head."""
+"""The largest number of items at the queue's head among which a program chooses at random; see `Spread`."""
 PAUSE_S = 0.001
-"""About the duration of one failed attempt to take an item.
+"""The unit of the random pause in `Spread.pause_s`. It is about the duration of one failed attempt to take an item.
 
-`Spread.pause_s` returns up to this much time for each item, after the first, that the program chooses from.
+A program that chooses among n items pauses for at most (n - 1) * PAUSE_S seconds.
 """
 
 
@@ -73,7 +73,7 @@ class Layout:
         return [id for id in map(self.id_of, items) if id not in claimed]
 
     def brings_items(self, batch: EventBatch) -> bool:
-        """Returns whether a batch may have made an item available, by adding the item or by releasing its claim."""
+        """Returns whether a batch of watch events may have made an item available, by adding or by releasing it."""
         items, claims = self.items.encode(), self.claims.encode()
         gone = {self.id_of(e.key) for e in batch.events if not e.is_put and e.key.startswith(items)}
         return any(
@@ -85,7 +85,7 @@ class Layout:
 
 
 def item(id: str, value: bytes, *, with_priority: bool) -> QueueItem:
-    """Returns the item with an id and a value."""
+    """Creates a `QueueItem`. If `with_priority` is True, the item's priority is read from its id."""
     digits = id.partition("-")[0]
     known = with_priority and digits.isascii() and digits.isdecimal()
     return QueueItem(id, value, int(digits) if known else None)
@@ -102,7 +102,8 @@ class Spread:
     """Chooses which item to try, so that programs that take from the same queue rarely try the same item.
 
     A program without competitors always gets the first item. After losing an item to another program, it chooses at
-    random among the first two items. Each further loss doubles that number, and each success halves it.
+    random among the first two items. Each further loss doubles the number of items to choose from, and each success
+    halves that number.
     """
 
     def __init__(self) -> None:
@@ -113,7 +114,7 @@ class Spread:
         return free[random.randrange(min(self._width, len(free)))]
 
     def pause_s(self) -> float:
-        """Returns how many seconds to wait before trying, when one new item has woken many programs."""
+        """Returns a random pause in seconds, so that programs that one new item has woken don't all try it at once."""
         return random.uniform(0.0, PAUSE_S) * (self._width - 1)
 
     def note(self, taken: bool) -> None:

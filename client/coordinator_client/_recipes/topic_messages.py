@@ -14,7 +14,10 @@ from coordinator_client._model.values import EventBatch, KeyValue
 __all__ = ["TopicMessage"]
 
 SLACK = 10
-"""Old messages are deleted in batches, so a topic may exceed its limit of count or age by 1/SLACK of that limit."""
+"""A divisor that sets how far a topic may exceed its limit on the number or the age of its messages.
+
+Old messages are deleted in batches, so a topic may exceed a limit by 1/SLACK of that limit.
+"""
 
 
 @dataclass(frozen=True)
@@ -34,13 +37,13 @@ class TopicMessage:
 
 
 def message_of(kv: KeyValue) -> TopicMessage:
-    """Returns the message in a key."""
+    """Returns the message that is stored in a key."""
     id = kv.key.rpartition(b"/")[2].decode(errors="backslashreplace")
     return TopicMessage(id, kv.value, kv.mod_revision)
 
 
 def new_messages(batch: EventBatch, after: int) -> Iterator[TopicMessage]:
-    """Yields the messages in a batch that were published after the revision `after`, in order."""
+    """Yields, in order, the messages in a watch's batch whose revisions are greater than `after`."""
     kvs = batch.kvs if batch.snapshot else [event.kv for event in batch.events if event.is_put]
     for kv in kvs:
         if kv.mod_revision > after:
@@ -48,6 +51,9 @@ def new_messages(batch: EventBatch, after: int) -> Iterator[TopicMessage]:
 
 
 def first_kept(id: str, keep: int) -> int | None:
-    """Returns the number of the oldest message to keep after message `id` was added; None if no deletion is due."""
+    """Returns the number of the oldest message to keep after message `id` was added; None if no deletion is due.
+
+    `keep` is the number of messages that the topic should keep.
+    """
     number = int(id)
     return number - keep + 1 if number > keep and number % max(keep // SLACK, 1) == 0 else None
