@@ -343,7 +343,7 @@ MUTATIONS = [
     ),
     of_client(
         "a-session-is-lost-when-its-id-is-reopened",
-        "_async/connection",
+        "_async/keepalive_pool",
         "other.note_ended(session_id)",
         "pass",
         SESSIONS,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 import weakref
 from collections.abc import Callable, Sequence
 from typing import ParamSpec
@@ -12,8 +11,8 @@ from google.protobuf.message import Message
 from coordinator_client import errors
 from coordinator_client._async.cleanup import Cleanup
 from coordinator_client._async.cluster_identity import ClusterIdentity
-from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.keepalive import KeepAlive
+from coordinator_client._async.keepalive_pool import KeepAlivePool
 from coordinator_client._async.login import Login
 from coordinator_client._async.pacing import Pacing
 from coordinator_client._async.single_flight import SingleFlight
@@ -27,13 +26,13 @@ from coordinator_client._async.watch_stream import (
 from coordinator_client._async.watchdog import Watchdog
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
-from coordinator_client._model.keepalive_schedule import Lifetime
 from coordinator_client._model.reminders import Reminders
 from coordinator_client._process import forks
 from coordinator_client._process.clock import Liveness
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.choice import choose
 from coordinator_client._transport.credentials import Credentials
+from coordinator_client._transport.endpoint_selector import EndpointSelector
 from coordinator_client._transport.failures import (
     DEFECT_ATTEMPTS_MAX,
     RETRY_TIME_S_MIN,
@@ -67,8 +66,6 @@ FIND_LEADER_TIMEOUT_S = 0.5
 FIND_CLUSTER_TIMEOUT_S = 1.0
 """How long a node may take to answer which cluster it serves."""
 CLOSE_TIMEOUT_S = 1.0
-LEADER_PAUSE_S = 2.0
-"""After the leader's endpoint has failed, it is probed after this time."""
 DIRECT_CALLS, DIRECT_S = 16, 4.0
 """A client that makes so many calls within this time sends them to the leader, over a second connection."""
 REST_S = 5.0
@@ -89,9 +86,8 @@ def _unless_gone(method: Callable[Arguments, None]) -> Callable[Arguments, None]
 class Connection:
     """Makes the calls and streams of a client, on one endpoint as long as it works, then on the next.
 
-    Each client uses the endpoints in a random order of its own, so that the nodes share the clients, also those of a
-    node that fails. It prefers learners, and while it makes many calls, these go to the leader; both only if their
-    addresses are among the endpoints.
+    `EndpointSelector` decides which endpoint that is. This class does the input and output: it retries calls, asks the
+    nodes which one leads, and moves streams. `KeepAlivePool` keeps the client's sessions alive.
     """
 
     def __init__(
@@ -113,32 +109,15 @@ class Connection:
         self._secured = None if tls is None else secured(tls)
         self._without_tls_fault: set[str] = set()
         """Endpoints that `find_tls_fault` has found no fault with."""
-        self._shuffle = shuffle
-        self._order = list(self.endpoints)
-        """The endpoints in this client's order; see `_ranked`."""
-        self._current = self._order[0]
-        """The endpoint in use."""
-        self._choose_first()
         self.advice = ReconnectAdvice()
-        self._direct = False
-        """Whether calls go to the leader."""
+        self.selector = EndpointSelector(self.endpoints, shuffle, self.advice)
         self._call_count, self._counted_since_s = 0, io.now_s()
-        self._used: set[str] = set()
-        self._used_before: set[str] = set()
-        """The endpoints that were used since the last `tidy`, and in the period before."""
         self._tidy_at_s = 0.0
         self._settling = SingleFlight()
-        self._leader: str | None = None
-        """The leader's endpoint, which answers calls fastest; None: not known, or not one of the endpoints."""
-        self._failed: dict[str, float] = {}
-        """Endpoints that failed and have not answered since, and when they may be probed if they are the leader's."""
         self._reconnects = Reconnects(self.endpoints)
         self._links: dict[str, io.Link] = {}
         self._watch_streams: dict[str, WatchStream] = {}
         """The newest stream for watches to each endpoint."""
-        self._keep_alives: list[KeepAlive] = []
-        self._held_back: set[io.Flag] = set()
-        """See `hold_back`."""
         self._leader_search = SingleFlight()
         self._leader_probe = SingleFlight()
         self.cluster = ClusterIdentity(self)
@@ -147,41 +126,26 @@ class Connection:
         self.cleanup = Cleanup()
         self.watchdog = Watchdog()
         self._mutex = io.Mutex()
+        self.keep_alives = KeepAlivePool(self, self._mutex)
         self._closed = io.Flag()
         self._affinity = io.Affinity()
         forks.register(self)
 
-    def _choose_first(self) -> None:
-        if self._shuffle:
-            random.shuffle(self._order)
-            self._current = self._order[0]
-
-    def _ranked(self) -> list[str]:
-        """Returns the endpoints in the order in which they are used."""
-        return self.advice.ranked(self._order) if self._shuffle else self._order
-
     def restart_in_child(self) -> None:
         """See `forks`: the child makes its own connections."""
-        forks.abandon(self._links, self._watch_streams, self._keep_alives)
-        self._links, self._watch_streams, self._keep_alives = {}, {}, []
-        self._held_back = set()
-        self._choose_first()
+        forks.abandon(self._links, self._watch_streams, self.keep_alives.all)
+        self._links, self._watch_streams = {}, {}
+        self.keep_alives.all, self.keep_alives.held_back = [], set()
+        self.selector.choose_first()
 
     @io.shielded
     def give_up_sessions(self, reason: str) -> None:
         """Reports all sessions as lost, and goes on with new connections: another process uses them, too."""
         with self._mutex:
-            keep_alives, self._keep_alives = self._keep_alives, []
+            keep_alives, self.keep_alives.all = self.keep_alives.all, []
         self.reconnect()
         for keep_alive in keep_alives:
             keep_alive.give_up(reason)
-
-    async def wait_until_confirmed(self, timeout_s: float) -> bool:
-        """Like `KeepAlive.wait_until_confirmed`, for all sessions."""
-        deadline = Deadline(timeout_s)
-        keep_alives = [each for each in self._keep_alives[:] if not each.ended]
-        resolved = [await each.wait_until_confirmed(deadline) for each in keep_alives]
-        return all(resolved)
 
     @io.shielded
     def reconnect(self) -> None:
@@ -194,14 +158,15 @@ class Connection:
     @property
     def endpoint(self) -> str:
         """The endpoint that the next call goes to."""
-        leader = self._leader
-        if leader is not None and self._direct:
-            probe_at_s = self._failed.get(leader)
+        selector = self.selector
+        leader = selector.leader
+        if leader is not None and selector.direct:
+            probe_at_s = selector.failed.get(leader)
             if probe_at_s is None:
                 return leader
-            if probe_at_s <= io.now_s() and leader != self._current:
+            if probe_at_s <= io.now_s() and leader != selector.current:
                 self._probe_leader(leader)
-        return self._current
+        return selector.current
 
     @io.shielded
     def _probe_leader(self, leader: str) -> None:
@@ -213,10 +178,8 @@ class Connection:
             try:
                 cluster_id = await self.find_cluster(leader)
                 with self._mutex:
-                    if cluster_id and cluster_id == self.cluster.id:
-                        self._failed.pop(leader, None)
-                    else:
-                        self._failed[leader] = io.now_s() + LEADER_PAUSE_S
+                    passed = bool(cluster_id) and cluster_id == self.cluster.id
+                    self.selector.note_probe(leader, io.now_s(), passed=passed)
             except errors.Closed:
                 pass
             finally:
@@ -227,16 +190,12 @@ class Connection:
     @property
     def stream_endpoint(self) -> str:
         """The endpoint that the next stream is opened on: any node, so that the nodes share the streams."""
-        return self._current
-
-    def note_leader(self, address: str) -> None:
-        """Called with the leader's address when a node reports it; calls can go there if it is one of the endpoints."""
-        self._leader = address if address in self.endpoints else None
+        return self.selector.current
 
     @io.shielded
     def _note_silence(self, endpoint: str) -> None:
         """Called when a node does not answer: it may hang, and another one may lead by now."""
-        if endpoint != self._leader and self.advice.tolerates_silence(io.now_s()):
+        if endpoint != self.selector.leader and self.advice.tolerates_silence(io.now_s()):
             return
         if len(self.endpoints) == 1 or self._closed.is_set() or not self._leader_search.begin():
             return
@@ -254,14 +213,14 @@ class Connection:
 
         If the silent node was the leader, its watches follow, instead of waiting for their own timeout.
         """
-        led, since_s = silent == self._leader, io.now_s()
+        led, since_s = silent == self.selector.leader, io.now_s()
         at = self.endpoints.index(silent) if silent in self.endpoints else 0
         for endpoint in (*self.endpoints[at + 1 :], *self.endpoints[:at]):
             try:
                 leader = await self._link(endpoint).find_leader(FIND_LEADER_TIMEOUT_S)
                 if leader not in ("", silent) and leader in self.endpoints:
-                    self.note_leader(leader)
-                    self._direct = True
+                    self.selector.note_leader(leader)
+                    self.selector.direct = True
                     self._link(silent).give_up()
                     if led:
                         self.leave(silent)
@@ -286,11 +245,7 @@ class Connection:
         """
         with self._mutex:
             now_s = io.now_s()
-            self._failed[endpoint] = now_s + LEADER_PAUSE_S
-            self.advice.lost_node(now_s)
-            if self._current == endpoint:
-                ranked = self._ranked()
-                self._use(ranked[(ranked.index(endpoint) + 1) % len(ranked)])
+            self.selector.note_failure(endpoint, now_s)
             link = self._links.get(endpoint)
             if began_s is None or link is None or self.closed:
                 return
@@ -299,68 +254,41 @@ class Connection:
         if connect_s:
             link.reconnect(min(connect_s, max(timeout_s, self.timeout_s, CONNECT_TIMEOUT_S)))
 
-    def _use(self, endpoint: str) -> None:
-        """Opens streams on another endpoint from now on. The caller holds the mutex."""
-        self._used.add(self._current)
-        self._current = endpoint
-
     def note_renewal(self, endpoint: str, member_id: int) -> None:
         """Called when a member has answered a keep-alive."""
         if (stream := self._watch_streams.get(endpoint)) is not None:
             stream.vouch_for(member_id)
         if self.advice.expects_delays:
             self._reconnects.forget_failures()
-        if self._held_back:
-            self.release_held_back()
+        if self.keep_alives.held_back:
+            self.keep_alives.release_held_back()
         self.tidy()
 
     def note_overtaken(self, endpoint: str, since_s: float, answer_s: float, elected: bool) -> None:
         """Called when a node still owes the answer to a request that another one has given."""
         stream = self._watch_streams.get(endpoint)
-        if stream is not None and endpoint != self._current:
+        if stream is not None and endpoint != self.selector.current:
             stream.overtaken(since_s, answer_s, elected=elected)
 
-    async def hold_back(self, released: io.Flag, timeout_s: float) -> None:
-        """In a crowd, waits until keep-alives are answered in time, or the caller sets `released`."""
-        try:
-            with self._mutex:
-                self._held_back.add(released)
-            if self._sessions_at_risk() and not self.closed:
-                await released.wait(timeout_s)
-        finally:
-            with self._mutex:
-                self._held_back.discard(released)
-
-    def _sessions_at_risk(self) -> bool:
-        with self._mutex:
-            return self.advice.keep_alives_first and any(each.at_risk for each in self._keep_alives)
-
     def release_held_back(self) -> None:
-        """Ends `hold_back`, unless there still are keep-alives to wait for."""
-        if not self.closed and (not self._held_back or self._sessions_at_risk()):
-            return
-        with self._mutex:
-            waiting = list(self._held_back)
-        for released in waiting:
-            released.set()
+        """Called by a `KeepAlive` that has ended; see `KeepAlivePool.release_held_back`."""
+        self.keep_alives.release_held_back()
 
     def tidy(self) -> None:
         """Brings a client at rest back to one connection, on its first endpoint. Its streams call this regularly."""
         now_s = io.now_s()
-        if now_s < self._tidy_at_s or self.closed:
+        if now_s < self._tidy_at_s or self._closed.is_set():
             return
         with self._mutex:
             self._tidy_at_s = now_s + REST_S
-            unused = self._used_before - self._used
-            self._used_before, self._used = self._used, set()
+            unused = self.selector.end_period()
         for endpoint in unused:
-            self._direct = self._direct and endpoint != self._leader
             if (link := self._links.get(endpoint)) is not None:
                 link.rest(disconnect=endpoint != self.stream_endpoint)
-        first = self._ranked()[0]
-        displaced = self._shuffle and bool(self._streams_beside(first))
+        first = self.selector.ranked()[0]
+        displaced = self.selector.shuffle and bool(self._streams_beside(first))
         due = self.advice.settle_due(now_s, first if displaced else None)
-        if due and not self._sessions_at_risk() and self._settling.begin():
+        if due and not self.keep_alives.sessions_at_risk() and self._settling.begin():
             io.Worker(self._settle, "coordinator-settle")
 
     def _streams_beside(self, endpoint: str) -> list[WatchStream | KeepAlive]:
@@ -368,7 +296,7 @@ class Connection:
         with self._mutex:
             streams: list[WatchStream | KeepAlive] = [
                 *self._watch_streams.values(),
-                *self._keep_alives,
+                *self.keep_alives.all,
             ]
         return [
             each for each in streams if not each.ended and each.endpoint not in (None, endpoint)
@@ -376,15 +304,14 @@ class Connection:
 
     async def _settle(self) -> None:
         """Moves all streams to the first learner that works, or else to the first endpoint, or to the one in use."""
-        learners = [each for each in self._order if each in self.advice.learners]
         try:
-            for endpoint in dict.fromkeys((*learners, self._order[0], self._current)):
+            for endpoint in self.selector.preferred():
                 if not (streams := self._streams_beside(endpoint)):
                     return
                 cluster_id = await self.find_cluster(endpoint)
                 if cluster_id and self.cluster.id in (0, cluster_id):
                     with self._mutex:
-                        self._use(endpoint)
+                        self.selector.use(endpoint)
                     for stream in streams:
                         stream.move()
                     return
@@ -400,8 +327,8 @@ class Connection:
 
     def shun(self, endpoint: str) -> None:
         """Like `leave`, for an endpoint of another cluster, whose leader is not the client's."""
-        if self._leader == endpoint:
-            self._leader = None
+        if self.selector.leader == endpoint:
+            self.selector.leader = None
         self.leave(endpoint)
 
     async def find_cluster(
@@ -454,7 +381,7 @@ class Connection:
 
     def _link(self, endpoint: str) -> io.Link:
         self.check_open()
-        self._used.add(endpoint)
+        self.selector.used.add(endpoint)
         return self._links.get(endpoint) or self._make_link(endpoint)
 
     @io.shielded
@@ -466,7 +393,7 @@ class Connection:
             if link is None:
                 link = self._links[endpoint] = io.Link(
                     endpoint,
-                    _unless_gone(self.note_leader),
+                    _unless_gone(self.selector.note_leader),
                     _unless_gone(self._note_silence),
                     self._secured,
                     lambda: self.login.token,
@@ -618,7 +545,7 @@ class Connection:
         self._call_count += 1
         if self._call_count >= DIRECT_CALLS:
             now_s = io.now_s()
-            self._direct = now_s - self._counted_since_s < DIRECT_S
+            self.selector.direct = now_s - self._counted_since_s < DIRECT_S
             self._call_count, self._counted_since_s = 0, now_s
         if endpoint in self.cluster.foreign and not await self.cluster.is_usable(endpoint):
             raise self._of_another_cluster(endpoint)
@@ -701,42 +628,13 @@ class Connection:
                 assert subscription is not None  # a new stream has room
             return subscription
 
-    @io.shielded
-    def keep_alive(
-        self,
-        session_id: int,
-        cluster_id: int,
-        life: Lifetime,
-        on_lost: Callable[[str], None],
-        tied: bool,
-    ) -> KeepAlive:
-        """Keeps a session alive until `remove` is called on the result; see `KeepAlive.add` for the arguments."""
-        with self._mutex:
-            for keep_alive in list(self._keep_alives):
-                if keep_alive.cluster_id == cluster_id and keep_alive.add(
-                    session_id, life, on_lost, tied
-                ):
-                    return keep_alive
-                if keep_alive.ended:
-                    self._keep_alives.remove(keep_alive)
-            keep_alive = KeepAlive(self, cluster_id)
-            self._keep_alives.append(keep_alive)
-            keep_alive.add(session_id, life, on_lost, tied)
-            return keep_alive
-
-    def note_opened(self, session_id: int, keep_alive: KeepAlive) -> None:
-        """Reports earlier sessions with the id of a new one as lost. A node would confirm their keep-alives."""
-        for other in self._keep_alives[:]:
-            if other is not keep_alive and other.cluster_id == keep_alive.cluster_id:
-                other.note_ended(session_id)
-
     async def close(self) -> None:
         """Closes all connections. Calls that wait for an answer raise Closed, or OutcomeUnknown."""
         self._closed.set()
-        self.release_held_back()
+        self.keep_alives.release_held_back()
         with self._mutex:
             links = list(self._links.values())
-            keep_alives = list(self._keep_alives)
+            keep_alives = list(self.keep_alives.all)
         for keep_alive in keep_alives:
             await keep_alive.join(CLOSE_TIMEOUT_S)
         await self.watchdog.close(CLOSE_TIMEOUT_S)

@@ -49,7 +49,7 @@ class Writes:
         wait_s = (
             validation.timeout(self._connection.timeout_s if timeout_s is None else timeout_s) / 2
         )
-        if await self._connection.wait_until_confirmed(
+        if await self._connection.keep_alives.wait_until_confirmed(
             wait_s if needed else min(wait_s, CONFIRMATION_WAIT_S_MAX)
         ):
             self._jumps = jumps

@@ -24,10 +24,10 @@ from coordinator_client import (
     Unavailable,
     aio,
 )
-from coordinator_client._async import connection as asyncio_connection
 from coordinator_client._async.connection import Connection
 from coordinator_client._model import calls
 from coordinator_client._sync import connection as blocking_connection
+from coordinator_client._transport import endpoint_selector
 from coordinator_client._transport.failures import CallFailed, Failure
 from coordinator_client.pb import common_pb2, kv_pb2
 from tests.support.clocks import now
@@ -359,17 +359,17 @@ async def test_timeouts_are_checked(timeout_s: float) -> None:
 
 def test_many_calls_go_to_the_leader_and_streams_stay() -> None:
     connection = Connection(["a:1", "b:2", "c:3"], 5.0, shuffle=False)
-    connection._direct = True
+    connection.selector.direct = True
     assert connection.endpoint == connection.stream_endpoint == "a:1"
-    connection.note_leader("c:3")
+    connection.selector.note_leader("c:3")
     assert connection.endpoint == "c:3" and connection.stream_endpoint == "a:1"
-    connection.note_leader("elsewhere:4")
+    connection.selector.note_leader("elsewhere:4")
     assert connection.endpoint == "a:1", "not one that the program named"
-    connection.note_leader("c:3")
+    connection.selector.note_leader("c:3")
     connection.leave("c:3")
-    connection.note_leader("c:3")
+    connection.selector.note_leader("c:3")
     assert connection.endpoint == "a:1", "it did not serve just now"
-    connection.note_leader("b:2")
+    connection.selector.note_leader("b:2")
     assert connection.endpoint == "b:2"
     connection.leave("a:1")
     assert connection.endpoint == "b:2" and connection.stream_endpoint == "b:2"
@@ -378,7 +378,7 @@ def test_many_calls_go_to_the_leader_and_streams_stay() -> None:
 async def test_calls_use_a_leader_that_failed_again_once_it_answers(
     pair: tuple[Scripted, Scripted], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(asyncio_connection, "LEADER_PAUSE_S", 0.0)
+    monkeypatch.setattr(endpoint_selector, "LEADER_PAUSE_S", 0.0)
     follower, leader = pair
     reachable = asyncio.Event()
 
@@ -390,9 +390,9 @@ async def test_calls_use_a_leader_that_failed_again_once_it_answers(
     follower.on_call(calls.PUT, written)
     async with to(follower, leader) as client:
         connection = client._connection
-        connection.cluster.id, connection._direct = 7, True
+        connection.cluster.id, connection.selector.direct = 7, True
         connection.leave(leader.endpoint)
-        connection.note_leader(leader.endpoint)
+        connection.selector.note_leader(leader.endpoint)
         await client.put("/a")
         await until(lambda: leader.calls)
         assert connection.endpoint == follower.endpoint and calls.PUT.path not in leader.calls

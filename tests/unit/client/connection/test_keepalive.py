@@ -71,12 +71,12 @@ async def test_a_full_stream_is_followed_by_another(
     monkeypatch.setattr(keepalive, "SESSIONS_MAX", 2)
     async with aio.connect(stage.addresses) as client:
         sessions = [await client.session(0.5).open() for _ in range(5)]
-        assert len(client._connection._keep_alives) == 3
+        assert len(client._connection.keep_alives.all) == 3
         await idle(1)
         assert all(session.remaining_s > 0 for session in sessions)
         await asyncio.gather(*(session.close() for session in sessions))
         await (await client.session(0.5).open()).close()
-        assert len(client._connection._keep_alives) == 1
+        assert len(client._connection.keep_alives.all) == 1
 
 
 async def test_a_lost_session_does_not_affect_others(stage: Stage) -> None:

@@ -283,7 +283,7 @@ async def test_endpoints_of_two_clusters_are_reported_and_one_cluster_is_used(
             async with client.register("pay", "10.0.0.1", 80, id="a"):
                 await view.wait_for(1, WAIT_S)
             assert not session.lost.is_set()
-            client._connection._current = client._connection.endpoints[2]
+            client._connection.selector.current = client._connection.endpoints[2]
             assert (await client.get("/a")) is not None
         async with aio.connect(other.endpoints) as there:
             assert await there.get("/a") is None

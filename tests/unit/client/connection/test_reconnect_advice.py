@@ -127,7 +127,7 @@ async def test_in_a_crowd_watches_return_after_the_keep_alives(
         client.discover("web") as view,
     ):
         await stage.stop_front(stage.endpoints[1])
-        await until(lambda: client._connection._held_back, WAIT_S)
+        await until(lambda: client._connection.keep_alives.held_back, WAIT_S)
         assert view.stale and not stage.bus.nodes[2].watch_count
         if then == "closed":
             view._watch.cancel()
@@ -137,7 +137,7 @@ async def test_in_a_crowd_watches_return_after_the_keep_alives(
         else:
             answers.set()
             await until(lambda: not view.stale, WAIT_S)
-        await until(lambda: not client._connection._held_back, WAIT_S)
+        await until(lambda: not client._connection.keep_alives.held_back, WAIT_S)
 
 
 @pytest.mark.parametrize(
@@ -188,7 +188,7 @@ async def test_watches_follow_the_calls_from_a_silent_leader(stage: Stage, monke
         aio.connect(stage.addresses, shuffle=False, timeout_s=WAIT_S) as client,
         client.watch("/a") as watch,
     ):
-        client._connection.note_leader(first if led else third)
+        client._connection.selector.note_leader(first if led else third)
         await client._connection._find_new_leader(first)
         await client.put("/a", "1")
         assert (await watch.next(WAIT_S)).events
@@ -210,8 +210,8 @@ def test_a_client_that_loses_a_learner_tries_a_voter_next_and_all_in_the_end() -
     for _ in range(100):
         connection = Connection([*learners, *voters], 5.0, shuffle=True)
         connection.advice.learners = (*learners, "not-given:1")
-        tried = [connection._ranked()[0]]
-        connection._use(tried[0])
+        tried = [connection.selector.ranked()[0]]
+        connection.selector.use(tried[0])
         for _ in range(4):
             connection.leave(tried[-1])
             tried.append(connection.stream_endpoint)

@@ -140,7 +140,7 @@ async def test_the_blocking_client_leaves_it_too() -> None:
             found.append(kv.text)
 
         with connect([first.endpoint, second.endpoint], shuffle=False) as client:
-            client._connection.note_leader(first.endpoint)
+            client._connection.selector.note_leader(first.endpoint)
             old.goes.clear()
             new.leader = second.endpoint
             threads = [threading.Thread(target=read) for _ in range(4)]

@@ -81,7 +81,9 @@ class Bench:
                 else:
                     # The client has never learned its id, so it does not renew it.
                     await self.other.close_session(id)
-        renewed = {id for each in self.clients[0]._connection._keep_alives for id in each._on_lost}
+        renewed = {
+            id for each in self.clients[0]._connection.keep_alives.all for id in each._on_lost
+        }
         left += ["keep-alives"] * len(renewed - self.owned)
         return left + list((await self.other.get_session(self.session.id)).keys)
 

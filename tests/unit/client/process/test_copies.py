@@ -196,7 +196,7 @@ def step_clock(monkeypatch):
 
 def cut_streams(client):
     """A restored process finds its connections gone, or continued by its original."""
-    for keep_alive in client._connection._keep_alives:
+    for keep_alive in client._connection.keep_alives.all:
         (keep_alive._stream or keep_alive._unused[0]).cancel()
 
 

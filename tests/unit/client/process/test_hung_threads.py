@@ -36,7 +36,7 @@ def hold_everything(client, on_lost):
 def keep_alives_hang(client):
     def block():
         with contextlib.ExitStack() as stack:
-            for each in client._connection._keep_alives:
+            for each in client._connection.keep_alives.all:
                 stack.enter_context(each._mutex._lock)
             blocked.set()
             ended.wait()
