@@ -1,7 +1,7 @@
 """Who a program is to the cluster: a user with a password, or the token that `coordctl login` stored.
 
-Tokens are stored in one file per user of the machine, which only that user can read, each under the endpoints for which
-it was issued. So a token is never sent to another cluster.
+Tokens are stored in one file per user of the machine, which only that user can read. Each token is stored under the
+endpoints for which it was issued. So a token is never sent to another cluster.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ VERSION = 1
 
 @dataclass(frozen=True)
 class Credentials:
-    """How a client logs in. Without a user, it does not."""
+    """The user and the secret with which a client logs in. A client without a user does not log in."""
 
     user: str = ""
     password: str = field(default="", repr=False)
     token: str = field(default="", repr=False)
-    """A token of an earlier log-in."""
+    """A token from an earlier login."""
     find_stored: Callable[[], Credentials | None] = field(
         default=lambda: None, repr=False, compare=False
     )
-    """Returns what `coordctl login` has stored by now."""
+    """Returns the credentials that `coordctl login` has stored by now; None if there are none."""
 
 
 def find_credentials(
@@ -47,7 +47,7 @@ def find_credentials(
     password: str | None,
     environment: Mapping[str, str] = os.environ,
 ) -> Credentials:
-    """Returns the credentials given, or those of the environment, or those that `coordctl login` stored.
+    """Returns the credentials from the arguments, or else from the environment, or else from `coordctl login`.
 
     Raises InvalidArgument for a user without a password and without a stored token.
     """
@@ -60,7 +60,7 @@ def find_credentials(
     if password is None:
         password = _password_of(user, environment)
     elif not isinstance(password, str) or not password:
-        # The message must not contain it.
+        # The message must not contain the password.
         raise InvalidArgument("password is not text, or empty")
     if password:
         return Credentials(user, password)
@@ -79,7 +79,7 @@ def find_credentials(
 def has_password(
     endpoints: Sequence[str], user: str, environment: Mapping[str, str] = os.environ
 ) -> bool:
-    """Returns whether a user can log in without giving a password: by the environment, or a stored token."""
+    """Returns whether a user can log in without being asked: with a password in the environment, or a stored token."""
     if _password_of(user, environment):
         return True
     stored = StoredTokens(environment).find(endpoints)
@@ -87,7 +87,7 @@ def has_password(
 
 
 def _password_of(user: str, environment: Mapping[str, str]) -> str:
-    """Returns the password of a user in the environment; empty if there is none, or it is that of another user."""
+    """Returns the password of a user in the environment; empty if there is none, or it belongs to another user."""
     named = environment.get(USER_VARIABLE) or user
     return environment.get(PASSWORD_VARIABLE, "") if user and user == named else ""
 
@@ -136,7 +136,7 @@ class StoredTokens:
         return self.path
 
     def _read(self, path: Path) -> dict[str, Any]:
-        """Returns the entries by endpoint; none if the file does not exist or can't be used."""
+        """Returns the entries by endpoint; empty if the file does not exist or can't be used."""
         try:
             with path.open("rb") as file:
                 content = validation.json_object(file.read(TOKENS_SIZE_BYTES_MAX)) or {}

@@ -21,10 +21,10 @@ ADDRESSES_MAX = 64
 
 
 class Destination:
-    """A node, by its address and the names that it is called by."""
+    """A node's address, its names for TLS and HTTP/2, and the timeouts for connections to it."""
 
     def __init__(self, endpoint: str, secured: Secured | None) -> None:
-        """`secured`: None for no encryption."""
+        """`secured` is None for a connection without TLS."""
         self.endpoint = endpoint
         self.secured = secured
         name = None if secured is None else secured.server_name
@@ -36,7 +36,7 @@ class Destination:
         self.connect_s = CONNECT_TIMEOUT_S
         """How long the next connection may take."""
         self._failed_at: dict[object, float] = {}
-        """When connections to addresses of the name were lost last."""
+        """For each address of the host name, when a connection to it was last lost."""
 
     def ping_less(self) -> None:
         """Called when the node, or a proxy, has ended a connection because of too many PINGs."""
@@ -54,16 +54,17 @@ class Destination:
         self.connect_s = CONNECT_TIMEOUT_S
 
     def avoid(self, address: object) -> None:
-        """Makes the next connection prefer other addresses of the name. None: no address."""
+        """Makes the next connection prefer other addresses of the host name. Does nothing for None."""
         if address is not None:
             if len(self._failed_at) >= ADDRESSES_MAX:
                 self._failed_at.clear()
             self._failed_at[address] = time.monotonic()
 
     def lost(self, why: str, address: object, *, ready: bool) -> Failure:
-        """Returns the failure of calls whose connection was lost; the next one prefers other addresses of the name.
+        """Returns the failure for the calls of a lost connection. The next connection prefers other addresses.
 
-        `address`: that of the connection; None: there was none yet. `ready`: calls may have been sent before.
+        `address` is the peer address of the connection, or None if it never connected. `ready` means that the node had
+        sent its SETTINGS, so calls may have been sent.
         """
         self.avoid(address)
         if ready:

@@ -19,19 +19,19 @@ DETAILS_KEY = "grpc-status-details-bin"
 
 Code = Status
 CODES = {code.value: code for code in Code}
-"""By number."""
+"""The status codes, by their numbers."""
 
 NOT_PROCESSED = "not processed by the node"
 """How the message starts when a node said that it has not processed a call, and will not."""
-# How the message of gRPC starts when it found no connection. Such a call was not sent.
+# How gRPC's error message starts when gRPC found no connection. Such a call was not sent.
 NEVER_SENT_PREFIXES = (
     "failed to connect to all addresses",
     "DNS resolution failed",
     "errors resolving",
     NOT_PROCESSED,
 )
-# How the message of `grpc.aio` starts when it could not send a message because the stream had ended. It does not report
-# the status of the stream.
+# How the message of `grpc.aio` starts when it could not send a message because the stream had ended. That message does
+# not include the status of the stream.
 SEND_FAILED_PREFIX = "Internal error from Core"
 # How the message of gRPC starts when a request was too large for the server.
 TOO_LARGE_PREFIXES = ("CLIENT: Sent message larger", "SERVER: Received message larger")
@@ -68,8 +68,8 @@ _TROUBLES = frozenset(
 _DEFECTS = frozenset({Code.UNKNOWN, Code.INTERNAL, Code.DATA_LOSS})
 DEFECT_ATTEMPTS_MAX = 3
 RETRY_TIME_S_MIN = 0.05
-"""With less time left, a call is not sent again: its deadline could pass while it connects. Then it would not be known
-whether a write was sent, although no node was there to receive it.
+"""With less time than this left, a call is not sent again: its deadline could pass while it connects. Then it would not
+be known whether a write was sent, although no node was there to receive it.
 """
 
 _BY_REASON: dict[str, type[errors.RequestRefused]] = {
@@ -78,7 +78,7 @@ _BY_REASON: dict[str, type[errors.RequestRefused]] = {
     "SESSION_EXISTS": errors.SessionExists,
     "CLUSTER_MISMATCH": errors.ClusterMismatch,
 }
-# The node is busy; the request is not too large.
+# The following reasons mean that the node is busy, not that the request is too large.
 OVERLOADED = "OVERLOADED"
 """The reason with which a node refuses calls while too much work waits."""
 _BUSY_REASONS = frozenset(
@@ -111,7 +111,7 @@ class Failure:
 
     @property
     def surely_not_applied(self) -> bool:
-        """Whether a write that failed like this was certainly not applied, and will not be."""
+        """Whether a write with this failure was certainly not applied, and will not be."""
         if self.surely_applied:
             return False
         if self.metadata.get("applied") == "no" or self.code in _REFUSALS:
@@ -166,7 +166,11 @@ def is_busy(failure: Failure) -> bool:
 
 
 def most_helpful(earlier: Failure | None, last: Failure) -> Failure:
-    """Returns which failure to report. That a node waits for others explains more than that the next one is down."""
+    """Returns which failure to report.
+
+    A node's report that it has no leader or is not set up explains more than a later failure to connect to another
+    node.
+    """
     is_down = not last.reason and last.message.startswith(NEVER_SENT_PREFIXES)
     if is_down and earlier and earlier.reason in ("NO_LEADER", "NOT_SET_UP"):
         return earlier
@@ -187,7 +191,7 @@ class Decision(enum.Enum):
 
 
 def decide(failure: Failure, *, safe: bool) -> Decision:
-    """Returns what to do after a failed call. `safe`: it does no harm if the call is applied twice."""
+    """Returns what to do after a failed call. `safe` means that it does no harm if the call is applied twice."""
     again = safe or failure.surely_not_applied
     if failure.surely_applied:
         return Decision.RAISE
@@ -203,7 +207,7 @@ def decide(failure: Failure, *, safe: bool) -> Decision:
 
 
 def error_of(failure: Failure, *, safe: bool) -> errors.CoordinatorError:
-    """Returns the exception for a failed call. `safe`: it does not matter whether the call was applied."""
+    """Returns the exception for a failed call. `safe` means that it does not matter whether the call was applied."""
     if failure.surely_applied:
         return errors.ReplyTooLarge(failure.message)
     if not safe and not failure.surely_not_applied:
@@ -231,7 +235,10 @@ def error_of(failure: Failure, *, safe: bool) -> errors.CoordinatorError:
 
 
 def _unknown_call(message: str) -> str:
-    """Returns what is known of a server that lacks a method. Only its message can show that it is no node."""
+    """Returns the error text for a server that lacks a method.
+
+    Only the server's own message can show that it is not a Coordinator node.
+    """
     if message.startswith(_FOREIGN_PREFIXES):
         return (
             f"the server is not a Coordinator node ({message}): check the endpoints; etcd, for one, has the same "
@@ -245,7 +252,7 @@ def _unknown_call(message: str) -> str:
 
 # --- numbered writes ------------------------------------------------------------------------------
 
-# Refusals by the state machine. For a numbered write, every attempt gets the same one.
+# Refusals by the state machine. For a numbered write, every attempt gets the same refusal.
 _FINAL_REASONS = frozenset(
     {
         "COMPACTED",
@@ -257,13 +264,15 @@ _FINAL_REASONS = frozenset(
 )
 _WINDOW_REASON = "REQUEST_WINDOW"
 _REUSED_REASON = "REQUEST_REUSED"
-"""Another write has the number. So no attempt of this one was applied, or will be."""
+"""Another write has the number. So no attempt of this write was applied, or will be."""
 _CHANGED_REASON = "INSTANCE_CHANGED"
-"""The write depended on keys that others changed meanwhile. That is what its number stands for from then on."""
+"""The write depended on keys that others changed meanwhile. The cluster keeps this refusal as the result of the write's
+number, so a retry needs a new number.
+"""
 
 
 class NumberedDecision(enum.Enum):
-    """What to do about an attempt of a numbered write that failed."""
+    """What to do after a failed attempt of a numbered write."""
 
     RAISE = "raise"
     """Raise the error: the outcome is final, or will never be known."""
@@ -281,12 +290,12 @@ def is_forgotten(failure: Failure) -> bool:
 
 
 def is_reused(failure: Failure) -> bool:
-    """Whether another process has used or acknowledged the number of a write that this one still waits for."""
+    """Whether another process has used or acknowledged the number of a write that this process still waits for."""
     return failure.reason == _REUSED_REASON or "acknowledged" in failure.metadata
 
 
 def is_for_another(failure: Failure, nonce: int) -> bool:
-    """Whether a failure is that of another write than the one with this nonce."""
+    """Whether a failure answers a different write, and not the write with this nonce."""
     return failure.reason == _REUSED_REASON and failure.metadata.get("nonce") != str(nonce)
 
 
@@ -296,11 +305,13 @@ def changed_nothing(failure: Failure) -> bool:
 
 
 def decide_numbered(failure: Failure, *, uncertain: bool, attempts: int) -> NumberedDecision:
-    """Returns what to do after an attempt. `uncertain`: this or an earlier one may have been applied, or may still be.
+    """Returns what to do after a failed attempt of a numbered write.
 
-    As long as that is so, the write must keep its number, under which it can't be applied twice. If the cluster refuses
-    it because it keeps too many results of other writes, the write gets another number if possible: the cluster has to
-    keep the results of all later numbers as long as this one is open.
+    `uncertain` means that this attempt or an earlier one may have been applied, or may still be. An uncertain write
+    must keep its number, under which it can't be applied twice.
+
+    The cluster may refuse a write because it keeps too many results of other writes. Unless it is uncertain, the write
+    then gets a new number: while its old number is open, the cluster has to keep the results of all later numbers.
     """
     if is_forgotten(failure):
         return NumberedDecision.RAISE if uncertain else NumberedDecision.NUMBER_AGAIN
@@ -338,7 +349,7 @@ class Backoff:
     LAST_S = 1.0
 
     def __init__(self, endpoint_count: int, last_s: float | None = None) -> None:
-        """`last_s`: the longest pause, by default `LAST_S`."""
+        """`last_s` is the longest pause, by default `LAST_S`."""
         self._last_s = self.LAST_S if last_s is None else last_s
         self._free = endpoint_count - 1
         self._endpoint_count = endpoint_count
@@ -357,8 +368,9 @@ class Backoff:
 def attempt_timeout_s(remaining_s: float, timeout_s: float, *, safe: bool) -> float:
     """Returns how long one attempt may take.
 
-    A call that can be repeated stops waiting for a node early enough to try another one, which may be behind the
-    same endpoint. A write does not: it would only turn a slow success into an unknown outcome.
+    A call that can be repeated stops waiting for a node early enough to try another one, which may be behind the same
+    endpoint. Any other call waits for all the remaining time: giving up early would only turn a slow success into an
+    unknown outcome.
     """
     share = max(1.0, timeout_s * 0.4)
     if not safe or remaining_s < 2 * share:

@@ -48,19 +48,22 @@ LIMITS = Http2Limits(
     resets=Rate(per_s=5_000, burst=50_000),
 )
 SILENCE_S = 4.0
-"""A node that has sent nothing for so long gets a PING, so that one that disappeared is noticed."""
+"""A node that has sent nothing for this long gets a PING, so that the client notices a node that has disappeared."""
 ANSWER_S = 3.0
-"""How long the node may then take to send anything."""
+"""How long a node may take to send anything after a PING."""
 SKIPPED_PINGS_MAX = 1
-"""So many PINGs in a row are left out while no stream needs them.
+"""This many PINGs in a row are skipped while no stream needs them.
 
-The client must still leave a silent path before the node gives it up, which can start the disconnect grace.
+The number is small because the client must notice a dead connection before the node does. When the node drops the
+connection, the disconnect grace of the client's sessions may start.
 """
 PING = b"are-you?"
 CONNECTIONS_MAX = 16
-"""Up to so many connections are opened to an endpoint that allows too few streams on one, as proxies do."""
+"""The most connections to one endpoint. Several are needed if the endpoint limits the streams per connection, as
+proxies do.
+"""
 ATTEMPTS_MAX = 3
-"""How often a unary call is made if nodes or proxies refuse it because they close their connections."""
+"""The most attempts of a unary call that a node or proxy refuses because it is closing the connection."""
 INCOMPLETE = Failure(Code.INTERNAL, "the node ended the call within a message")
 
 
@@ -69,7 +72,7 @@ class Ready:
 
 
 READY: Final = Ready()
-"""A stream is writable now."""
+"""The delivery that tells a receiver that its stream is writable now."""
 Delivery = tuple[Receiver, "bytes | Ready | Failure | None"]
 """What to tell a receiver: a message, `READY`, or the end of the stream."""
 
@@ -87,7 +90,7 @@ def deliver(deliveries: list[Delivery]) -> None:
 
 
 class Wire(Protocol):
-    """A connection with its socket, which passes on what happens to its calls."""
+    """A connection with its socket. A `GrpcCall` forwards its operations to the wire that carries it."""
 
     def send(self, call: GrpcCall, message: bytes) -> None: ...
     def request_ready(self, call: GrpcCall) -> None: ...
@@ -115,23 +118,23 @@ class GrpcCall:
     )
 
     def __init__(self, head: bytes, receiver: Receiver, request: bytes | None = None) -> None:
-        """`request`: the only message of a unary call; None for a stream of messages."""
+        """`request` is the only message of a unary call; None for a stream of messages."""
         self.wire: Wire
-        """Set by whoever starts the call."""
+        """The connection that carries the call; the transport sets it when it starts the call."""
         self.head = head
         self.receiver = receiver
         self.request = request
         self.stream_id = 0
-        """0: not opened yet."""
+        """The id of the HTTP/2 stream; 0 until the stream is opened."""
         self.writable = False
         self.finished = False
         """Whether no more messages will be sent."""
         self.over = False
         self.paused = False
         self.held = 0
-        """Received bytes that are returned to the window after the pause."""
+        """How many bytes were received during a pause. They are returned to the flow-control window afterwards."""
         self.reader: MessageReader | None = None
-        """Set while a message is incomplete."""
+        """Collects the pieces of an incomplete message; None between messages."""
 
     def send(self, message: bytes) -> None:
         """See `ByteStream`."""
@@ -161,22 +164,23 @@ class GrpcCall:
 class GrpcConnection:
     """The calls of one connection.
 
-    `receive`, `fail` and `resume_sending` return what to tell the receivers, so that the caller can do that without
-    holding its lock. After every call of a method, write what `http2.output` returns.
+    `receive`, `fail` and `resume_sending` return deliveries for the receivers, so that the caller can deliver them
+    without holding its lock. After calling any method, the caller must write the result of `http2.output` to the
+    socket.
     """
 
     def __init__(self, now: float, silence_s: float) -> None:
-        """`silence_s`: how long the node may be silent before it gets a PING."""
+        """`silence_s` is how long the node may be silent before it gets a PING."""
         self.http2 = ClientConnection(LIMITS, Counters())
         self.congested = False
         """Whether the transport accepts no more data; set by its owner."""
         self.broken = ""
-        """Which rule the node broke, so that the connection must be closed."""
+        """The rule of HTTP/2 that the node broke; empty if none. If it is set, the connection must be closed."""
         self._calls: dict[int, GrpcCall] = {}
         self._waiting: deque[GrpcCall] = deque()
-        """Calls without a stream."""
+        """The calls that wait for a stream to be opened."""
         self._blocked: dict[GrpcCall, None] = {}
-        """Streams that were writable and will be again."""
+        """The calls whose streams are not writable until their unsent data has left."""
         self.pings_unwanted = False
         """Whether the node has ended the connection because it gets too many PINGs."""
         self.left = False
@@ -186,12 +190,12 @@ class GrpcConnection:
 
     @property
     def usable(self) -> bool:
-        """Whether it accepts more calls."""
+        """Whether the connection accepts more calls."""
         return self.http2.usable and not self.left
 
     @property
     def spent(self) -> bool:
-        """Whether it has no calls and will get none, so that it can be closed."""
+        """Whether the connection has no calls and will get none, so that it can be closed."""
         return not self.usable and self.idle
 
     @property
@@ -235,7 +239,7 @@ class GrpcConnection:
             self._blocked[call] = None
 
     def finish(self, call: GrpcCall) -> None:
-        """Ends what the client sends."""
+        """Ends the client's side of the stream."""
         call.finished = True
         if call.stream_id:
             self.http2.send_data(call.stream_id, b"", end=True)
@@ -247,11 +251,11 @@ class GrpcConnection:
             self._remove(call)
 
     def pause(self, call: GrpcCall) -> None:
-        """Returns what is received from now on to the window only after the pause."""
+        """Stops returning received bytes to the flow-control window, so that the node soon has to wait."""
         call.paused = True
 
     def resume(self, call: GrpcCall) -> None:
-        """Ends the pause."""
+        """Ends the pause, and returns the bytes that were received meanwhile to the flow-control window."""
         call.paused = False
         if call.held:
             held, call.held = call.held, 0
@@ -305,7 +309,7 @@ class GrpcConnection:
         payload, receiver = event.payload, call.receiver
         size = len(payload) - PREFIX_BYTES
         if call.reader is None and payload[:PREFIX_BYTES] == message_prefix(max(size, 0)):
-            deliveries.append((receiver, payload[PREFIX_BYTES:]))  # A whole message, as most are.
+            deliveries.append((receiver, payload[PREFIX_BYTES:]))  # Usual case: one whole message.
         elif payload:
             reader = call.reader or MessageReader(MESSAGE_SIZE_BYTES_MAX, 0, "CLIENT")
             try:
@@ -372,7 +376,10 @@ class GrpcConnection:
         return [(call.receiver, failure) for call in calls]
 
     def check(self, now: float) -> float | None:
-        """Sends a PING if the node is silent. Returns when to check again; None: it did not answer the last one."""
+        """Sends a PING if the node is silent.
+
+        Returns when to check again; None if the node has not answered the last PING.
+        """
         if self._liveness.probe_due(now) and self._may_skip_ping():
             self._skipped_pings += 1
             self._liveness.heard(now)

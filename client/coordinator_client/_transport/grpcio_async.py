@@ -41,16 +41,20 @@ def _failure(error: grpc.aio.AioRpcError) -> Failure:
 
 
 class GrpcioTransport:
-    """A channel of grpc.aio. It gets encoded messages, because it turns those that it can't encode into empty ones."""
+    """A channel of grpc.aio.
+
+    The channel is given messages that are already encoded, because grpc.aio would send an empty message if encoding
+    failed.
+    """
 
     def __init__(self, endpoint: str, secured: Secured | None) -> None:
-        """`secured`: None for no encryption."""
+        """`secured` is None for a connection without TLS."""
         grpc_start.prepare_aio()
         self._endpoint, self._secured = endpoint, secured
         self._options = CHANNEL_OPTIONS if secured is None else secured.options
         self._channel = self._open_channel(self._options)
         self._left: deque[grpc.aio.Channel] = deque()
-        """Channels that were replaced."""
+        """The channels that `reconnect` has replaced. They stay open for the calls that still use them."""
         self._unary: dict[str, Any] = {}
         self._streams: dict[str, Any] = {}
         self._closing: set[asyncio.Future[None]] = set()
@@ -123,7 +127,7 @@ class GrpcioStream:
         self.writable = connected
         self._outgoing: asyncio.Queue[bytes | None] = asyncio.Queue()
         self._running = asyncio.Event()
-        """Not set during a pause."""
+        """This event is set unless the stream is paused."""
         self._running.set()
         self._loop = asyncio.get_running_loop()
         self._writer = self._loop.create_task(self._write())
@@ -136,7 +140,10 @@ class GrpcioStream:
         self._writer.cancel()
 
     async def _next_message(self) -> Any:
-        """Returns a message or EOF. If a write fails before the node's status arrives, it waits for that status."""
+        """Returns a message or EOF.
+
+        If a write fails before the node's status arrives, this method waits for that status.
+        """
         waited_s = 0.0
         while True:
             try:
@@ -164,8 +171,8 @@ class GrpcioStream:
         self._receiver.end(end)
 
     async def _write(self) -> None:
-        # A separate task, because a write waits for the connection without limit, and is not woken when the call is
-        # cancelled.
+        # Writing has a task of its own, because a write waits for the connection without limit, and is not woken when
+        # the call is cancelled.
         try:
             await self._call.wait_for_connection()
             while True:

@@ -43,7 +43,7 @@ CLOSE_TIMEOUT_S = 1.0
 
 
 class Wire(asyncio.Protocol):
-    """One connection, from the first call that needs it on."""
+    """One HTTP/2 connection with its socket. It is made when the first call needs it."""
 
     def __init__(self, destination: Destination, owner: Http2Transport) -> None:
         self._destination = destination
@@ -53,21 +53,21 @@ class Wire(asyncio.Protocol):
         self._descriptor: forks.Descriptor | None = None
         self._transport: asyncio.Transport | None = None
         self._address: object = None
-        """Which address of the node it is connected to."""
+        """The address of the node that the socket is connected to; None before it is connected."""
         self._ready = False
         """Whether the node has sent its SETTINGS."""
         self._write_due = False
         self._failure: Failure | None = None
-        """Why it has ended."""
+        """Why the connection has ended; None until then."""
         self.closed = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
-        """Ends a connection without SETTINGS, and then looks after a silent node."""
+        """At first, this timer limits the wait for the node's SETTINGS. Later it checks whether the node is silent."""
         self._connecting = self._loop.create_task(self._connect())
         self._connecting.add_done_callback(self._note_connected)
 
     @property
     def usable(self) -> bool:
-        """Whether it accepts more calls."""
+        """Whether the connection accepts more calls."""
         return self._failure is None and self.grpc.usable
 
     # --- its beginning --------------------------------------------------------------------------
@@ -111,7 +111,7 @@ class Wire(asyncio.Protocol):
             self._abort(self._lost(TIMED_OUT))
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # That of uvloop does not say so.
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's class is no subclass.
         self._descriptor = forks.Descriptor(transport.get_extra_info("socket").fileno())
         if self._failure is not None:
             self._transport.abort()
@@ -180,7 +180,7 @@ class Wire(asyncio.Protocol):
             self._loop.call_soon(self.write)
 
     def write(self) -> None:
-        """Writes what there is to write, unless the transport accepts nothing."""
+        """Writes the pending output, unless the transport is congested."""
         self._write_due = False
         if self._transport is not None and self._failure is None and not self.grpc.congested:
             output = self.grpc.http2.output()
@@ -197,7 +197,7 @@ class Wire(asyncio.Protocol):
     # --- its end --------------------------------------------------------------------------------
 
     def leave(self) -> None:
-        """Accepts no more calls, and ends with the last one. A connection that is still being made stays in use."""
+        """Accepts no more calls, and ends with the last call. A connection that is still being made stays in use."""
         if self._ready and self.usable:
             self.grpc.left = True
             self._destination.avoid(self._address)
@@ -252,7 +252,10 @@ class Wire(asyncio.Protocol):
 
 
 async def _connect(destination: Destination) -> socket.socket:
-    """Connects; raises NotConnected. Only a name needs a thread, which is slow to start on a busy machine."""
+    """Connects; raises NotConnected.
+
+    A thread is slow to start on a busy machine, so one is used only to look up a host name, and on Windows.
+    """
     # The default event loop of Windows can't watch a socket.
     literal = None if sys.platform == "win32" else literal_address(destination.endpoint)
     if literal is None:
@@ -306,7 +309,7 @@ async def _connect_aside(destination: Destination) -> socket.socket:
     try:
         await ended.wait()
     except BaseException:
-        # The socket may exist already, or only when the event loop has stopped.
+        # Close the socket whenever it appears: it may exist already, or only after the event loop has stopped.
         attempt.add_done_callback(discard)
         raise
     return attempt.result()
@@ -348,7 +351,7 @@ class Http2Transport:
         self._wire: Wire | None = None
         """The connection for new calls."""
         self._wires: dict[Wire, None] = {}
-        """All connections; those that a node leaves are closed when their calls have ended."""
+        """All connections. A connection that accepts no more calls is closed when its last call has ended."""
         self._closed = False
         forks.register(self)
 
@@ -378,7 +381,7 @@ class Http2Transport:
         return wire or usable[0]
 
     def allow(self, connect_s: float) -> None:
-        """Lets the next connection take at least `connect_s` seconds."""
+        """Raises the timeout for making the next connection to at least `connect_s` seconds."""
         self._destination.connect_s = max(self._destination.connect_s, connect_s)
 
     def reconnect(self, connect_s: float) -> None:

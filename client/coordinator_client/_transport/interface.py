@@ -7,13 +7,15 @@ from typing import Protocol
 from coordinator_client._transport.failures import Failure
 
 STREAM_SIZE_BYTES = 700 * 1024
-"""After the client has sent so much on a stream, it opens another one: nginx limits the body of a request to 1 MiB."""
+"""After the client has sent this much on a stream, it opens a new stream: nginx limits the body of a request to 1
+MiB.
+"""
 
 Metadata = tuple[tuple[str, str], ...] | None
 
 
 class Receiver(Protocol):
-    """Gets what happens on a stream, in order. None of these methods may wait."""
+    """Is told the events of a stream, in order. None of these methods may wait."""
 
     def ready(self) -> None:
         """Called when the stream is `writable` again, or for the first time."""
@@ -22,14 +24,16 @@ class Receiver(Protocol):
         """Called with each message."""
 
     def end(self, failure: Failure | None) -> None:
-        """Called at last, unless the stream was cancelled. None: the node ended it with the status OK."""
+        """Called when the stream ends, unless it was cancelled. `failure` is None if the status was OK."""
 
 
 class LastingReceiver:
     """A receiver whose stream may be idle for long."""
 
     needs_pings = True
-    """False: its user notices a silent node soon enough by itself."""
+    """Whether the stream relies on PINGs. It is False if the stream's user notices a silent node soon enough by
+    itself.
+    """
 
 
 class ByteStream(Protocol):
@@ -37,7 +41,7 @@ class ByteStream(Protocol):
 
     @property
     def writable(self) -> bool:
-        """Whether a message that is sent now leaves soon. At first, this means that there is a connection."""
+        """Whether a message that is sent now leaves soon. A new stream becomes writable once it has a connection."""
 
     def send(self, message: bytes) -> None:
         """Sends a message, or keeps it until that is possible. Does nothing after the end of the stream."""
@@ -59,9 +63,9 @@ class ByteStream(Protocol):
 
 
 class BlockingByteStream(ByteStream, Protocol):
-    """The same for threads. One that waits for an answer may receive for all others meanwhile.
+    """A `ByteStream` for threads. A thread that waits for an answer may read the socket for all calls meanwhile.
 
-    This saves waking two threads: the one that receives, and then the one that waits.
+    This saves waking two threads: first the connection's thread, and then the caller.
     """
 
     def take_over(self) -> bool:
@@ -75,13 +79,13 @@ class BlockingByteStream(ByteStream, Protocol):
 
 
 class Transport(Protocol):
-    """The way to one node. Its unary `call` and its `close` differ between asyncio and threads."""
+    """Carries calls and streams to one node. Its unary `call` and its `close` differ between asyncio and threads."""
 
     def open(self, path: str, metadata: Metadata, receiver: Receiver) -> ByteStream:
         """Opens a stream of messages; raises CallFailed."""
 
     def allow(self, connect_s: float) -> None:
-        """Lets the next connection take at least `connect_s` seconds, if the transport can."""
+        """Raises the timeout for making the next connection to at least `connect_s` seconds, if the transport can."""
 
     def reconnect(self, connect_s: float) -> None:
         """Makes new calls use a new connection, which may take `connect_s` seconds."""

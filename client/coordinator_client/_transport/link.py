@@ -28,8 +28,8 @@ from coordinator_common.tls import Secured
 STREAM_MESSAGES_MAX = 4
 """How many messages of a stream wait for a slow reader; after that, the sender has to wait."""
 STREAM_OUTGOING_MAX = 1024
-"""How many messages may wait to be sent on a stream; with one more, it ends. The client sends few messages before it
-waits for an answer, so a node that accepts none for so long has a problem, and another one is tried.
+"""How many messages may wait to be sent on a stream; with one more, the stream ends. The client sends few messages
+before it waits for an answer, so a node that lets this many pile up has a problem, and another node is tried.
 """
 
 TransportT = TypeVar("TransportT", bound=Transport)
@@ -51,10 +51,11 @@ class BaseLink(Generic[TransportT, PipelineT]):
         find_token: Callable[[], str] = lambda: "",
         transport: str | None = None,
     ) -> None:
-        """`note_leader`: called with the leader's address when the node reports it.
+        """`note_leader` is called with the leader's address when the node reports it.
 
-        `note_silence`: called repeatedly with the endpoint while it does not answer. `secured`: None for no encryption.
-        `find_token`: returns the token of the user; empty: none. `transport`: see `choose`.
+        `note_silence` is called repeatedly with the endpoint while the node does not answer. `secured` is None for a
+        connection without TLS. `find_token` returns the user's token, which is empty if there is none. `transport` is
+        passed to `choose`.
         """
         self.endpoint = endpoint
         self._note_leader = note_leader
@@ -96,14 +97,14 @@ class BaseLink(Generic[TransportT, PipelineT]):
         return self._pipeline
 
     def give_up(self) -> None:
-        """Lets all waiting calls fail that can be repeated on another node."""
+        """Fails those waiting calls that can be repeated on another node."""
         with self._lock:
             pipeline = self._pipeline
         if pipeline is not None:
             pipeline.give_up()
 
     def allow(self, connect_s: float) -> None:
-        """Lets the next connection take at least `connect_s` seconds. Has no effect with grpcio."""
+        """Raises the timeout for the next connection to at least `connect_s` seconds. Has no effect with grpcio."""
         self._transport.allow(connect_s)
 
     def rest(self, *, disconnect: bool) -> None:
@@ -120,7 +121,7 @@ class BaseLink(Generic[TransportT, PipelineT]):
             self._transport.reconnect(connect_s)
 
     def _retire_pipeline(self) -> None:
-        """The caller holds the lock."""
+        """Lets the pipeline end after its last call, so that new calls get a new one. The caller holds the lock."""
         if self._pipeline is not None and self._pipeline.failure is None:
             self._pipeline.retire()
             self._pipeline = None
@@ -137,7 +138,7 @@ class BaseLink(Generic[TransportT, PipelineT]):
 
 
 def not_coded(error: Exception) -> CallFailed:
-    """Returns the error of a unary call whose request or reply is at fault."""
+    """Returns the error of a unary call whose request can't be encoded, or whose reply can't be decoded."""
     text = f"a message can't be encoded or decoded: {error!r}"
     return CallFailed(Failure(Code.INTERNAL, text))
 
@@ -153,13 +154,15 @@ class BaseStream(LastingReceiver, Generic[Request, Reply]):
         lock: AbstractContextManager[object],
         wake: Callable[[], None],
     ) -> None:
-        """`lock`: reentrant; held while attributes are used. `wake`: called with it when `next` has a result."""
+        """`lock` must be reentrant, and guards the attributes. `wake` is called under it when `next` has a result."""
         self.endpoint = endpoint
         self.opened_s = now_s()
         self._sent_bytes = 0
         self._method = method
         self.intercept: Callable[[Reply], bool] | None = None
-        """If set, gets each message as it arrives, and returns whether `next` should return it, too. Must not wait."""
+        """If set, this function gets each message as it arrives, and returns whether `next` should return the message
+        too. The function must not wait.
+        """
         self._lock = lock
         self._wake = wake
         self._messages: deque[Reply] = deque()
@@ -167,7 +170,7 @@ class BaseStream(LastingReceiver, Generic[Request, Reply]):
         """Messages that wait until the stream is writable."""
         self._paused = False
         self._ended: Failure | None = None
-        """Why nothing more is sent or received."""
+        """Why the stream has ended; None until then."""
         with self._lock:  # The stream may be ready at once.
             try:
                 self._stream = open_stream(self)
@@ -210,7 +213,7 @@ class BaseStream(LastingReceiver, Generic[Request, Reply]):
 
     @property
     def long(self) -> bool:
-        """Whether so much was sent that its user should continue on another stream."""
+        """Whether so much was sent on the stream that its user should continue on another stream."""
         return self._sent_bytes >= STREAM_SIZE_BYTES
 
     @property
@@ -257,7 +260,10 @@ class BaseStream(LastingReceiver, Generic[Request, Reply]):
         return self._messages.popleft()
 
     def finish(self) -> None:
-        """Lets the node know that no more messages come, and drops unsent ones. It then answers and ends the stream."""
+        """Lets the node know that no more messages come, and drops unsent ones.
+
+        The node then answers the messages that it has, and ends the stream.
+        """
         with self._lock:
             self._outgoing.clear()
             if self._ended is None:

@@ -39,7 +39,7 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
     ) -> Reply:
         """Makes one call, in one message with others that are made at the same time; raises CallFailed.
 
-        `safe`: the call can be repeated on another node, so it fails when `give_up` is called.
+        `safe` means that the call can be repeated on another node, so it fails when `give_up` is called.
         """
         if method.kind and (size := request.ByteSize()) <= pipelining.CALL_SIZE_BYTES_MAX:
             pipeline = self._usable_pipeline()

@@ -46,7 +46,7 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
     ) -> Reply:
         """Makes one call, in one message with others that are made at the same time; raises CallFailed.
 
-        `safe`: the call can be repeated on another node, so it fails when `give_up` is called.
+        `safe` means that the call can be repeated on another node, so it fails when `give_up` is called.
         """
         if not method.kind or (size := request.ByteSize()) > pipelining.CALL_SIZE_BYTES_MAX:
             return self._call_unary(method, request, timeout_s)
@@ -126,7 +126,8 @@ class Stream(BaseStream[Request, Reply]):
     def next(self, timeout_s: float | None = None) -> Reply:
         """Returns the next message; raises Expired, or CallFailed when the stream has ended.
 
-        It takes no lock, for which the whole connection would wait during a signal handler.
+        This method takes no lock. If a signal handler interrupted it while it held the stream's lock, the whole
+        connection would have to wait.
         """
         while True:
             self._changed.clear()
@@ -134,7 +135,7 @@ class Stream(BaseStream[Request, Reply]):
                 self._resume()
             ended = self._ended
             if self._messages:
-                with contextlib.suppress(IndexError):  # It was cancelled meanwhile.
+                with contextlib.suppress(IndexError):  # The stream was cancelled meanwhile.
                     return self._messages.popleft()
             if ended is not None:
                 raise CallFailed(ended)

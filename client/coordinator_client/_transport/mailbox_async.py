@@ -1,4 +1,4 @@
-"""The asyncio client's queue and mutex. A program at rest does little else than use these."""
+"""The asyncio client's queue and mutex. They must be cheap, because an idle client uses little else."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ class Mutex(contextlib.nullcontext[None]):
     """Does nothing: code between two awaits has the event loop for itself. `io_sync.Mutex` excludes other threads."""
 
     if not TYPE_CHECKING:
-        # A function in C that takes any arguments and returns something false. Methods in Python would be a tenth of
-        # the calls of a program at rest.
+        # `"".format` is a function in C that takes any arguments and returns a false value. Methods in Python would
+        # make up a tenth of the function calls of an idle program.
         __enter__ = __exit__ = "".format
 
 
@@ -47,7 +47,7 @@ class Waiters:
 
 
 class Mailbox(Generic[Item]):
-    """An unbounded queue. `asyncio.Queue` with `asyncio.timeout` takes several times the time and the memory."""
+    """An unbounded queue. `asyncio.Queue` with `asyncio.timeout` takes several times the CPU time and memory."""
 
     __slots__ = ("_items", "_waiters")
 

@@ -48,7 +48,7 @@ class Outcome:
 
 
 def refusal(head: Block) -> Failure | None:
-    """Returns why the headers of a response are not those of a call that a node serves; None if they are."""
+    """Returns a failure if the headers of a response are not those of a gRPC response; otherwise None."""
     if head.status != 200:
         code = BY_HTTP_STATUS.get(head.status, Code.UNKNOWN)
         return Failure(code, f"Received http2 header with status: {head.status}")
@@ -62,7 +62,7 @@ def refusal(head: Block) -> Failure | None:
 
 
 def outcome_of(block: Block) -> Outcome:
-    """Returns what trailers say, or headers that are the whole response."""
+    """Returns the outcome of a call from its trailers, or from the headers of a response that has only headers."""
     known = block.memo
     if type(known) is not Outcome:
         known = block.memo = _read(block)
@@ -81,7 +81,7 @@ def _read(block: Block) -> Outcome:
     message = unquote_to_bytes(fields.get(b"grpc-message", b"")).decode("utf-8", "replace")
     trailing: list[tuple[str, str | bytes]] = []
     if (packed := fields.get(DETAILS_KEY.encode())) is not None:
-        with contextlib.suppress(binascii.Error):  # The status itself is still true.
+        with contextlib.suppress(binascii.Error):  # The status is valid without its details.
             trailing.append((DETAILS_KEY, base64.b64decode(packed + b"=" * (-len(packed) % 4))))
     return Outcome(failure_from(code or Code.UNKNOWN, message, trailing))
 

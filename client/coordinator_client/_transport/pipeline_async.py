@@ -39,7 +39,10 @@ class Pipeline(BasePipeline[Waiter, ByteStream]):
     async def call(
         self, kind: str, request: Message, timeout_s: float, *, safe: bool = False
     ) -> Message:
-        """Makes a call; raises CallFailed. `safe`: it can be repeated on another node, so `give_up` ends it."""
+        """Makes a call; raises CallFailed.
+
+        `safe` means that the call can be repeated on another node, so `give_up` ends it.
+        """
         waiter: Waiter = self._loop.create_future()
         now_s = self._loop.time()
         deadline_s = now_s + timeout_s
@@ -75,7 +78,7 @@ class Pipeline(BasePipeline[Waiter, ByteStream]):
             self._late(now_s)
 
     def _late(self, until_s: float) -> None:
-        """Lets the calls fail whose deadline is not after `until_s`."""
+        """Fails the calls whose deadline is at or before `until_s`."""
         self._timer = None
         for call in self._calls.late(until_s):
             self._tell(call, call.late())
@@ -84,7 +87,11 @@ class Pipeline(BasePipeline[Waiter, ByteStream]):
             self._set_timer(deadline_s)
 
     def _check_silence(self, due_s: float | None) -> None:
-        """Calls `note_silence` if the node has not answered for some time. `due_s`: None in a last look."""
+        """Calls `note_silence` if the node has not answered for some time.
+
+        `due_s` is the time for which this check was scheduled. It is None when the check is repeated after a pause of
+        the program.
+        """
         self._silence = None
         if not self._calls:
             return
@@ -99,7 +106,7 @@ class Pipeline(BasePipeline[Waiter, ByteStream]):
         self._silence = self._loop.call_later(left_s, self._check_silence, now_s + left_s)
 
     def retire(self) -> None:
-        """Ends the stream once all its calls are answered. It must get no more of them."""
+        """Ends the stream once all its calls are answered. The caller must add no more calls."""
         self._retired = True
         self._send_soon()
 
@@ -112,7 +119,7 @@ class Pipeline(BasePipeline[Waiter, ByteStream]):
     # --- for the stream -------------------------------------------------------------------------
 
     def ready(self) -> None:
-        """Called when messages can be sent again, or should be."""
+        """Called when the stream is writable again, and after `request_ready`."""
         self._send_due = False
         self._send()
 

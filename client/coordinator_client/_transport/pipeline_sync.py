@@ -54,7 +54,10 @@ class Pipeline(BasePipeline[_Waiter, BlockingByteStream]):
         call.waiter.set_answer(answer)
 
     def call(self, kind: str, request: Message, timeout_s: float, *, safe: bool = False) -> Message:
-        """Makes a call; raises CallFailed and Retired. `safe`: it can be repeated elsewhere, so `give_up` ends it."""
+        """Makes a call; raises CallFailed and Retired.
+
+        `safe` means that the call can be repeated on another node, so `give_up` ends it.
+        """
         waiter = _Waiter()
         now_s = self._now_s()
         call = PipelinedCall(kind, request, now_s + timeout_s, waiter, safe=safe)
@@ -68,13 +71,13 @@ class Pipeline(BasePipeline[_Waiter, BlockingByteStream]):
         if alone:
             answer = self._make_alone(waiter, call.deadline_s)
         else:
-            # Another thread sends it, together with the calls that others make until then.
+            # The transport's thread sends the call, together with the calls that other threads make until then.
             self._stream.request_ready()
             answer = self._wait(waiter, call.deadline_s, waiter.wait)
         if answer is None:
             with self._lock:
                 self._calls.forget(call)
-                # It may have arrived at the last moment.
+                # The answer may have arrived at the last moment.
                 answer = waiter.answer or call.late()
         if isinstance(answer, Failure):
             raise CallFailed(answer)
@@ -95,7 +98,10 @@ class Pipeline(BasePipeline[_Waiter, BlockingByteStream]):
     def _wait(
         self, waiter: _Waiter, deadline_s: float, wait: Callable[[float], object]
     ) -> Message | Failure | None:
-        """Returns the answer; None if it does not arrive in time. `wait` waits for any news, for some seconds."""
+        """Returns the answer; None if it does not arrive in time.
+
+        `wait` is a function that blocks until something may have arrived, at most for the given number of seconds.
+        """
         while (answer := waiter.answer) is None and (now_s := self._now_s()) < deadline_s:
             wait_s = min(deadline_s - now_s, SILENCE_S)
             wait(wait_s)
@@ -106,6 +112,6 @@ class Pipeline(BasePipeline[_Waiter, BlockingByteStream]):
         return answer
 
     def give_up(self) -> None:
-        """Lets all calls fail that can be repeated on another node."""
+        """Fails those calls that can be repeated on another node."""
         super().give_up()
         self._stream.request_ready()  # This also wakes a caller that receives for itself.

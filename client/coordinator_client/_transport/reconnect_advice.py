@@ -1,7 +1,8 @@
-"""How a client behaves as one of many. Does no input or output.
+"""The rules that keep many clients from overloading the nodes in a reconnect storm. Does no input or output.
 
-A node with many clients tells them over how long to spread their return if they lose it. They also allow nodes that
-much more time, because leaving a busy node only makes the next one busier. With few clients, the spread is 0.
+A node with many clients advises them of a "spread": the time over which they should spread their reconnects, by random
+jitter, if they lose the node. The clients also allow nodes that much more time to answer, because leaving a busy node
+only makes the next node busier. With few clients, the spread is 0.
 
 Nodes also name the learners, to which clients take their streams, so that the voters are left to order writes.
 """
@@ -20,28 +21,35 @@ SPREAD_S_MAX = 10.0
 FEW_WATCHES_MAX = 16
 WATCHES_PER_CLIENT = 2
 WATCHES_SPREAD_S_MAX = 20.0
-"""With more than a few watches, each `WATCHES_PER_CLIENT` count as one client, up to this spread."""
+"""A client with more than `FEW_WATCHES_MAX` watches counts as one client per `WATCHES_PER_CLIENT` watches. Its spread
+grows accordingly, up to this limit.
+"""
 SETTLE_S = (10.0, 40.0)
-"""A client that is not on its first node tries to go there after a random time in this range, and again after another.
-So it does not follow a new member that is promoted at once. The end of the range is multiplied by a spread of more than
-a second: moving costs as much as returning after a failure, and is not urgent.
+"""A client that is not on its preferred node tries to move there after a random time in this range, and repeats that
+until it succeeds. Because of the delay, clients don't move to a new learner that is promoted to a voter at once. If the
+spread is more than a second, the end of the range is multiplied by it: moving costs as much as reconnecting after a
+failure, and is not urgent.
 """
 RETURN_S = 30.0
-"""For so long after the loss of a node, a lower spread is ignored: the next node's crowd may still be on its way."""
+"""For this long after the loss of a node, advice of a lower spread is ignored. The next node may advise a low spread
+only because most clients have not arrived there yet.
+"""
 CONNECT_SPREADS = 4
-"""A connection may wait this many spreads longer to be accepted. A new one would join the end of the same queue."""
+"""The timeout for connecting is extended by this many times the spread. A new attempt would only join the end of the
+same queue.
+"""
 RESUME_S = 2 * Backoff.LAST_S
-"""Within this time of running, a registration asks for the session that it has lost."""
+"""A registration tries to resume its lost session within this time, not counting pauses of the program."""
 PROMPT_S = 0.5
 """A node that answers a new client within this time has a leader, and time for its watches."""
 STAYS_MAX = 2
-"""How often a watch that returns in a crowd tries an overloaded node again, before it tries the next one."""
+"""How often a watch retries an overloaded node during a reconnect storm, before it tries the next node."""
 SILENCE_GAP_S = 1.0
-"""Reports of a silent node that are further apart are about different silences."""
+"""If two reports of a silent node are further apart than this, the second report starts a new period of silence."""
 
 
 class ReconnectAdvice:
-    """What the nodes have advised. All times are in seconds, on one monotonic clock."""
+    """The spread and the learners that the nodes have advised. All times are in seconds, on one monotonic clock."""
 
     __slots__ = (
         "_return_at_s",
@@ -55,67 +63,78 @@ class ReconnectAdvice:
     def __init__(self) -> None:
         self.spread_s = 0.0
         self.learners: tuple[str, ...] = ()
-        """Their addresses, which need not be among the client's endpoints."""
+        """The addresses of the learners, which need not be among the client's endpoints."""
         self._return_at_s = -math.inf
         self._settle_at_s = math.inf
         self._silent_since_s = self._silent_until_s = -math.inf
 
     def advised(self, spread_ms: int, now_s: float) -> None:
-        """Takes the `spread_ms` of a response."""
+        """Records the spread that a node has advised in a response."""
         spread_s = min(spread_ms / 1000, SPREAD_S_MAX)
         if spread_s > self.spread_s or now_s >= self._return_at_s + RETURN_S:
             self.spread_s = spread_s
 
     @property
     def expects_delays(self) -> bool:
-        """Whether a node that is late is probably busy. New connections and further questions would keep it so."""
+        """Whether a late node is probably just busy. New connections and further requests would then keep it busy."""
         return self.spread_s > 0
 
     @property
     def keep_alives_first(self) -> bool:
-        """Whether watches wait while sessions are at risk: resuming all of them takes several times as long."""
+        """Whether watches wait while sessions are at risk.
+
+        Resuming all watches takes the nodes several times as long as renewing all sessions.
+        """
         return self.spread_s > 0
 
     @property
     def connect_s(self) -> float:
-        """How long the connection for a stream may take at least; 0: as long as any other."""
+        """The minimum timeout for making the connection of a stream; 0 if the usual timeout applies."""
         return CONNECT_TIMEOUT_S + CONNECT_SPREADS * self.spread_s if self.spread_s else 0.0
 
     @property
     def resume_s(self) -> float:
         """How long a stream of keep-alives outlives sessions that were not confirmed in time.
 
-        The cluster gives a crowd more than the TTL, so it probably still has them. Ending the stream would discard the
-        keep-alive that waits for the connection, and let the watches go ahead of the next one.
+        In a reconnect storm, the cluster extends the TTLs, so it probably still has these sessions. Ending the stream
+        would discard the keep-alive that waits for the connection, and would let the watches go ahead of the next
+        keep-alive.
         """
         return RESUME_S if self.spread_s else 0.0
 
     def extra_answer_s(self, *, arriving: bool) -> float:
-        """Returns how much longer a node may take to answer. It serves its own clients before new ones."""
+        """Returns how much longer a node may take to answer.
+
+        Only a client that is `arriving` at the node allows more time, because a node serves its present clients before
+        new ones.
+        """
         return self.spread_s if arriving else 0.0
 
     def watches_follow(self, watches: int, answer_s: float, *, elected: bool) -> bool:
-        """Returns whether watches leave a node that still owes a keep-alive, which another answered in `answer_s`.
+        """Returns whether watches leave a node that has not answered a keep-alive, although another node has.
 
-        In a crowd, that node is taken for busy unless a leader was `elected` meanwhile. A few watches need no random
-        delay then, as the clients' keep-alives are due at different times. They follow a slow answer, too: the other
-        nodes are busy just because this crowd arrives, and they serve keep-alives first.
+        `answer_s` is how long the other node took. With few clients, the watches move if that answer was prompt.
+
+        With many clients, the silent node is assumed to be busy, unless a new leader was `elected` meanwhile. After an
+        election, a client with few watches moves them without jitter, because the clients' keep-alives are due at
+        different times anyway. It moves them even after a slow answer: the other nodes are busy only because all these
+        clients are arriving, and they serve keep-alives first.
         """
         if not self.spread_s:
             return answer_s <= PROMPT_S
         return elected and watches <= FEW_WATCHES_MAX and answer_s <= Lifetime.ANSWER_S_MAX
 
     def stay_s(self, stays: int) -> float:
-        """Returns after how long a returning watch tries an overloaded node once more; 0: it tries the next one.
+        """Returns how long a resuming watch waits before it retries an overloaded node; 0 if it tries the next node.
 
-        If the whole crowd moved on, its connections and keep-alives would overload that one, too.
+        If all clients moved on, their connections and keep-alives would overload the next node too.
         """
         return max(self.spread_s, Backoff.LAST_S) if self.spread_s and stays < STAYS_MAX else 0.0
 
     def ranked(self, order: list[str]) -> list[str]:
         """Returns the endpoints in the order in which to use them: a learner first, then voters and learners in turn.
 
-        What hinders one learner often hinders all, and a session does not last until each of them has been tried.
+        A problem of one learner often affects all learners, and a session would expire before each was tried.
         """
         if not (named := self.learners):
             return order
@@ -124,14 +143,15 @@ class ReconnectAdvice:
         return [*filter(None, chain.from_iterable(zip_longest(learners, others)))]
 
     def lost_node(self, now_s: float) -> None:
-        """Called when a node has failed: draws the time at which all streams of the client return."""
+        """Called when a node has failed: draws the random time at which all streams of the client reconnect."""
         if now_s >= self._return_at_s:
             self._return_at_s = now_s + random.uniform(0.0, self.spread_s)
 
     def wait_s(self, now_s: float, watches: int = 0) -> float:
-        """Returns how long what can wait should do so before it tries another node.
+        """Returns how long work that is not urgent should wait before it tries another node.
 
-        `watches`: how many return together. The advice is meant for a client with a few; more take longer.
+        `watches` is the number of watches that resume together. The advised spread is meant for a client with few
+        watches, so the wait is longer for a client with many.
         """
         wait_s = max(0.0, self._return_at_s - now_s)
         if watches <= FEW_WATCHES_MAX or not self.spread_s:
@@ -140,14 +160,18 @@ class ReconnectAdvice:
         return min(wait_s / self.spread_s, 1.0) * spread_s
 
     def tolerates_silence(self, now_s: float) -> bool:
-        """Called repeatedly while a node does not answer; returns whether it may only be busy."""
+        """Called repeatedly while a node does not answer; returns whether the node may still be merely busy."""
         if now_s > self._silent_until_s + SILENCE_GAP_S:
             self._silent_since_s = now_s
         self._silent_until_s = now_s
         return now_s - self._silent_since_s < self.spread_s
 
     def settle_due(self, now_s: float, first: str | None) -> bool:
-        """Called from time to time; returns whether to try to move now. `first`: where to; None: it is there."""
+        """Returns whether the client should now try to move its streams to its preferred endpoint.
+
+        The client calls this method from time to time. `first` is the preferred endpoint, or None if all streams are
+        already there.
+        """
         if first is None or not (self.spread_s or first in self.learners):
             self._settle_at_s = math.inf
             return False

@@ -1,8 +1,8 @@
 """When a client connects again to an endpoint that failed. Does no input or output.
 
 An endpoint may be a load balancer, or a name with the addresses of several nodes. While other endpoints work, the
-client uses these. When all have failed, a new connection may reach another node. Each gets twice the time of the one
-before, as the link may be slow.
+client uses them. When all endpoints have failed, a new connection to the same endpoint may reach another node. Each new
+connection gets twice the timeout of the previous one, as the network may be slow.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from collections.abc import Sequence
 from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
 
 RECENT_S = 30.0
-"""How long a failure counts."""
+"""A failure that is older than this is ignored."""
 QUICK_MAX = 4
-"""So many new connections are made without a pause; then the cluster as a whole is probably in trouble."""
+"""This many new connections are made without a pause. If they all fail, the whole cluster is probably down."""
 PAUSE_S = 3.0
-"""The time between further ones."""
+"""The minimum time between new connections to an endpoint, after the first `QUICK_MAX`."""
 
 
 class Reconnects:
@@ -27,10 +27,10 @@ class Reconnects:
         self._failed_s = dict.fromkeys(endpoints, -math.inf)
         self._forgotten = False
         self._last: dict[str, tuple[float, int]] = {}
-        """By endpoint: when it got a new connection last, and how many it got in a row."""
+        """For each endpoint, when it last got a new connection, and how many it got in a row."""
 
     def forget_failures(self) -> None:
-        """All endpoints have to fail again before one gets a new connection."""
+        """Forgets all failures, so that all endpoints have to fail again before any gets a new connection."""
         self._forgotten = True
 
     def failed(self, endpoint: str, began_s: float, now_s: float) -> float:
@@ -44,7 +44,7 @@ class Reconnects:
             return 0.0
         last_s, count = self._last.get(endpoint, (-math.inf, 0))
         if began_s < last_s:
-            return 0.0  # It used a connection that has been replaced.
+            return 0.0  # The call used a connection that has been replaced.
         if last_s < now_s - RECENT_S:
             count = 0
         if count >= QUICK_MAX and now_s < last_s + PAUSE_S:

@@ -1,4 +1,4 @@
-"""Header blocks of calls, encoded once for all calls that have the same."""
+"""Header blocks of calls, each encoded once for all calls with the same headers."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class RequestHeads:
     """The header blocks of calls to one node."""
 
     def __init__(self, authority: str, encrypted: bool) -> None:
-        """`authority`: the name of the node, as in a URL."""
+        """`authority` is the name of the node, as in a URL."""
         self._authority = authority.encode()
         self._scheme = b"https" if encrypted else b"http"
         self._heads: dict[tuple[str, int, Metadata], bytes] = {}
@@ -52,7 +52,8 @@ class RequestHeads:
 
 
 def rounded_ms(timeout_s: float) -> int:
-    """Rounds a timeout up to two digits, in milliseconds, so that calls have the same headers again and again.
+    """Rounds a timeout up to two significant digits, in milliseconds, so that calls have the same headers again and
+    again.
 
     The caller itself ends the call in time; the node's deadline only has to come soon after that.
     """

@@ -16,13 +16,15 @@ from coordinator_client._process.clock import PauseAwareTimeout
 from coordinator_client._transport.failures import Code, Failure
 
 CONNECT_TIMEOUT_S = 1.0
-"""How long connecting may take at first, and then waiting for the node's SETTINGS; see `reconnects`."""
+"""The initial timeout for connecting, which applies again to the wait for the node's SETTINGS. `reconnects` raises it
+after failures.
+"""
 NEXT_ADDRESS_S = 0.25
 """How long to wait for an address of a name before the next one is tried as well (RFC 8305, section 5)."""
 TIMED_OUT = "connection attempt timed out before receiving SETTINGS frame"
 CLOSED = "Socket closed"
 TLS_ALERT = b"\x15\3"
-"""How the response of a node begins that requires TLS."""
+"""The first bytes that a node which requires TLS sends to a client without TLS."""
 # OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH.
 WRONG_NAME_CODES = (62, 64)
 
@@ -36,7 +38,7 @@ class NotConnected(Exception):
 
 
 def not_connected(address: str, why: str) -> NotConnected:
-    """Returns the error for an address."""
+    """Returns the error for an address that the client could not connect to."""
     text = f"failed to connect to all addresses; last error: UNKNOWN: {address}: {why}"
     return NotConnected(Failure(Code.UNAVAILABLE, text))
 
@@ -63,7 +65,9 @@ def reason_of(error: BaseException | None) -> str:
 
 
 def broken_rules(data: bytes, reason: str) -> str:
-    """Returns why a connection ended on which the node did not follow HTTP/2; `data`: what it sent last."""
+    """Returns why a connection ended on which the node did not follow HTTP/2; `data` is the last bytes that the node
+    sent.
+    """
     if data.startswith(TLS_ALERT):
         return CLOSED
     return f"Failed parsing HTTP/2 ({reason})"
@@ -74,7 +78,8 @@ def connect(
 ) -> socket.socket:
     """Returns a socket that is connected to an address of host:port, and does not block. Raises NotConnected.
 
-    `failed_at`: times, by address. Of several addresses, those that failed last are tried last.
+    `failed_at` has the time of the last failure of each address. The addresses that failed most recently are tried
+    last.
     """
     host, _, port = endpoint.rpartition(":")
     try:
@@ -141,7 +146,7 @@ def peer_of(connected: socket.socket) -> object:
 
 
 class _Race:
-    """Attempts to connect to several addresses, of which the fastest counts."""
+    """Attempts to connect to several addresses, of which the first to succeed is used."""
 
     def __init__(self, timeout_s: float) -> None:
         self._timeout = PauseAwareTimeout(timeout_s, time.monotonic())

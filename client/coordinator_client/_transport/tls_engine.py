@@ -8,7 +8,7 @@ READ_SIZE_BYTES = 256 * 1024
 
 
 class TlsEngine:
-    """Encrypts and decrypts what a socket sends and receives. It does no input or output."""
+    """Encrypts and decrypts the bytes that a socket sends and receives. It does no input or output."""
 
     def __init__(self, context: ssl.SSLContext, server_name: str) -> None:
         self._received = ssl.MemoryBIO()
@@ -25,11 +25,11 @@ class TlsEngine:
         return True
 
     def encrypt(self, content: bytes) -> None:
-        """Adds content to what `take` returns. Raises ssl.SSLError."""
+        """Encrypts content, which `take` then returns. Raises ssl.SSLError."""
         self._object.write(content)
 
     def take(self) -> bytes:
-        """Returns and removes what must be sent."""
+        """Returns and removes the bytes that must be sent."""
         return self._to_send.read()
 
     def decrypt(self, data: bytes) -> bytes:
@@ -40,5 +40,5 @@ class TlsEngine:
             while piece := self._object.read(READ_SIZE_BYTES):
                 pieces.append(piece)
         except (ssl.SSLWantReadError, ssl.SSLZeroReturnError):
-            pass  # There is no more yet, or never will be; then the socket ends, too.
+            pass  # No more content has arrived. If TLS was closed, the socket will end, too.
         return b"".join(pieces)

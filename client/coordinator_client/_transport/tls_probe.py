@@ -1,7 +1,7 @@
 """Finds out whether encryption or certificates are the reason why a node closes every connection at once.
 
 gRPC reports the same error for a node that requires TLS, for one without TLS, for one that requires a certificate, and
-for one that is stopping. Only in the last case it helps to try again. To tell them apart, this module connects to the
+for one that is stopping. Trying again helps only in the last case. To tell them apart, this module connects to the
 node itself.
 """
 
@@ -19,7 +19,7 @@ __all__ = ["find_tls_fault"]
 
 TIMEOUT_S = 1.0
 AGAIN_S = 0.2
-"""Between two connections to a node that may be stopping."""
+"""The pause between two connections to a node that may be stopping."""
 GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
 """The start of an HTTP/2 connection, without settings; a server answers with its own settings."""
 SETTINGS_TYPE = 4
@@ -28,7 +28,7 @@ TLS_RECORDS = (21, 22)
 CERTIFICATE_ALERTS = re.compile(
     r"ALERT_\w*(CERTIFICATE|UNKNOWN_CA|HANDSHAKE_FAILURE|DECRYPT_ERROR)"
 )
-"""With these, a server refuses a client's certificate, or a client without one."""
+"""With these TLS alerts, a server refuses a client's certificate, or a client without one."""
 
 
 def find_tls_fault(endpoint: str, tls: Tls | None) -> str:
@@ -79,7 +79,7 @@ def _speaks_plainly(endpoint: str) -> bool:
 def _refusal(endpoint: str, tls: Tls) -> str:
     """Returns what is wrong with this program's certificate, or with having none; empty if nothing is."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # gRPC verifies the node's certificate. Here it does not matter, as nothing but a greeting is sent.
+    # gRPC verifies the node's certificate. Here the certificate does not matter, as nothing but a greeting is sent.
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     context.set_alpn_protocols(["h2"])
