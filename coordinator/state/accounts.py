@@ -3,6 +3,9 @@
 Permissions work as in etcd: a role may read or write single keys and half-open ranges, a user may do whatever any of
 its roles may, and the role `root` may do everything. Users and roles together are called *accounts*. They have a
 revision of their own, so changing them does not raise the revision of the keys.
+
+A command's *author* is the user who requested it. The accounts also store *former rights*: rights to the service
+catalog that users have lost, but that still count for the catalog entries that they wrote earlier (`former_rights.py`).
 """
 
 from __future__ import annotations
@@ -58,7 +61,7 @@ from coordinator.state.view import bounds, prefix_end
 ROOT = "root"
 """The name of the role that may do everything, and of the user who must have it while authentication is on."""
 SECRET_BYTES = 32
-"""The size of the secret that signs tokens."""
+"""The size of the secret that signs login tokens."""
 USERS_MAX = 100_000
 ROLES_MAX = 10_000
 ROLES_PER_USER_MAX = 1_000
@@ -67,7 +70,11 @@ TOKENS_MAX = 10_000
 """The five limits above are constants rather than settings, because every member must refuse the same commands."""
 
 _SHORT_LIST = 16
-"""In msgpack, all lists from this length up to `TOKENS_MAX` have a header of the same size."""
+"""The number of tokens above which a user is not encoded again to measure its size when a token changes.
+
+Instead, the size of the token is added or subtracted. That is exact, because in msgpack all lists from this length up
+to `TOKENS_MAX` have a header of the same size.
+"""
 
 SHOWN_KEY_BYTES = 200
 """Error messages show at most this many bytes of a key."""
@@ -75,7 +82,7 @@ SHOWN_KEY_BYTES = 200
 DENIED = Failure(Code.PERMISSION_DENIED, "permission denied")
 """The result of a command without the necessary rights.
 
-The proposing member adds to the error which right is missing.
+The member that proposed the command names the missing right in its error for the client.
 """
 TOKEN_EXISTS = Failure(Code.TOKEN_EXISTS, "a token with this id or secret exists already")
 
@@ -115,7 +122,7 @@ def needs_of(op: Op) -> Iterator[Need]:
     if isinstance(op, Range):
         yield _need(Access.READ, op.selector)
     elif isinstance(op, Put):
-        # A sequence number is appended to the key.
+        # With `sequence`, a number is appended to the key, so the put needs access to all keys with that prefix.
         yield Need(Access.WRITE, op.key, prefix_end(op.key) if op.sequence else op.key + b"\0")
         if op.prev_kv:
             yield Need(Access.READ, op.key, op.key + b"\0")
@@ -149,7 +156,7 @@ class _Ranges:
         lows: list[bytes] = []
         highs: list[bytes | None] = []
         last: bytes | None = b""
-        """The end of all ranges so far."""
+        """The highest upper bound of the ranges processed so far; None if one of them is unbounded."""
         for low, high in sorted(ranges, key=_LOW):
             if high is not None and high <= low:
                 continue
@@ -233,7 +240,7 @@ class Rights:
         return list(self._writable if access is Access.WRITE else self._readable)
 
     def within(self, access: Access, selector: Selector) -> tuple[Selector, ...]:
-        """Returns the parts of a selection to which the user has READ or WRITE access, ascending."""
+        """Returns the parts of a selector's range to which the user has READ or WRITE access, ascending."""
         low, high = bounds(selector)
         if self.allow(Need(access, low, high)):
             return (selector,)
@@ -271,8 +278,8 @@ def may_use(
     session's keys.
 
     The author must have that access to all of the session's keys. If the session has no keys, only the author who
-    opened it, or root, may use it. If it is unknown who opened such a session, as for sessions from before
-    authentication was on, every author may use it.
+    opened it, or root, may use it. A session without keys whose opener is unknown, for example because authentication
+    was still off, may be used by every author.
     """
     empty = True
     for key in keys:
@@ -292,7 +299,7 @@ Record = User | Role | FormerRights
 
 
 class _Everybody(set[str]):
-    """A set that has every name."""
+    """A set that claims to contain every name."""
 
     def __contains__(self, name: object) -> bool:
         return True
@@ -318,7 +325,7 @@ class Concerned:
 
 
 class FrozenAccounts:
-    """The accounts at one moment, until they are released."""
+    """A view of the accounts as they were at one moment. It can be read until `release` is called."""
 
     def __init__(
         self,
@@ -377,7 +384,8 @@ class Accounts:
         self._unhashed: dict[str, None] = {}
         """Users who are temporarily left out of `_hash`, because they have many tokens and one token has changed.
 
-        The hash of a user covers all of its tokens, so it is computed again only when `hash` is read.
+        The hash of a user covers all of its tokens, which makes it slow to compute. So it is not computed again after
+        each change, but only when `hash` is read.
         """
         self.size_bytes = 0
         self._users: CopyOnWriteMap[str, User] = CopyOnWriteMap()
@@ -389,7 +397,7 @@ class Accounts:
         self._expiring_ids: dict[bytes, str] = {}
         """The ids of expiring tokens, by `secret_hash`.
 
-        No command may depend on this index, because members of older releases don't have it.
+        The outcome of a command must not depend on this dict, because members of older releases don't have it.
         """
         # Caches of the rights of users and roles. An entry is dropped when a change affects it.
         self._rights: dict[str, Rights] = {}
@@ -397,7 +405,7 @@ class Accounts:
 
     @property
     def hash(self) -> int:
-        """The sum of the hashes of all records."""
+        """The sum of the hashes of all users, roles and former rights."""
         while self._unhashed:
             user = self._users.get(self._unhashed.popitem()[0])
             assert user is not None
@@ -481,7 +489,10 @@ class Accounts:
     # --- changes ------------------------------------------------------------------------------------
 
     def change(self, change: AccountChange, store_revision: int = 0) -> Done | Failure:
-        """Applies a change, or returns why it can't be applied. For `store_revision`, see `User.created_revision`."""
+        """Applies a change, or returns why it can't be applied.
+
+        `store_revision` is the current revision of the keys. A new user records it as its `created_revision`.
+        """
         if isinstance(change, AddUser):
             return self._add_user(change, store_revision) or Done()
         if isinstance(change, SetRoles):
@@ -494,7 +505,7 @@ class Accounts:
         return concerned
 
     def load(self, record: Record) -> None:
-        """Adds a record of a snapshot, or sets former rights."""
+        """Stores a record without any checks: a record read from a snapshot, or the updated former rights of a user."""
         if isinstance(record, User):
             self._set(self._users, record.name, record)
         else:
@@ -546,8 +557,8 @@ class Accounts:
         `user` and `role` name the user or role whose rights have changed. `credentials` names a user whose credentials
         have changed; see `Concerned`.
 
-        The cached rights of all other users are kept, because thousands of users may have open watches, which are
-        checked after each change.
+        Only the cached rights of the affected users are dropped. Thousands of users may have open watches, which are
+        checked after a change, and computing all their rights again would be slow.
         """
         self.revision += 1
         if credentials is not None:
@@ -773,7 +784,7 @@ class Accounts:
     # --- memory ---------------------------------------------------------------------------------------
 
     def freeze(self, page_max: int) -> FrozenAccounts:
-        """Returns the accounts as they are now, to be read in pages, and released."""
+        """Returns a view of the accounts as they are now. The caller reads it in pages, and must then release it."""
         return FrozenAccounts(self._users, self._roles, self._former, page_max)
 
     def containers(self) -> Iterator[dict[Any, Any] | SortedList]:
@@ -829,7 +840,8 @@ _LATER_DEFAULTS = msgspec.structs.astuple(User(""))[_USER_FIELDS_OF_VERSION_2:]
 def stored_account(record: Record) -> object:
     """Returns a record in the form in which it is saved, hashed and measured.
 
-    A user whose newer fields all have their defaults gets the shorter form of version 2 of the state.
+    Version 2 of the state's format had fewer fields for a user. If all fields that were added later have their
+    defaults, they are left out, so that the user is encoded as in version 2.
     """
     fields = msgspec.structs.astuple(record)
     if fields[_USER_FIELDS_OF_VERSION_2:] == _LATER_DEFAULTS:

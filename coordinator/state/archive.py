@@ -1,4 +1,4 @@
-"""The archive: earlier versions of configuration documents and flags, which compaction does not drop.
+"""The archive: keeps earlier versions of configuration documents and feature flags, even after compaction.
 
 A version enters the archive when it is overwritten or deleted, and stays until a `TrimArchive` command names it. The
 leader decides which versions to drop (`node/upkeep/retention.py`), so the retention limits are not part of the state.
@@ -55,7 +55,10 @@ class Scope(enum.IntEnum):
     GROUP = 1
     ALL = 2
     RESTORE = 3
-    """Revisions that were skipped when the state began a new cluster. The old cluster may have used them."""
+    """The gap applies to all keys, and covers revisions that were skipped when a new cluster was restored.
+
+    The old cluster may have used these revisions.
+    """
 
 
 class Gap(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -63,7 +66,7 @@ class Gap(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
     scope: Scope
     name: bytes
-    """The key or the group; empty for the other scopes."""
+    """The key (for scope KEY) or the group (for scope GROUP) to which the gap applies; empty for the other scopes."""
     first_revision: int
     end_revision: int
 
@@ -88,7 +91,8 @@ class Gap(msgspec.Struct, frozen=True, gc=False, array_like=True):
 class Versions(msgspec.Struct, frozen=True, gc=False):
     """The archived versions of one key: the first `count` elements of `items`, ascending. There is at least one.
 
-    Later `Versions` objects of the key share the list and append to it, so a frozen archive needs no copy.
+    Later `Versions` objects of the key share the list and append to it. An earlier object is not affected, because it
+    ignores the elements beyond its `count`. So a `FrozenArchive` needs no copy of the list.
     """
 
     items: list[OldVersion]
@@ -120,8 +124,8 @@ class Archive:
         """The gaps, indexed by `Gap.place`."""
         self.hash = 0
         self.size_bytes = 0
-        # These indexes are derived from the records. The size of a group is the size of its versions plus the size of
-        # its own gap.
+        # These indexes are derived from `versions` and `gaps`. The size of a group is the size of its versions plus the
+        # size of its own gap.
         self._group_sizes: dict[bytes, int] = {}
         self._largest_groups: SortedList = SortedList()  # (-size, group)
         self._largest_keys: SortedList = SortedList()  # (group, -size, key)
@@ -150,7 +154,7 @@ class Archive:
     # --- changing -------------------------------------------------------------------------------
 
     def begin(self, keyspace: Keyspace) -> None:
-        """Fills the archive with the old versions that history still has, when a cluster begins to use the archive.
+        """Fills the archive with the old versions that are not compacted yet, when a cluster begins to use it.
 
         The time taken depends on the archived keys and their changes, not on the history of other keys.
         """
@@ -263,7 +267,7 @@ class Archive:
 
 
 class FrozenArchive:
-    """The archive at one moment, to be read in pages until it is released."""
+    """A view of the archive as it was at one moment. It can be read in pages until `release` is called."""
 
     def __init__(self, archive: Archive, page_records_max: int, page_size_bytes: int) -> None:
         self._archive = archive

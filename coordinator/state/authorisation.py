@@ -1,4 +1,7 @@
-"""Decides whether a command may be applied, by the rights that its author has at the command's place in the log."""
+"""Decides whether a command may be applied, by the rights that its author has at the command's place in the log.
+
+The *author* of a command is the user who requested it. The author of a session is the user who opened it.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,8 @@ from coordinator.state.sessions import Sessions
 class Authorisation:
     """Checks the rights of commands, and caches who may write the keys of each session.
 
-    While authentication is on, every command must go through `allows`; otherwise the cache would become wrong.
+    While authentication is on, every command must go through `allows`; otherwise a session could gain keys that the
+    cached user may not write, and the cache would not notice.
     """
 
     def __init__(self, accounts: Accounts, sessions: Sessions, keyspace: Keyspace) -> None:
@@ -23,17 +27,21 @@ class Authorisation:
         self._writable_sessions: dict[int, tuple[str, int]] = {}
         """For each session, the author who was last found to have write access to all of its keys.
 
-        The number is the revision of the accounts at that check.
+        The author is paired with the revision of the accounts (users and roles) at that check. The entry is valid only
+        while that revision is unchanged.
         """
 
     def allows(self, command: Description, version: int) -> bool:
-        """Returns whether the author has the rights that a command needs, at this version of the state."""
+        """Returns whether the author has the rights that a command needs.
+
+        `version` is the version of the state's format and rules that the cluster uses (`model.VERSION`).
+        """
         author = command.author
         if author is None:
             return True
         rights = self._accounts.rights(author)
         if rights.root:
-            # Root may add keys to a session that the cached author can't write.
+            # Root may add keys that the cached author can't write, so the cached checks of these sessions are dropped.
             for session in command.sessions:
                 self.forget(session)
             return True
@@ -53,8 +61,9 @@ class Authorisation:
     def may_number(self, author: str | None, session_id: int) -> bool:
         """Returns whether an author may send numbered writes in this session.
 
-        The session stores the results of those writes, which can contain data that other users may not read. So only
-        the author who opened the session, or root, may use it. A session without an author is open to all.
+        A numbered write has a request id in a session, so that a retry is not applied twice. The session stores the
+        results of those writes, which can contain data that other users may not read. So only the author who opened the
+        session, or root, may use it. A session without an author is open to all.
         """
         session = self._sessions.get(session_id)
         if session is None or author is None:
@@ -65,7 +74,7 @@ class Authorisation:
         """Returns whether an author may end a session or add a key to it; see `accounts.may_use`."""
         record, keys = self._sessions.get(session), self._keyspace
         if record is None:
-            return True  # The command fails later.
+            return True  # The command fails later, because the session does not exist.
         checked = (author, self._accounts.revision)
         if keys.key_count_of(session) and self._writable_sessions.get(session) == checked:
             return True

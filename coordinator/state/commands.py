@@ -1,14 +1,18 @@
 """The commands that change the state, and the bundles in which they travel through the log.
 
 An entry of the log is a *bundle*: one byte for the format version, followed by a msgpack array of proposals. Since
-version 2 of the state, the array is `[time, proposals]`. The consensus layer does not look inside an entry. A proposal
-is `[origin, number, command]`, where `origin` is the member that proposed the command, and `number` lets that member
-recognise the command when it is applied. Origin and number are not part of the state. The proposals of a bundle are
-independent: each has its own result, and a proposal that fails or can't be decoded does not affect the others.
+version 2 of the state's format (`model.VERSION`), the array is `[time, proposals]`. The consensus layer does not look
+inside an entry. A proposal is `[origin, number, command]`, where `origin` is the member that proposed the command, and
+`number` lets that member recognise the command when it is applied. Origin and number are not part of the state. The
+proposals of a bundle are independent: each has its own result, and a proposal that fails or can't be decoded does not
+affect the others.
 
 An old log must keep its meaning. So fields may only be added at the end of a struct, with a default that stands for the
 previous behaviour; no field is ever removed or reordered. A new command must change nothing until the cluster uses a
 new version of the state (`model.VERSION`), as older members can't decode it.
+
+*History* means the changes of keys since the last compaction. A *session* is a lease: it owns keys, and expires unless
+its client sends keep-alives.
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ TIMED_FORMAT_VERSION = 2
 VISITED_KEYS_MAX = 100_000
 """The most keys that one command may visit in total: in ranges, in compares over ranges, and in deletes.
 
-This is a constant rather than a setting, because every node must refuse the same commands.
+This is a constant rather than a setting, because every member must refuse the same commands.
 """
 DEPTH_MAX = 16
 """The most levels of nested transactions; a command with more is refused."""
@@ -48,8 +52,8 @@ class Selector(msgspec.Struct, frozen=True, gc=False, array_like=True):
 class RequestId(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """Identifies a write as number `sequence` of `session`, so that retries of the write are applied only once.
 
-    A write with such an id is called a *numbered write*. The client no longer needs the results of the session's writes
-    with numbers below `acknowledged_below`.
+    A write with such an id is called a *numbered write*. With `acknowledged_below`, the client says that it no longer
+    needs the results of the session's writes below that number.
     """
 
     session: int
@@ -58,7 +62,7 @@ class RequestId(msgspec.Struct, frozen=True, gc=False, array_like=True):
     nonce: Annotated[int, msgspec.Meta(ge=0)] = 0
     """Distinguishes this write from a different write with the same number; 0 if unknown.
 
-    A copy of the client's process, such as a forked child, can send such a write.
+    Two writes can get the same number if the client's process was copied, for example by a fork.
     """
 
 
@@ -87,8 +91,8 @@ class Target(enum.IntEnum):
 class Compare(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """One condition, which must hold for every key in the range.
 
-    If no key matches, numbers are compared as 0, and a compare of the value fails. EXISTS takes the operand
-    1 (at least one key matches) or 0, with EQUAL or NOT_EQUAL.
+    If no key matches, the version, the revisions and the session count as 0, and a compare of the value fails. EXISTS
+    takes the operand 1 (at least one key matches) or 0, with EQUAL or NOT_EQUAL.
     """
 
     selector: Selector
@@ -157,7 +161,7 @@ Unsigned = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class DetailedPut(Put, frozen=True, gc=False, array_like=True, tag="pd"):
-    """A put that also sets the key's details for Consul: its flags and lock index (`model.DetailedKeyValue`).
+    """A put that also sets the key's metadata for Consul: its flags and lock index (`model.DetailedKeyValue`).
 
     A field that is None keeps its current value, as it does with a plain put.
     """
@@ -244,7 +248,7 @@ class EntryPut(DetailedPut, frozen=True, gc=False, array_like=True, tag="ep"):
 
 
 class EntryDelete(DeleteRange, frozen=True, gc=False, array_like=True, tag="ed"):
-    """Deletes keys. With `index`, the step fails if the key exists and has a different revision."""
+    """Deletes keys. If `index` is set, the step fails if the key exists and its `mod_revision` is not `index`."""
 
     index: Unsigned | None = None
 
@@ -279,7 +283,10 @@ class SavedZnode(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
     key: bytes
     acl: tuple[Acl, ...] | None = None
-    """The ACL in its stored form. None leaves the ACL as a plain put would."""
+    """The ACL in its stored form (`acls.to_store`).
+
+    None means that an existing znode keeps its ACL, and that a new znode gets the open ACL, as with a plain put.
+    """
     sequence: _Int32 = 0
     null: bool = False
     ttl_ms: Annotated[int, msgspec.Meta(ge=-1)] = 0
@@ -290,7 +297,7 @@ class SavedZnode(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class SavedFolder(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """The saved metadata of a prefix that ends with a slash (`key`).
+    """The saved metadata of the key prefix `key`, which ends with a slash.
 
     `sequence` and `znode_sequence` are lower bounds for the next sequence number below the prefix, for keys and for
     znodes respectively. `acl` is set on the znode at the prefix if that znode is implied, that is, if it has no key of
@@ -324,9 +331,12 @@ class Write(msgspec.Struct, frozen=True, array_like=True, tag="w"):
     op: Put | DetailedPut | DeleteRange | Txn | EntryTxn | RestoringTxn
     request: RequestId | None = None
     author: str = ""
-    """The user who requested the write; see `Stamp.author`. The user's rights are checked when it is applied."""
+    """The user who requested the write; see `Stamp.author`. The user's rights are checked when the write is applied."""
     proofs: tuple[bytes, ...] = ()
-    """Proofs that the written documents fit their schemas; see `schemas.py`."""
+    """Hashes by which the proposing member attests that the written configuration documents fit their JSON Schemas.
+
+    See `schemas.py`.
+    """
 
 
 class Compact(msgspec.Struct, frozen=True, array_like=True, tag="c"):
@@ -377,8 +387,9 @@ class Keep(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
     The `Keep` is ignored if the session no longer owns the key. `mark_revision` is the revision that the mark had when
     the command was proposed, or 0 if the mark did not exist. If the mark still has that revision, it is set to
-    `mark_value` and given to the successor, unless a third session owns it. If the mark has been written since, it
-    keeps its value, and moves to the successor only if it belongs to the session that ends.
+    `mark_value` and given to the successor, unless the mark belongs to a session other than the one that ends. If the
+    mark has been written since, it keeps its value, and moves to the successor only if it belongs to the session that
+    ends.
     """
 
     session: int
@@ -390,13 +401,13 @@ class Keep(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Silences(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """A note in which a leader tells later leaders which sessions it has not renewed, and for how long.
+    """A note in which a leader tells later leaders which sessions are *silent* (send no keep-alives), and since when.
 
-    See `node/sessions/silences.py`.
+    The next leader deducts the silence from the sessions' TTLs; see `node/sessions/silences.py`.
     """
 
     index: int
-    """The index of the last entry that the leader had applied."""
+    """The log index of the last entry that the leader had applied when it wrote the note."""
     clock_ms: int
     """How long the leader has been accepting keep-alives."""
     silent: tuple[tuple[int, int], ...] = ()
@@ -424,26 +435,38 @@ class Explanation(msgspec.Struct, frozen=True, gc=False, array_like=True):
     silent_ms: int
     """The time since the session's last sign of life."""
     broke_ms: int | None
-    """The time since the session's keep-alive stream broke; None unless its disconnect grace is running."""
+    """The time since the session's keep-alive stream broke; None unless its disconnect grace is running.
+
+    The disconnect grace is the time for which a session may outlive a broken stream.
+    """
     grace_ms: int
     outage: bool
     """Whether the session's TTL was restarted after an outage of the cluster."""
     storm: bool
     """Whether many other streams broke at the same time as the session's stream."""
     extension_ms: int
-    """The time by which overload extended the session's disconnect grace, if that is running, or else its TTL."""
+    """The time by which the session's deadline was postponed because members were overloaded.
+
+    The deadline is the end of the disconnect grace if the grace is running, and otherwise the end of the TTL.
+    """
     overloaded: int
     """The member whose overload contributed most to the extension; 0 if there was no extension."""
     limit: str
-    """The rule that limited the extension: `route`, `moving`, `unsure` or `window`."""
+    """The rule that limited the extension.
+
+    `route` means that only overload of the session's member, the leader or a majority was counted. `moving` means that
+    all reported overload was counted, because the client may have been changing members. `unsure` means that the
+    overload of other members, which the client may have tried, was counted only up to a maximum. `window` means that
+    only recent overload was counted.
+    """
 
 
 class SessionExpire(msgspec.Struct, frozen=True, array_like=True, tag="se"):
     """Ends sessions whose deadline has passed, each in a revision of its own if it owns keys.
 
-    Ignored unless `term` is that of the newest applied `LeaderElected`: a deposed leader can't end sessions.
-    Ids of sessions that are not open are ignored. The keys of the sessions are deleted, except for those in `kept`,
-    which move to one of the `successors` in the same revision.
+    The command is ignored unless `term` is the term of the newest applied `LeaderElected`, so a deposed leader can't
+    end sessions. Ids of sessions that are not open are ignored. The keys of the sessions are deleted, except for those
+    in `kept`, which move to one of the `successors` in the same revision.
     """
 
     term: int
@@ -476,7 +499,7 @@ class LeaderElected(msgspec.Struct, frozen=True, array_like=True, tag="le"):
 
 
 class DigestCheck(msgspec.Struct, frozen=True, array_like=True, tag="dc"):
-    """Changes nothing: marks the place in the log at which all members compare the digests of their states.
+    """Changes nothing: marks the place in the log at which all members compare the hashes (digests) of their states.
 
     Members with another DIGEST_VERSION (`digest.py`) do not take part.
     """
@@ -494,14 +517,18 @@ class UseVersion(msgspec.Struct, frozen=True, array_like=True, tag="uv"):
 
 
 class TrimArchive(msgspec.Struct, frozen=True, array_like=True, tag="ta"):
-    """Drops old versions from the archive (`archive.py`). Versions that are not in the archive are ignored."""
+    """Drops versions from the archive, which keeps old versions of configuration documents and flags (`archive.py`).
+
+    Versions that are not in the archive are ignored.
+    """
 
     revisions: tuple[tuple[bytes, int], ...]
     """Pairs of a key and the revision up to which the key's archived versions are dropped."""
     groups: tuple[bytes, ...] = ()
-    """Groups of keys (`archive.group_of`) whose gaps are merged into the one gap for all keys, after the drop.
+    """Groups of keys (`archive.group_of`) whose gaps are to be merged once the versions have been dropped.
 
-    A gap records the revisions for which the archive has dropped versions.
+    A *gap* records the revisions for which the archive has dropped versions. To save space, the gap of each listed
+    group is merged into a single gap that applies to all keys.
     """
 
 
@@ -614,7 +641,10 @@ class SetPermissions(msgspec.Struct, frozen=True, array_like=True, tag="rs"):
     permissions: tuple[Permission, ...]
     new: bool = False
     note: tuple[bytes, bytes] | None = None
-    """A key and a value that describe the role. The key is written only if the change succeeds."""
+    """A key to write together with the change, and its value, which describes the role.
+
+    The key is written only if the change succeeds.
+    """
 
 
 class SetRoles(msgspec.Struct, frozen=True, array_like=True, tag="us"):
@@ -624,11 +654,14 @@ class SetRoles(msgspec.Struct, frozen=True, array_like=True, tag="us"):
     roles: tuple[str, ...]
     new: bool = False
     note: tuple[bytes, bytes] | None = None
-    """A key and a value that describe the user. The key is written only if the change succeeds."""
+    """A key to write together with the change, and its value, which describes the user.
+
+    The key is written only if the change succeeds.
+    """
 
 
 class ReplaceToken(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="ks"):
-    """Replaces the API token that has the same id and hash, and gives it to this user."""
+    """Stores `token` for `user`, in place of the existing API token that has the same id and hash."""
 
     user: str
     token: ApiToken
@@ -739,8 +772,8 @@ class WriteZnodes(msgspec.Struct, frozen=True, array_like=True, tag="zw"):
     """A ZooKeeper multi: operations that take effect together or not at all.
 
     ACLs are checked against the client's `identities`. The command is write number `sequence` of `session`, and is
-    applied only in that order (`znodes/order.py`). If `session` is 0, the write belongs to no session, and its order is
-    not checked.
+    applied only if that is the session's next number (`znodes/order.py`). If `session` is 0, the write belongs to no
+    session, and its order is not checked.
     """
 
     ops: tuple[ZnodeOp, ...]
@@ -752,7 +785,7 @@ class WriteZnodes(msgspec.Struct, frozen=True, array_like=True, tag="zw"):
 
 
 class ResumeZnodes(msgspec.Struct, frozen=True, array_like=True, tag="zn"):
-    """Moves a session to a new connection: writes from its earlier connections are no longer applied."""
+    """Moves a ZooKeeper session to a new connection: writes from its earlier connections are no longer applied."""
 
     session: int
     author: str = ""
@@ -802,7 +835,7 @@ AnswerT = TypeVar("AnswerT")
 
 
 def unhandled(command: Never, answer: AnswerT) -> AnswerT:
-    """Returns `answer`, which the caller chooses as the safe result for a command that it has no case for.
+    """Returns `answer`, which the caller chooses as the safe result for a type of command that it doesn't handle.
 
     As with `assert_never`, mypy reports the call if a case is missing. Unlike `assert_never`, this function does not
     raise, because applying a command must never raise.

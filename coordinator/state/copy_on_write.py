@@ -1,7 +1,8 @@
 """A sorted map that can be read as it was at one moment, while it changes.
 
-Freezing copies nothing, however large the map is: from then on, the first change of each key saves its old value for
-the frozen map, which is read in pages. An example with two entries and pages of one:
+`freeze` returns a *frozen map*: a view of the content at that moment, which is read in pages. Freezing copies nothing,
+however large the map is. Instead, the first later change of each key saves the key's old value for the frozen map. In
+this example, the map has two entries, and each page holds one entry:
 
     map           saved old values    page
     a=1 b=2       (freeze)            a=1
@@ -23,7 +24,10 @@ Value = TypeVar("Value")
 
 
 class FrozenMap(Generic[Key, Value]):
-    """A map as it was at one moment, until it is released. Values are shared with the map: don't change them."""
+    """A view of a `CopyOnWriteMap`, its *source*, as it was at one moment. It can be read until it is released.
+
+    The values are shared with the source, so the reader must not change them.
+    """
 
     def __init__(self, source: CopyOnWriteMap[Key, Value]) -> None:
         self._source = source
@@ -38,7 +42,7 @@ class FrozenMap(Generic[Key, Value]):
         return self._old_values[key] if key in self._old_values else self._source.get(key)
 
     def pages(self, limit: int) -> Iterator[list[tuple[Key, Value]]]:
-        """Yields the entries in ascending order of the key; visiting at most `limit` keys for each page.
+        """Yields pages of the entries, in ascending order of the key. At most `limit` keys are visited for a page.
 
         Between pages the source may change.
         """
@@ -128,7 +132,10 @@ class CopyOnWriteMap(Generic[Key, Value]):
         return self._values.pop(key)
 
     def freeze(self) -> FrozenMap[Key, Value]:
-        """Returns the map as it is now, readable until `release`. The map itself can still change."""
+        """Returns a view of the map as it is now, which is readable until `release`.
+
+        The map itself can still change.
+        """
         self.freeze_count += 1
         frozen = FrozenMap(self)
         self._frozen.append(frozen)

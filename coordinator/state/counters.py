@@ -1,4 +1,6 @@
-"""The sequence counters: the next sequence number of each parent, which is a key's prefix up to its last slash.
+"""The sequence counters, which provide the number that a put with `sequence` appends to its key.
+
+There is one counter for each *parent*. The parent of a key is its prefix up to and including the last slash.
 
 The counter of a parent without keys can be freed. Every counter that is created later starts at the *floor*, a number
 that is at least as high as every freed counter. So no parent ever gets the same number twice, or a lower number than
@@ -15,7 +17,7 @@ from coordinator_common.snapshot_format import FLOOR as FLOOR
 
 
 def next_number(keyspace: Keyspace, parent: bytes) -> int:
-    """Returns the lowest sequence number that a parent may get."""
+    """Returns the lowest sequence number that the next key below a parent may get."""
     return keyspace.counters.get(parent) or keyspace.counters.get(FLOOR) or 0
 
 
@@ -28,7 +30,7 @@ def count_parents(keyspace: Keyspace, low: bytes = b"", high: bytes | None = Non
 def within(
     keyspace: Keyspace, low: bytes, high: bytes | None, limit: int
 ) -> list[tuple[bytes, int]]:
-    """Returns the first parents within [low, high) that have a counter, each with its next number."""
+    """Returns the first `limit` parents within [low, high) that have a counter, each with its next number."""
     parents = [low] if low in keyspace.counters else []
     parents += keyspace.counters.keys_after(low, limit + 1)
     found = (each for each in parents if each != FLOOR and (high is None or each < high))

@@ -1,4 +1,4 @@
-"""Builds the `Description` of each type of command.
+"""Builds the `Description` of each type of command: the facts that the checks of rights, limits and space need.
 
 Rights are checked against these descriptions when the log is applied. So changing a description can change the state
 that an old log produces.
@@ -42,7 +42,8 @@ def _write(command: c.Write, _: bytes) -> Description:
     puts = c.puts_in(op)
     detailed = isinstance(op, c.EntryTxn) or any(isinstance(put, c.DetailedPut) for put in puts)
     if isinstance(op, c.Txn) and nests_too_deep(op):
-        op, puts = _NO_OP, []  # The transaction will fail anyway, and no check may recurse into it.
+        # The transaction will fail anyway, and it is too deep for the checks to recurse into it.
+        op, puts = _NO_OP, []
     described = Description(
         _USER,
         author,
@@ -61,7 +62,11 @@ def _write(command: c.Write, _: bytes) -> Description:
 
 
 def _restoring(op: c.RestoringTxn, plain: Description) -> Description:
-    """Describes a `RestoringTxn`. Restoring a folder affects all keys in it, so it needs the right to write them."""
+    """Describes a `RestoringTxn`.
+
+    Restoring the metadata of a folder (a key prefix) affects all keys below the prefix, so the command needs the right
+    to write all of them.
+    """
     folders = [c.DeleteRange(with_prefix(folder.key)) for folder in op.folders]
     return replace(
         plain,
@@ -87,7 +92,8 @@ def _open_for_consul(command: c.ConsulSessionOpen, prefix: bytes) -> Description
 
 def _close(command: c.SessionClose, _: bytes) -> Description:
     request = command.request
-    # The results of a session are removed with it, so the result of closing it can't be stored in the same session.
+    # A session stores the results of its requests for retries, and they are removed when the session ends. So the
+    # result of closing a session can't be stored in that session.
     if request is None or request.session == command.id:
         return Description(_USER, command.author, sessions=(command.id,))
     return Description(
@@ -98,7 +104,8 @@ def _close(command: c.SessionClose, _: bytes) -> Description:
 def _change_accounts(command: c.ChangeAccounts, _: bytes) -> Description:
     any_change = Description(Proposer.ROOT, command.author, repairs=True)
     if (note := c.note_of(command.change)) is not None:
-        # The note is left out of `puts`, because it must be possible to revoke rights while there is no space.
+        # The note is a key that is written together with the change. It is left out of `puts`, because a command with
+        # puts is refused while the store is full, and revoking rights must stay possible then.
         any_change = replace(any_change, effect=note)
     if isinstance(command.change, c.Replacement):
         return replace(any_change, version=model.REPLACEMENTS_VERSION)

@@ -15,16 +15,20 @@ from coordinator.state.commands import Op, Put, RequestId, Txn, writes
 from coordinator.state.results import Code, Failure
 
 SMALL_METADATA_BYTES_MAX = 64
-"""A session with at most this much metadata can be opened even when the store has no space left.
+"""The most metadata with which a session can still be opened when the store has no space left.
 
-Clients need a session to number the deletes that free space. The number of sessions has a limit of its own.
+Clients need a session for the deletes that free space, because a write gets its request id from a session. Such
+sessions can't fill the store without bound, because the number of sessions has a limit of its own.
 """
 
 _UPGRADE = "and the upgrade is finalized: see `coordctl status`"
 NEEDS_NEWER_VERSION = Failure(
     Code.OLD_VERSION, f"this can be used when all members run a release that knows it, {_UPGRADE}"
 )
-"""The result of a command that needs a newer version of the state. It is refused before it enters the log."""
+"""The result of a command that needs a newer version of the state (`model.VERSION`) than the cluster uses.
+
+Such a command is refused before it enters the log.
+"""
 NEEDS_ACCOUNTS = Failure(
     Code.OLD_VERSION,
     f"users and roles can be used when all members run a release that knows them, {_UPGRADE}",
@@ -37,7 +41,7 @@ class Proposer(enum.Enum):
     USER = enum.auto()
     ROOT = enum.auto()
     LEADER = enum.auto()
-    """Only the leader, on its own initiative. No user may, not even root."""
+    """Only the leader proposes the command, on its own initiative. No user may request it, not even root."""
 
 
 class Description(msgspec.Struct, frozen=True, gc=False):
@@ -58,17 +62,17 @@ class Description(msgspec.Struct, frozen=True, gc=False):
     request: RequestId | None = None
     """The request id under which the command's result is stored, so that the command is applied only once."""
     numbered_in: int = 0
-    """The session in which the command is numbered, whether or not its result is stored; 0 if there is none."""
+    """The session that gave the command its request number, whether or not the result is stored; 0 if there is none."""
     sessions: Sequence[int] = ()
     """The sessions that the command ends or adds keys to."""
     counted_keys: Sequence[bytes] = ()
-    """The keys that get a number from the sequence counter of their parent."""
+    """The keys that get a number appended, from the sequence counter of their parent prefix."""
     session_bytes: int | None = None
     """The size of the client's metadata if the command opens a session; otherwise None."""
     adds_details: bool = False
     """Whether the command may add data besides keys and values, such as ACLs."""
     repairs: bool = False
-    """Whether the command is accepted while the alarm CORRUPT is raised."""
+    """Whether the command is accepted even while the alarm CORRUPT (damaged data) is raised."""
     version: int = 1
     """The first version of the state that supports the command."""
     too_early: Failure = NEEDS_NEWER_VERSION
@@ -83,6 +87,6 @@ class Description(msgspec.Struct, frozen=True, gc=False):
         """
         if self.puts or self.adds_details or (self.session_bytes or 0) > SMALL_METADATA_BYTES_MAX:
             return True
-        # The result of a numbered transaction is stored. So a numbered transaction that only reads makes the state
-        # larger, and can free nothing.
+        # The result of a transaction with a request id is stored for retries. If such a transaction only reads, it
+        # makes the state larger, and can free nothing.
         return self.request is not None and isinstance(self.effect, Txn) and not writes(self.effect)

@@ -1,8 +1,8 @@
-"""The digest of the state, from hashes of its records, and the size of the state.
+"""Computes the size of the state, and its *digest*: a hash by which members compare their states.
 
 The digest is made of sums of hashes, so that a change only adds and subtracts the hashes of what it changed, however
 large the state is. Sums do not depend on the order of changes. They detect accidents, not forgeries: a client that
-crafts its records for the purpose could make two states with equal sums.
+crafts its records for the purpose could make two states with equal sums. There is one sum for each of these parts:
 
     keys        every live key
     history     every revision since compaction, with its events, the previous versions of their keys, and causes
@@ -23,7 +23,13 @@ A size is the bytes of keys, values and encoded records, plus RECORD_OVERHEAD_BY
     archived version        key + value + twice the overhead
     gap of the archive      name + overhead
 
-Old versions are those that events replaced or deleted. Events and old versions count until history is compacted.
+An *event* is one put or delete of one key, and its *cause* says why a key was deleted. *Old versions* are the versions
+that events replaced or deleted. Events and old versions count until history is compacted.
+
+The *details* of a key are its metadata for Consul and ZooKeeper. A *numbered write* has a request id, under which its
+result is stored for retries. A *parent* is a key prefix with a sequence counter. A *folder* counts the children of a
+znode, and a *step* is one change of a znode. The *archive* keeps old versions of configuration documents and flags, and
+a *gap* records revisions whose versions the archive has dropped.
 """
 
 from __future__ import annotations
@@ -39,9 +45,9 @@ import xxhash
 from coordinator.state.model import ARCHIVE_VERSION, Event, Head, KeyValue, Stamp, ZnodeStep
 
 RECORD_OVERHEAD_BYTES = 256
-"""About the memory that a record of any kind takes beyond its bytes.
+"""The approximate memory that a record of any kind takes in addition to its content.
 
-The value is part of the state, so it must never change.
+The value enters the size of the state and thus the digest, on which all members must agree. So it must never change.
 """
 
 DIGEST_VERSION = 2
@@ -67,8 +73,9 @@ class DigestParts(NamedTuple):
     size_bytes: int
 
     def digest(self, head: Head) -> str:
-        """Returns a hash of these parts and of the state's head: 128 bits, in hexadecimal."""
-        # Members of earlier releases have no archive, and must get the same digest.
+        """Returns a hash of these parts and of the head (the state's global values): 128 bits, in hexadecimal."""
+        # Before ARCHIVE_VERSION, the archive's sum is left out, because members of earlier releases have no archive and
+        # must get the same digest.
         parts = self[:-1] if head.version >= ARCHIVE_VERSION else self[:-2]
         sums = [(sum & _MASK).to_bytes(16, "big") for sum in parts]
         return xxhash.xxh3_128_hexdigest(encode((head, self.size_bytes, sums)))
@@ -93,7 +100,9 @@ def contribution_of_steps(revision: int, steps: tuple[ZnodeStep, ...]) -> tuple[
 def contribution_of(
     revision: int, place: int, event: Event, stamp: Stamp | None
 ) -> tuple[int, int, int, int]:
-    """Returns how much an event adds to the hashes and sizes of the state. `place` is its index in its revision.
+    """Returns how much an event adds to the hashes and sizes of the state.
+
+    `place` is the event's position among the events of its revision.
 
     The four results are the change in the hash of the live keys, the change in their size, the hash added to history,
     and the size added to history. Each version is encoded and hashed only once: the hash for history is computed from
@@ -117,7 +126,7 @@ def contribution_of(
         old_size += RECORD_OVERHEAD_BYTES
         keys_size -= old_size
         history_size += old_size
-    # The stamp is hashed separately only for a delete, because a written version contains its stamp.
+    # The stamp (author and time) is hashed separately only for a delete, because a written version contains its stamp.
     change = encode((revision, place, key, event.cause, None if after else stamp)) + after + before
     return keys_hash, keys_size, _hash(change), history_size
 
@@ -161,7 +170,7 @@ def size_of_key(kv: KeyValue) -> int:
 
 
 def hash_of_floor(session: int, floor: int) -> int:
-    """Returns the hash of a session's floor, the number up to which its results are acknowledged.
+    """Returns the hash of a session's floor, the request number below which its results are acknowledged.
 
     The hash is proportional to the floor, so it is 0 for a floor of 0, and raising the floor only adds the hash of the
     difference.

@@ -1,8 +1,9 @@
-"""Remembers the rights to the service catalog that users have lost, for the entries that they wrote earlier.
+"""Remembers *former rights*: rights to the service catalog that users have lost.
 
 Whether some entries of the catalog take effect depends on the rights of their author (`catalog/ownership.py`), and
-those entries must outlast the author's token. Former rights never authorise a request. They are forgotten at the first
-change of the accounts after the author's last key in the catalog is gone.
+those entries must stay in effect after the author's token is deleted or loses rights. So former rights still count for
+the entries that the user wrote earlier. They never authorise a request. They are forgotten at the first change of any
+user or role after the author's last key in the catalog is gone.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ from coordinator.state.results import Done, Failure
 from coordinator.state.view import bounds, with_prefix
 
 NAMESAKES_MAX = 64
-"""If several users have had the same name in turn, lost rights are kept for this many of the most recent of them."""
+"""The most users with the same name for whom former rights are kept.
+
+A name can be given to a new user after its user was deleted. The rights of the most recent users are kept.
+"""
 
 _KEPT = (
     (Access.READ, with_prefix(CATALOG)),
@@ -83,7 +87,7 @@ def _losing(accounts: Accounts, change: AccountChange, authors: Collection[str])
         if (role := accounts.role(name)) is None:
             return
         if isinstance(change, GrantPermission | RevokePermission):
-            # A granted permission replaces the existing permission for the same keys.
+            # A grant can take rights away too, because it replaces the existing permission for the same keys.
             keys = change.permission if isinstance(change, GrantPermission) else change
             old = (p for p in role.permissions if (p.key, p.end) == (keys.key, keys.end))
             if not any(_lost(Rights(old), _NONE)):

@@ -1,9 +1,9 @@
 """Replaces the sessions of an earlier cluster when its state is restored as a new cluster.
 
 The old sessions cease to exist, so every interface tells their clients that the session has expired. But the holder of
-a lock needs time to learn that. So the keys of each session move to a *successor session*, which has the same TTL and
-belongs to the cluster, so that no client can renew it. The successor also takes over the results of numbered writes, so
-that no write is applied twice.
+a lock needs time to learn that, and its lock must not be released before then. So the keys of each session move to a
+*successor session*, which has the same TTL and belongs to the cluster, so that no client can renew it. The successor
+also takes over the results that the session has stored for retries of its writes, so that no write is applied twice.
 """
 
 from __future__ import annotations
@@ -27,7 +27,8 @@ _ID_MASK = (1 << 62) - 1
 def replace_by_successors(keyspace: Keyspace, sessions: Sessions) -> None:
     """Replaces the sessions of clients by successor sessions.
 
-    The moved keys keep their revisions, so the caller must drop history afterwards.
+    The moved keys keep their revisions, although they change. The history of changes is then inconsistent, so the
+    caller must compact all of it afterwards.
     """
     events: list[Event] = []
     former = [session for session in sessions.above(0) if not is_system(session)]
@@ -70,17 +71,19 @@ def _mark(session: int) -> tuple[str, str]:
 
 
 def _successor_of(session: Session, id: int) -> Session:
-    # The successor of a Consul session without a TTL expires as soon as the first leader is elected. It does not end
-    # during the restore, so that its lock delay runs in the new cluster.
+    # The successor of a Consul session without a TTL expires as soon as the first leader is elected. The session is not
+    # simply ended during the restore, because its lock delay (the time for which its keys can't be locked again) must
+    # run in the new cluster.
     ttl_ms = 1 if session.ttl_ms == WITHOUT_TTL_MS else session.ttl_ms
     metadata = tuple(sorted((*session.metadata, _mark(session.id))))
     return replace(session, id=id, ttl_ms=ttl_ms, disconnect_grace_ms=None, metadata=metadata)
 
 
 def _moves(keyspace: Keyspace, session: int, successor: int) -> Iterator[Event]:
-    """Yields the events that move the keys of a session, and its Consul record, to its successor session.
+    """Yields the events that move the keys of a session to its successor session.
 
-    `successor` is 0 if the session has no successor.
+    For a Consul session, the key that describes the session (its record) moves too. `successor` is 0 if the session has
+    no successor.
     """
     record = keyspace.get(record_key(session))
     for key in keyspace.keys_of(session):

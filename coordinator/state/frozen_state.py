@@ -1,10 +1,11 @@
 """The state as of one moment, which can be read in pages while the state machine keeps applying entries.
 
-Captures (`snapshot.py`) and scrubs (`scrub.py`) read it.
+It is read to write a snapshot (`snapshot.py`), and to check memory for damage (`scrub.py`).
 
-Freezing copies nothing. Keys and history have several versions, and a pin (`Keyspace.pin`) keeps the versions that are
-readable now from being freed. Sessions and counters have only one version, so their maps save each old value before it
-changes (`copy_on_write.py`). Everything is read on the event loop, in pages that take about a millisecond.
+Freezing copies nothing. The store keeps the old versions of keys and the history of their changes anyway, and a pin
+(`Keyspace.pin`) prevents compaction from freeing the versions that are readable now. Sessions and counters have only
+one version, so their maps save each old value before it changes (`copy_on_write.py`). Everything is read on the event
+loop, in pages that take about a millisecond.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from coordinator.state.znodes.tree import Folder
 
 PAGE_RECORDS_MAX = 1500
 PAGE_SIZE_BYTES = 256 * 1024
-"""A page of keys or batches ends once it reaches this size. A larger record is never split."""
+"""The size at which a page of keys or of history ends. A record is never split, even if it is larger."""
 
 
 class FrozenState:
@@ -64,11 +65,11 @@ class FrozenState:
             self._keyspace = None
 
     def counters(self) -> Iterator[list[tuple[bytes, int]]]:
-        """Yields pages of the next sequence numbers by parent, ascending."""
+        """Yields pages of the sequence counters, as pairs of a key prefix and its next number, ascending."""
         return self._counters.pages(PAGE_RECORDS_MAX)
 
     def folders(self) -> Iterator[list[Folder]]:
-        """Yields pages of the folders of znodes, ascending."""
+        """Yields pages of the folders (the records that count the children of each znode), ascending."""
         for page in self._folders.pages(PAGE_RECORDS_MAX):
             yield [folder for _, folder in page]
 
@@ -81,14 +82,14 @@ class FrozenState:
         return self.keys_at(self.head.revision)
 
     def keys_at(self, revision: int) -> Iterator[list[KeyValue]]:
-        """Yields pages of the keys, ascending, as they were at a revision that history has."""
+        """Yields pages of the keys, ascending, as they were at a revision that was not compacted at the freeze."""
         start: bytes | None = b""
         while start is not None:
             kvs, start = self._source.page(revision, start, PAGE_RECORDS_MAX, PAGE_SIZE_BYTES)
             yield kvs
 
     def batches(self) -> Iterator[Batch]:
-        """Yields the batches of history after the revision of `keys_at_base`.
+        """Yields one batch of changes for each revision after the revision of `keys_at_base`, up to the freeze.
 
         The reader may pause after each batch for any length of time.
         """

@@ -1,6 +1,7 @@
 """Stores the changes of each revision since the last compaction.
 
-Running sums give the total hash and size of the history from any revision on.
+The changes of one revision are a *batch*, and each change of a key is an *event*. Running sums give the total hash and
+size of the history from any revision on.
 """
 
 from __future__ import annotations
@@ -21,7 +22,10 @@ Most revisions are a single put. For those, only the event is stored, or only th
 """
 
 SUM_BYTES = 24
-"""The bytes of one stored sum: enough for 2^64 hashes, and less than half of the memory that an `int` would take."""
+"""The number of bytes in which one running sum of hashes is stored.
+
+That is enough for the sum of 2^64 hashes, and less than half of the memory that an `int` would take.
+"""
 
 
 class DatedKeys:
@@ -63,7 +67,7 @@ class History:
     def __init__(self, first_revision: int) -> None:
         self._kept: list[Kept] = []
         self.first_revision = first_revision
-        """The revision of the first batch, or of the next one if there is none."""
+        """The revision of the oldest stored batch. If no batch is stored, it is the revision of the next batch."""
         # Item i of `_hashes` and `_sizes` is the sum over all revisions before _kept[i]. So the sum over a range of
         # revisions is the difference of two items.
         self._hashes = bytearray(SUM_BYTES)
@@ -108,7 +112,7 @@ class History:
         self.created.add_created(list(chain.from_iterable(revisions)))
 
     def slice(self, revision: int, limit: int) -> list[Batch]:
-        """Returns at most `limit` batches from a revision on, which must not have been freed."""
+        """Returns at most `limit` batches, starting at `revision`. That revision must not have been freed."""
         start = revision - self.first_revision
         assert start >= 0
         return [_batch_of(kept) for kept in self._kept[start : start + limit]]
@@ -130,7 +134,7 @@ class History:
         return self._sizes[-1] - self._sizes[revision + 1 - self.first_revision]
 
     def first_within(self, size_bytes_max: int) -> int:
-        """Returns the lowest revision after which the stored history takes at most `size_bytes_max`."""
+        """Returns the lowest revision such that all later revisions together take at most `size_bytes_max`."""
         above = self._sizes[-1] - size_bytes_max
         return self.first_revision - 1 + (bisect_left(self._sizes, above) if above > 0 else 0)
 

@@ -1,6 +1,7 @@
-"""Counts how much of the state each user holds.
+"""Counts the keys and sessions of each user, and the space that they take.
 
-The counts are derived from the authors of keys and sessions, so snapshots don't contain them.
+A key counts for the user who wrote it last, and a session for the user who opened it. That user is called the *author*.
+The counts can be derived from the keys and sessions, so snapshots don't contain them.
 """
 
 from __future__ import annotations
@@ -18,9 +19,9 @@ class Holding(msgspec.Struct, gc=False):
 
     count: int = 0
     size_bytes: int = 0
-    """The size of the records, as counted in the size of the state; see `digest.py`."""
+    """The size of the keys or sessions, as counted in the size of the state; see `digest.py`."""
     results_size_bytes: int = 0
-    """The size of the results that the sessions store. It is not included in `size_bytes`."""
+    """The size of the write results that the sessions store for retries. It is not included in `size_bytes`."""
 
 
 _NOTHING = Holding()
@@ -29,7 +30,7 @@ _NOTHING = Holding()
 class Holdings:
     """The `Holding` of each author.
 
-    Records without an author, and records that the cluster itself wrote, count for nobody.
+    Keys and sessions without an author, or created by the cluster itself, count for nobody.
     """
 
     __slots__ = ("by_author", "in_catalog")
@@ -44,7 +45,7 @@ class Holdings:
         return self.by_author.get(author, _NOTHING)
 
     def add(self, author: str, count: int, size_bytes: int) -> None:
-        """Adds records, or subtracts them with negative numbers."""
+        """Adds a number of keys or sessions, and their size, to an author's holding. Negative numbers subtract."""
         if author and author != SYSTEM:
             holding = self.by_author.get(author)
             if holding is None:
@@ -55,7 +56,7 @@ class Holdings:
                 del self.by_author[author]
 
     def add_key(self, kv: KeyValue | None, sign: int = 1) -> None:
-        """Counts a key for the author of its version."""
+        """Adds a key to the holding of the user who wrote this version of it; subtracts the key if `sign` is -1."""
         if kv is not None and kv.stamp is not None:
             author = kv.stamp.author
             self.add(author, sign, sign * size_of_key(kv))
@@ -65,7 +66,7 @@ class Holdings:
                     del self.in_catalog[author]
 
     def change_key(self, event: Event, author: str, grown_bytes: int) -> None:
-        """Counts a change of a key by an author, after which the live keys take `grown_bytes` more."""
+        """Updates the holdings after `author` changed a key. `grown_bytes` is the change in the size of all keys."""
         prev = event.prev
         holding = self.by_author.get(author)
         if holding is not None and event.kv is not None:

@@ -1,4 +1,4 @@
-"""Containers for a million keys, without operations that take time in proportion to their size.
+"""Containers that can hold a million keys, and that avoid pauses which grow with the number of keys.
 
 A dict that grows copies all of its entries at once, and the garbage collector looks at all items of every new list.
 Either would stop the event loop for 50 ms and more.
@@ -25,7 +25,7 @@ untrack.restype = None
 
 
 class KeyMap(Generic[Value]):
-    """Values by key, in many dicts, each of which grows by itself."""
+    """A map that spreads its keys over many dicts, so that growing copies only one small dict at a time."""
 
     __slots__ = ("parts",)
 
@@ -77,6 +77,6 @@ class KeyIndex(SortedList):  # type: ignore[misc]  # sortedcontainers has no typ
         count = len(self._lists)
         super()._expand(pos)
         if len(self._lists) > count:
-            # A block was split.
+            # `SortedList` has split one of its inner lists, so both halves must be hidden from the garbage collector.
             untrack(self._lists[pos])
             untrack(self._lists[pos + 1])

@@ -1,6 +1,6 @@
 """The keys with all their versions since the last compaction: live versions, old versions, and each revision's changes.
 
-An example with the key `a` alone:
+In this example with the single key `a`, `2@3` means the value 2, written at revision 3:
 
     revision   change      live        old versions of a      deleted
     2          put a=1     a=1@2
@@ -12,6 +12,10 @@ An example with the key `a` alone:
 
 The version of a key at revision r is the live version if that was written at or before r. Otherwise it is the newest
 old version that was written at or before r. A key that was created and never changed has no old versions.
+
+A *live* version is the current version of an existing key. *History* is the changes since the last compaction, with one
+*batch* of events for each revision. The *base revision* is the oldest revision that can still be read. Compaction only
+raises the base revision; `tidy` frees the memory later, except for revisions that a reader has *pinned* (`pin`).
 """
 
 from __future__ import annotations
@@ -48,13 +52,16 @@ FIRST_REVISION = 1
 
 GOLDEN_RATIO = (1 + 5**0.5) / 2
 SCAN_COST = 10
-"""Looking up a key at an old revision takes about as long as comparing this many keys with bounds."""
+"""The cost of looking up a key at an old revision, relative to checking whether a key is within a range.
+
+`PastView.count` uses it to choose the quicker way of counting.
+"""
 
 _mod_revision = attrgetter("mod_revision")
 
 
 def parent_of(key: bytes) -> bytes:
-    """Returns the key up to and including its last slash. Sequence numbers are counted for each parent."""
+    """Returns the key up to and including its last slash. Each such *parent* can have a sequence counter."""
     return key[: key.rfind(b"/") + 1]
 
 
@@ -100,17 +107,21 @@ class Keyspace:
         return count_within(self._index, low, high)
 
     def sample(self, low: bytes, high: bytes | None, count_max: int) -> list[KeyValue]:
-        """Returns at most `count_max` keys, spread over [low, high). If there are no more than that, returns all."""
+        """Returns at most `count_max` keys, spread over [low, high).
+
+        If the range has no more keys than that, all of them are returned.
+        """
         count = self.count(low, high)
         if count <= count_max:
             return list(islice(self.scan(low, high), count))
         first = self._index.bisect_left(low)
-        # The steps are uneven, because if several kinds of keys alternate, equal steps could hit only one kind.
+        # The sampled keys are unevenly spaced. If several kinds of keys alternate, even spacing might hit only one
+        # kind.
         places = (first + int(count * (step * GOLDEN_RATIO % 1)) for step in range(count_max))
         return [self._live[self._index[place]] for place in places]
 
     def copy_keys(self, low: bytes, high: bytes | None) -> list[bytes]:
-        """Returns the keys within the bounds, in a small part of the time that `scan` takes."""
+        """Returns the live keys within the bounds, without their values. This is much faster than `scan`."""
         return list(self._index.irange(low, high, (True, False)))
 
     def at(self, revision: int) -> View | Failure:
@@ -128,7 +139,9 @@ class Keyspace:
         return PastView(self, revision)
 
     def count_live_or_deleted(self, low: bytes, high: bytes | None, limit: int) -> int:
-        """Returns how many keys within the bounds are live, or were deleted since compaction; stops above `limit`.
+        """Returns how many keys within the bounds are live, or were deleted since compaction.
+
+        Counting stops once the count exceeds `limit`.
 
         The result is the most keys that a range at an old revision can visit. It must not depend on how much `tidy` has
         freed on this member, so keys that are only waiting to be freed are not counted. Such keys are freed here,
@@ -171,10 +184,10 @@ class Keyspace:
             yield from islice(keys.irange(low, high, (True, False), reverse=True), limit)
 
     def is_unchanged(self, low: bytes, high: bytes | None, revision: int, limit: int) -> bool:
-        """Returns whether no key within the bounds has changed from a revision on.
+        """Returns True if no key within the bounds has changed at `revision` or later.
 
-        Also returns False if the answer is unknown: if the revision is compacted, or if the bounds contain more than
-        `limit` live or deleted keys.
+        Returns False if a key has changed, and also if the answer is unknown: if the revision is compacted, or if the
+        bounds contain more than `limit` live or deleted keys.
         """
         if revision <= self.compacted_revision or self.count(low, high) > limit:
             return False
@@ -255,8 +268,9 @@ class Keyspace:
     ) -> Batch:
         """Applies events as the next revision. There must be at least one event, and no key may occur twice.
 
-        Each event's `prev` is the live version of its key, and its `kv` already has the new revision and the stamp. The
-        tree of znodes is updated to match, unless `adopted` says that the caller has already updated it.
+        Each event's `prev` is the live version of its key, and its `kv` already has the new revision and the `stamp`
+        (author and time). The tree of znodes is updated to match, unless `adopted` says that the caller has already
+        updated it.
         """
         root = self.tree.root
         if root and not adopted:
@@ -328,12 +342,15 @@ class Keyspace:
 
     @property
     def live_size_bytes(self) -> int:
-        """The size of keys and counters. It is an upper bound for the size of all keys in a message."""
+        """The size of the live keys and the counters.
+
+        A response that contained all live keys would be no larger than this.
+        """
         return self._size
 
     @property
     def size_bytes(self) -> int:
-        """The size of keys, history, counters and the folders of znodes."""
+        """The size of keys, history, counters and folders (the records that count the children of znodes)."""
         return self._size + self.history_size_bytes + self.tree.size_bytes
 
     def revision_to_compact(self, revisions_max: int, size_bytes_max: int) -> int | None:
@@ -481,8 +498,8 @@ class Keyspace:
         """Returns keys from `start` on as they were at a readable or pinned revision, and the start of the next page.
 
         The start of the next page is None after the last page. A page ends after `keys_max` keys were visited, or with
-        the key that brings its size to `size_bytes_max`. The key space may change between pages without affecting their
-        content.
+        the key that brings the page's size to `size_bytes_max`. The key space may change between pages without
+        affecting their content.
         """
         keys = list(islice(self._index.irange(start), keys_max))
         deleted = list(islice(self._deleted.irange(start), keys_max))
@@ -524,7 +541,8 @@ class Keyspace:
     def load_created(self, revisions: Sequence[list[KeyValue]]) -> None:
         """Applies the next revisions, which only create keys. The result is the same as with `commit`, but quicker.
 
-        The keys must be new (`are_new`) and have no details, and no znodes may be mounted.
+        The keys must be new (`are_new`) and have no metadata for Consul or ZooKeeper. No prefix may be mounted as the
+        tree of znodes.
         """
         keys_hash, keys_size, hashes, sizes = contribution_of_created(revisions)
         self._add_all(list(chain.from_iterable(revisions)), keys_hash, keys_size)

@@ -1,6 +1,13 @@
-"""The replicated state machine: the same entries in the same order give the same state, on every node.
+"""The replicated state machine: the same entries in the same order give the same state, on every member.
 
 It uses no clock, no randomness and no I/O. `apply` never raises, whatever the bytes.
+
+Some terms recur in this file. A *numbered write* has a request id in a session, which stores the write's result so that
+a retry is not applied again. *History* is the changes of keys since the last compaction, with one *batch* for each
+revision. The *archive* keeps old versions of configuration documents and flags beyond compaction. An *author* is the
+user who made a change, and a *stamp* is the author and time of a change. A *parent* is a key's prefix up to its last
+slash. A *capture* reads the state in order to write a snapshot, and a *scrub* reads it in order to check memory for
+damage.
 """
 
 from __future__ import annotations
@@ -114,7 +121,7 @@ from coordinator.state.znodes.paths import check_prefix
 from coordinator.state.znodes.reads import Znodes
 
 _SPECIAL = (*ROOTS, schemas.SCHEMAS)
-"""The prefixes of keys that are archived, or whose writes may need a schema proof."""
+"""The prefixes of keys that are archived, or whose writes may have to be validated against a schema (`schemas.py`)."""
 
 
 class StateMachine:
@@ -130,7 +137,7 @@ class StateMachine:
         self.time = StampTime()
         """The time with which changes are stamped. Only applying an entry may change it."""
         self.change_count = 0
-        """Increases with each entry and each `restore`.
+        """A counter that increases with each applied entry and each `restore`.
 
         Data derived from the state stays valid while this number is unchanged.
         """
@@ -147,7 +154,7 @@ class StateMachine:
         self.before_znode_write: dict[tuple[int, int], Callable[[], None]] = {}
         """Callbacks that read the state just before a ZooKeeper write is applied.
 
-        The key is the write's session and sequence number. A callback must not raise.
+        The dict is indexed by the write's session and sequence number. A callback must not raise.
         """
 
     # --- numbers and sizes ------------------------------------------------------------------------
@@ -169,12 +176,12 @@ class StateMachine:
 
     @property
     def restored_revision(self) -> int:
-        """The revision at which this cluster began after a restore; 0 if it was not restored.
+        """The revision at which this cluster began after a restore from a backup; 0 if it was not restored.
 
-        If the cluster began without an archive, that revision is not recorded, and the compacted revision is returned,
-        which may be later.
+        That revision is recorded in the archive. If the cluster began without an archive, the compacted revision is
+        returned instead, which may be later.
 
-        A client that knows only an earlier revision may have seen changes that this cluster does not have.
+        A client whose last seen revision is lower may have seen changes of the old cluster that this cluster lacks.
         """
         ends = [gap.end_revision for gap in self.archive.gaps_within(Scope.RESTORE)]
         if not ends and self.compacted_revision >= revision_jump.RESTORED_REVISION_MIN:
@@ -188,7 +195,7 @@ class StateMachine:
 
     @property
     def version(self) -> int:
-        """The version of the state that the cluster uses; see `model.VERSION`."""
+        """The version of the state's format and rules that the cluster uses; see `model.VERSION`."""
         return self._version
 
     @property
@@ -203,7 +210,7 @@ class StateMachine:
     def hash_of_keys(self) -> int:
         """The sum of `digest.hash_of` over all live keys.
 
-        To get the sum at an earlier revision, undo the contributions of the changes since.
+        To get the sum at an earlier revision, subtract what each later change added to it (`digest.contribution_of`).
         """
         return self._keyspace.hash_of_keys
 
@@ -228,7 +235,7 @@ class StateMachine:
         return unused, page[-1] if len(page) == limit else None
 
     def sequence_counters(self, selector: Selector, limit: int) -> list[tuple[bytes, int]]:
-        """Returns the first parents within a range that have a counter, each with its next number."""
+        """Returns the first `limit` parents within a range that have a counter, each with its next number."""
         return counters.within(self._keyspace, *bounds(selector), limit)
 
     def has_sequence_parent(self, key: bytes) -> bool:
@@ -327,9 +334,10 @@ class StateMachine:
     ) -> RangeResult | Failure:
         """Reads keys; returns a Failure if history does not have the requested revision.
 
-        With `size_bytes_max` the result ends, with `more` set, before its items take more than that in a message (see
-        `view.size_of`); at least one item is returned. For `counted`, see `read_range`. With `archived`, documents and
-        flags at a compacted revision are read from the archive.
+        With `size_bytes_max` the result ends, with `more` set, before its items would exceed that size in a response
+        (see `view.size_of`); at least one item is returned. If `counted` is False, the matches beyond the returned
+        items are not counted, which is quicker. With `archived`, documents and flags at a compacted revision are read
+        from the archive.
         """
         view = self._keyspace.at(query.revision)
         if (
@@ -384,7 +392,7 @@ class StateMachine:
         return self._past().changes(selector, before or self.revision + 1)
 
     def deletions(self, selector: Selector, limit: int) -> list[tuple[KeyValue, Cause]]:
-        """Returns the last deletes of keys that have not been written again, the newest first.
+        """Returns the `limit` most recent deletes of keys that have not been written again, the newest first.
 
         Deletes in compacted history are not included. The time taken is proportional to the number of deleted keys that
         the selector matches, whatever the limit.
@@ -418,7 +426,10 @@ class StateMachine:
         return self._sessions.get(id)
 
     def sessions(self, start_after: int = 0) -> Iterator[Session]:
-        """Yields the sessions with a greater id, ascending. Must be consumed before the next `apply`."""
+        """Yields the sessions with an id above `start_after`, ascending.
+
+        The iterator must be consumed before the next `apply`.
+        """
         return self._sessions.above(start_after)
 
     def sessions_of(self, author: str, start_after: int) -> Iterator[Session]:
@@ -438,10 +449,12 @@ class StateMachine:
         return results is not None and request.sequence in results.by_number
 
     def foresee(self, request: RequestId) -> Failure | None:
-        """Returns the Failure of a numbered write if its session already keeps too many results on this member.
+        """Predicts whether a numbered write will be refused because its session already stores too many results.
 
-        None does not guarantee that the write will be admitted: this member may not yet have applied the opening of the
-        session, or its latest writes.
+        Returns the Failure if so, judging by the entries that this member has applied.
+
+        A result of None does not guarantee that the write will be admitted: this member may not yet have applied the
+        opening of the session, or its latest writes.
         """
         return self._sessions.foresee(request)
 
@@ -460,7 +473,7 @@ class StateMachine:
 
     @property
     def head(self) -> Head:
-        """The values that belong to the state as a whole."""
+        """The global values of the state, such as its revision, its version and the cluster id."""
         keyspace, accounts = self._keyspace, self.accounts
         head = Head(
             keyspace.revision,
@@ -478,7 +491,7 @@ class StateMachine:
 
     @staticmethod
     def prepare(slices: Iterable[bytes], existing: schemas.Get | None = None) -> Prepared:
-        """Builds a state for `restore` from the bytes of a snapshot, which may be split into slices anywhere.
+        """Builds a state for `restore` from the bytes of a snapshot. The bytes may be split into slices anywhere.
 
         It changes no state machine, so it may run on any thread. Raises DamageError if the bytes are not a valid
         snapshot. `existing` is the `get` method of the state that will be replaced. The new state shares unchanged keys
@@ -504,7 +517,8 @@ class StateMachine:
     def replace_sessions_by_successors(self) -> None:
         """Replaces the sessions of clients by successor sessions; see `former_sessions.replace_by_successors`.
 
-        Call it only on a state that begins a new cluster.
+        A successor session takes over the keys of a client's session, and expires after one TTL because no client can
+        renew it. Call this method only on a state that is being restored as a new cluster.
         """
         former_sessions.replace_by_successors(self._keyspace, self._sessions)
 
@@ -513,7 +527,7 @@ class StateMachine:
         return self._digest_parts().digest(self.head)
 
     def scrub(self) -> Scrub:
-        """Returns a check, to be run in steps, of whether memory still matches the digest."""
+        """Returns a `Scrub`, which checks in steps whether the data in memory still matches the digest."""
         return Scrub(self.freeze(), self._digest_parts())
 
     def _digest_parts(self) -> DigestParts:
@@ -536,7 +550,7 @@ class StateMachine:
 
     @property
     def frees_replaced(self) -> bool:
-        """Whether `tidy` has a replaced state to free."""
+        """Whether `tidy` can free an old state that `restore` has replaced."""
         return self._replaced.can_free
 
     def tidy(self, budget: int) -> bool:
@@ -609,8 +623,8 @@ class StateMachine:
         elif (described := self.describe(command)) is None:
             return self._keyspace.revision, UNDECODABLE
         elif self._version < described.version:
-            # The version is checked before a result is stored, because older members, which can't decode the command,
-            # don't store a result either.
+            # This refusal is not stored for retries. Older members can't decode the command and so store no result, and
+            # all members must keep the same state.
             return self._keyspace.revision, described.too_early
         else:
             request, checked = described.request, described if self.accounts.enabled else None
@@ -631,7 +645,8 @@ class StateMachine:
             return self._keyspace.revision, refused
         result = self._change(command)
         if result is schemas.UNPROVEN:
-            # The result is not stored, because the proposing member will propose the write again, with a proof.
+            # The result is not stored, because the proposing member will propose the write again, with a proof that its
+            # documents fit their schemas.
             return self._keyspace.revision, result
         revision = self._keyspace.revision
         nonce = request.nonce if self._version >= NONCES_VERSION else 0
@@ -739,7 +754,7 @@ class StateMachine:
         return Done()
 
     def _stamp_of(self, author: str) -> Stamp | None:
-        """Returns the stamp of a change that is made now; the changes of an entry by one author share it."""
+        """Returns the stamp of a change that is made now. Consecutive changes with equal stamps share one object."""
         if self._version < 2:
             return None
         stamp, time_ms = self._stamp, self.time.time_ms
@@ -839,7 +854,8 @@ class StateMachine:
             command.disconnect_grace_ms,
             tuple(sorted(command.metadata)),
             self._keyspace.revision,
-            # Members of earlier releases would not record the author, and all states must stay equal.
+            # At version 1 the author is left out, because members of earlier releases would not record it, and all
+            # members must keep the same state.
             "" if self._version < 2 else command.author,
         )
         self._sessions.open(session)

@@ -1,4 +1,8 @@
-"""The types of the records in the state. All records are immutable, so they can be shared freely."""
+"""The types of the records in the state. All records are immutable, so they can be shared freely.
+
+The *author* of a change is the user who made it. A *numbered write* has a request id, under which its result is stored
+for retries. The *details* of a key are its metadata for Consul and ZooKeeper: flags, lock index and znode metadata.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,9 @@ from coordinator_common.snapshot_format import Znode as Znode
 from coordinator_common.snapshot_format import ZnodeStep as ZnodeStep
 
 VERSION = 5
-"""The newest version of the state that this program knows. It decides what commands and snapshots may contain:
+"""The newest version of the state that this program knows.
+
+The version decides what commands and snapshots may contain. Each version has added these features:
 
 1. keys, sessions, results and counters;
 2. users and roles, who changed a key and when, alarms that operators raise, and schemas of documents;
@@ -35,36 +41,49 @@ FREE_COUNTERS_VERSION = 3
 IDENTITY_VERSION = 3
 """The first version of the state that distinguishes a user from earlier, deleted users with the same name."""
 NONCES_VERSION = 4
-"""The first version of the state that stores the result of a numbered write together with the write's nonce."""
+"""The first version of the state that stores the result of a numbered write together with the write's nonce.
+
+The nonce tells apart two different writes that have the same request id.
+"""
 DETAILS_VERSION = 3
 """The first version of the state in which keys can have details for Consul and ZooKeeper; see `DetailedKeyValue`."""
 RESTORING_VERSION = 4
 """The first version of the state that has `commands.RestoringTxn`."""
 FORMER_RIGHTS_VERSION = 4
-"""The first version of the state that has `FormerRights`, and in which Consul's sessions outlast their token."""
+"""The first version of the state that has `FormerRights`, and in which Consul's sessions outlast their token.
+
+That is, another token can take over a session from the token that created it; see `consul.sessions.acting_in`.
+"""
 DELETION_STEPS_VERSION = 4
 """The first version of the state in which a user with many sessions is deleted in steps."""
 REPLACEMENTS_VERSION = 5
 """The first version of the state that has `commands.Replacement`."""
 CONFIRMING_REQUESTS_VERSION = 5
-"""The first version at which all members understand the requests by which a follower confirms the leader."""
-SET_BACK_VERSION = 4
-"""The first version of the state whose time can go back (`stamp_time.py`).
+"""The first version of the state at which a follower's requests may also confirm that the leader still leads.
 
-From this version on, a large forward jump of the time does not end Consul's lock delays.
+Such a request says that the follower knows no newer term. Members of earlier releases don't understand it.
+"""
+SET_BACK_VERSION = 4
+"""The first version of the state in which the time recorded with changes can go back (`stamp_time.py`).
+
+From this version on, a large forward jump of the time does not end Consul's lock delays (the time for which a key can't
+be locked after its holder's session has ended).
 """
 
 DELETED = "\0deleted"
-"""The author that the sessions of a deleted user get, so that they don't pass to a new user with the same name."""
+"""The placeholder that replaces a deleted user as the author of its sessions.
+
+Without it, the sessions would pass to a new user with the same name.
+"""
 SYSTEM_NAME = "system"
 """The author that clients see for changes that members make on their own initiative."""
 SYSTEM_PREFIX = "coordinator."
-"""Metadata keys with this prefix mark the sessions that belong to the cluster."""
+"""The prefix of the metadata keys that mark a session as belonging to the cluster itself, not to a client."""
 RESTORED = -2
 """The placeholder for the cluster id in a restored state, until the first leader is elected.
 
-The first leader must raise the revision (`revision_jump.py`). Releases that would not raise it, or would use a
-different formula, refuse a state with this placeholder.
+The first leader must raise the revision (`revision_jump.py`). Earlier releases would not raise it, or would use a
+different formula. They don't know this placeholder, so they refuse the state.
 """
 RESTORED_LONG = -1
 """The placeholder that an earlier release used instead of RESTORED.
@@ -135,7 +154,7 @@ class Batch(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
     @property
     def znode_steps(self) -> tuple[ZnodeStep, ...] | None:
-        """The changes of znodes, in order.
+        """The changes of znodes in this revision, in order. Each change is called a *step*.
 
         None means that there is exactly one step for each event on a znode's key.
         """
@@ -165,14 +184,14 @@ class Permission(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class ApiToken(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """A token that acts as its user until it is revoked, or expires."""
+    """A token whose bearer acts as the token's user, until the token is revoked or expires."""
 
     id: str
     hash: bytes
     """The SHA-256 of the token's secret, followed by `expires_ms` if the token expires.
 
-    With this encoding, members of releases without token expiry store an expiring token like any other token, but never
-    accept it.
+    With this encoding, members of releases without token expiry store an expiring token like any other token. But they
+    never accept it, because no secret has this longer hash.
     """
     description: str = ""
     created_ms: int = 0
@@ -196,7 +215,7 @@ class User(msgspec.Struct, frozen=True, gc=False, array_like=True):
     roles: tuple[str, ...] = ()
     """The names of the user's roles, in ascending order."""
     epoch: int = 0
-    """The revision of the accounts at which the password was set.
+    """The revision of the accounts (a counter of changes to users and roles) at which the password was set.
 
     Login tokens from before that revision are invalid.
     """
@@ -262,7 +281,7 @@ class RaisedAlarm(msgspec.Struct, frozen=True, gc=False, array_like=True, order=
     """An alarm that an operator raised and has not cleared yet."""
 
     member: int
-    """The member id for which the alarm was raised. No member needs to have this id."""
+    """The member id for which the alarm was raised. It need not be the id of an existing member."""
     corrupt: bool
     """True for an alarm about damaged data, and False for an alarm about lack of space."""
 
@@ -275,7 +294,7 @@ class SetBack(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Head(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """The values that belong to the state as a whole."""
+    """The global values of the state, which belong to no single key, session or user."""
 
     revision: int
     compacted_revision: int
@@ -301,7 +320,7 @@ class Head(msgspec.Struct, frozen=True, gc=False, array_like=True):
 class SetBackHead(Head, frozen=True, gc=False, array_like=True):
     """The head of a state whose time was set back.
 
-    It is a subclass so that all other heads keep the same encoding in every release.
+    The extra field is in a subclass, so that a head whose time was never set back is encoded as in earlier releases.
     """
 
     set_back: SetBack | None = None

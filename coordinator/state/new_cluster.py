@@ -2,10 +2,11 @@
 
 This happens when a cluster is restored from a backup, or from its last surviving member.
 
-Keys and the archive stay, and successor sessions replace the sessions of clients (`former_sessions.py`). History is
-dropped. The first leader gives the new cluster its id, and raises the revision beyond any that a client of an earlier
-cluster can have seen (`revision_jump.py`). So a watch that resumes at an old revision ends with an error that it was
-compacted, and no client mistakes a change of the new cluster for one of the old.
+The keys stay, and so do the archived versions of configuration documents and flags. Each session of a client is
+replaced by a successor session, which keeps its keys for one more TTL (`former_sessions.py`). The history of changes is
+compacted. The first leader gives the new cluster its id, and raises the revision beyond any that a client of an earlier
+cluster can have seen (`revision_jump.py`). So a watch that resumes at an old revision ends with the error that the
+revision was compacted, and no client mistakes a change of the new cluster for one of the old.
 """
 
 from __future__ import annotations
@@ -24,7 +25,9 @@ from coordinator_common.snapshot_format import STATE_MAGIC as MAGIC
 
 
 def as_new_cluster(machine: StateMachine, revision_bump: int) -> Iterator[bytes]:
-    """Yields a snapshot of the state for a new cluster, in slices. Changes the machine, which must not be used again.
+    """Yields a snapshot of the state for a new cluster, in slices of bytes.
+
+    The function changes `machine`, which must not be used afterwards.
 
     The result depends only on the arguments. Raises ValueError if the revision would become too large.
     """
@@ -42,7 +45,7 @@ def as_new_cluster(machine: StateMachine, revision_bump: int) -> Iterator[bytes]
 
 
 def with_secret(secret: bytes, slices: Iterable[bytes]) -> Iterator[bytes]:
-    """Yields a snapshot in which the secret that signs tokens is replaced.
+    """Yields a snapshot in which the secret that signs login tokens is replaced.
 
     Whoever reads the snapshot then can't sign tokens for the running cluster.
     """
@@ -54,9 +57,10 @@ def with_secret(secret: bytes, slices: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def split_head(slices: Iterator[bytes]) -> tuple[Head, bytes]:
-    """Reads the head of a snapshot, and returns it with the bytes that were consumed beyond it.
+    """Reads the head of a snapshot, which is its first record and holds the state's global values.
 
-    Raises ValueError if the head can't be decoded.
+    Returns the head, and the bytes after it that were already taken from `slices`. Raises ValueError if the head can't
+    be decoded.
     """
     start = stop = len(MAGIC) + 1
     buffer = bytearray()
@@ -72,7 +76,7 @@ def split_head(slices: Iterator[bytes]) -> tuple[Head, bytes]:
 
 
 def _change_head(slices: Iterable[bytes], change: Callable[[Head], Head]) -> Iterator[bytes]:
-    """Yields a snapshot with another head."""
+    """Yields a copy of a snapshot whose head is replaced by `change(head)`."""
     slices = iter(slices)
     head, rest = split_head(slices)
     head = change(head)

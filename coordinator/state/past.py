@@ -1,4 +1,8 @@
-"""Reads the past from history and the archive together: keys at an old revision, and the changes of keys."""
+"""Reads keys at an old revision, and the changes of keys, from history and the archive together.
+
+*History* has the changes of all keys since the last compaction. The *archive* keeps old versions of configuration
+documents and flags beyond compaction (`archive.py`).
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,10 @@ TOO_MANY = Failure(
 _COMPACTED_AND_TOO_MANY = f"the revision was compacted, and {TOO_MANY.message}"
 
 Change = tuple[KeyValue, Cause]
-"""A version of a key, with a cause. A delete is a tombstone, whose `version` is 0; only deletes have a real cause."""
+"""A version of a key, and the reason why the key was deleted.
+
+A delete appears as a tombstone, whose `version` is 0. All other versions are paired with `Cause.NONE`.
+"""
 
 
 def revision_of(change: Change) -> int:
@@ -42,7 +49,7 @@ def _is_within(selector: Selector, prefix: bytes) -> bool:
 
 
 class Past:
-    """Answers one read. The state must not change until its result has been consumed."""
+    """Answers a single read of old versions. The state must not change until its result has been consumed."""
 
     def __init__(self, keyspace: Keyspace, archive: Archive) -> None:
         self._keyspace = keyspace
@@ -97,15 +104,19 @@ class Past:
         return version.kv if revision < version.end_revision else None
 
     def _shared_gaps(self, selector: Selector) -> Iterator[Gap | None]:
-        """Yields the merged gaps, of groups and of all keys, that may cover lost versions of the selector's keys."""
+        """Yields the gaps that are shared by several keys and may apply to the selector's keys.
+
+        A *gap* is a range of revisions for which the archive may have dropped versions. A shared gap applies to all
+        keys, or to a *group* of keys, such as the documents of one application.
+        """
         archive, (low, high) = self._archive, bounds(selector)
         assert high is not None
         yield archive.gap(Scope.ALL)
         yield archive.gap(Scope.GROUP, group_of(low))
         yield from archive.gaps_within(Scope.GROUP, low, high)
         if not _is_within(selector, group_of(low)):
-            # The range spans several groups. So it can include keys directly below the root, which belong to no
-            # application.
+            # The range spans several groups. So it can include keys directly below `/config/`, which belong to no
+            # application and form a group of their own.
             yield from (archive.gap(Scope.GROUP, root) for root in ROOTS if low.startswith(root))
 
     def _lost_in(self, gap: Gap, what: str, revision: int) -> Failure:
@@ -133,8 +144,8 @@ class Past:
 
     def changes_of(self, key: bytes, before: int) -> Iterator[Change]:
         """Yields the changes of a key before a revision, the newest first."""
-        # History and the archive each have an unbroken run of the newest changes, and either of them may reach further
-        # back.
+        # History and the archive each have the key's newest changes, with none missing in between, but either may reach
+        # further back than the other. So history is read first, and the archive adds only the older changes.
         for kv in reversed(self._keyspace.versions_of(key)):
             if kv.mod_revision < before:
                 before = kv.mod_revision

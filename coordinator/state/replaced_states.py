@@ -1,4 +1,4 @@
-"""Frees the states that `restore` has replaced, in small steps.
+"""Frees, in small steps, the old state that is left when `StateMachine.restore` loads a snapshot.
 
 Freeing a million keys at once would block the event loop for a third of a second.
 """
@@ -18,7 +18,8 @@ from coordinator.state.sessions import Sessions
 class ReplacedStates:
     """Replaced states that are not freed yet.
 
-    Captures and scrubs that began before the replacement may still read them.
+    A snapshot that is being written, or a check of memory (`scrub.py`), may still read such a state if it began before
+    the replacement.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""Runs a transaction that writes copied or restored keys with their saved ACLs, znode metadata and counters."""
+"""Writes copied or restored keys together with their saved ACLs, znode metadata and sequence counters."""
 
 from __future__ import annotations
 
@@ -17,7 +17,8 @@ from coordinator.state.znodes.restoring import RestoringChange
 class RestoringTransaction(Transaction):
     """Runs a `RestoringTxn`.
 
-    Its folders are restored even if no key changes, and no revision is created in that case.
+    The transaction's `folders` (the saved counters and ACLs of key prefixes) are restored even if no key changes. In
+    that case no revision is created.
     """
 
     def __init__(

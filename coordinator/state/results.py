@@ -1,6 +1,9 @@
 """The results of commands and queries.
 
-A failure is a value, not an exception, because every node must compute the same result.
+A failure is a value, not an exception, because every member must compute the same result.
+
+A client can *number* a write within a session. The session then stores the write's result for retries, until the client
+*acknowledges* that it has received the result.
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ class Code(enum.IntEnum):
     SESSION_EXISTS = 5
     DUPLICATE_KEY = 6
     SEQUENCE_EXHAUSTED = 7
-    """The sequence counter of the key's parent has used up its ten digits."""
+    """The sequence counter of the key's parent prefix has used up its ten digits."""
     REQUEST_FORGOTTEN = 8
     """The session that numbered the request has ended, so the outcome of the request is unknown."""
     REQUEST_WINDOW = 9
@@ -52,7 +55,7 @@ class Code(enum.IntEnum):
     OLD_VERSION = 24
     """The command needs a newer version of the state than the cluster uses."""
     UNPROVEN = 25
-    """A document lacks a proof that it fits its schema."""
+    """The write lacks a proof that a configuration document was validated against its schema (`schemas.py`)."""
     OUT_OF_ORDER = 26
     """A ZooKeeper write has overtaken an earlier write of its session."""
     TOKEN_EXISTS = 27
@@ -62,7 +65,7 @@ class Code(enum.IntEnum):
     REQUEST_ACKNOWLEDGED = 30
     """The client has already acknowledged the result, so the result was dropped and the outcome is unknown."""
     UNFINISHED = 31
-    """Only one step of the command was done.
+    """Only one step of a command that takes several steps was done; see `user_deletion.py`.
 
     The proposing member continues with the next step, so no client sees this code.
     """
@@ -85,13 +88,13 @@ class Failure(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="f"):
 
 
 class KeySize(msgspec.Struct, frozen=True, gc=False):
-    """The size of a key, or of a part of its history."""
+    """The space that a key and its history take. A long history is reported in several parts, each a `KeySize`."""
 
     key: bytes
     size_bytes: int
     """The size of the key's live version; 0 if the key is deleted, or if more parts of its history follow."""
     history_size_bytes: int
-    """The size of the key's changes and earlier versions, in history and in the archive."""
+    """The size of the key's changes and earlier versions, both uncompacted and archived (`archive.py`)."""
     until_revision: int = 0
     """The revision of the last change that was counted, if more changes follow; otherwise 0."""
 
@@ -131,7 +134,7 @@ class TxnResult(msgspec.Struct, frozen=True, gc=False, array_like=True, tag="t")
 
 
 class Problem(enum.IntEnum):
-    """Why a step of an `EntryTxn` failed."""
+    """Why a step of a Consul transaction (`EntryTxn`) failed."""
 
     STALE = 1
     """The key's revision differs from the expected revision."""
@@ -139,7 +142,7 @@ class Problem(enum.IntEnum):
     OTHER_HOLDER = 3
     """The key is not held by the given session: another session holds it, or no session does."""
     DELAYED = 4
-    """The lock delay of the key's last holder is not over."""
+    """The key can't be locked yet, because its last holder's session has ended and Consul's lock delay is not over."""
     ABSENT = 5
     PRESENT = 6
 
@@ -196,7 +199,7 @@ class Stat(NamedTuple):
 
 
 class ZnodeDone(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """The result of one successful operation of a multi.
+    """The result of one successful operation of a multi (a ZooKeeper transaction).
 
     `path` includes any sequence number. `stat` is the znode's stat after the operation, or None after a delete or a
     check.
@@ -237,7 +240,7 @@ Result = (
 
 
 class Outcome(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """The result of one proposal of a bundle."""
+    """The result of one proposal. A log entry can contain several proposals, each with one command."""
 
     origin: int
     number: int
@@ -245,7 +248,7 @@ class Outcome(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """The store's revision after the proposal."""
     result: Result
     nonce: int = 0
-    """The nonce of the request if the command was a numbered `Write`; otherwise 0."""
+    """The `RequestId.nonce` if the command was a numbered `Write`; otherwise 0."""
 
 
 class Applied(msgspec.Struct, frozen=True):
@@ -264,9 +267,9 @@ class Applied(msgspec.Struct, frozen=True):
     check: int | None = None
     """The digest version in the last DigestCheck in the entry, if there was one."""
     silences: tuple[Silences, ...] = ()
-    """The current leader's notes about silent sessions in the entry, in order."""
+    """The entry's notes, in order, in which the current leader says which sessions send no keep-alives."""
     expired: list[tuple[int, Explanation]] = []
     """The expiries that the leader has explained, as pairs of a revision and an explanation.
 
-    The revision is that of the session's end, or 0 if the session had no keys.
+    The revision is the one at which the session ended, or 0 if the session had no keys.
     """

@@ -1,14 +1,15 @@
 """Chooses the first revision of a restored cluster.
 
-It must be above all revisions of earlier clusters, although the restored cluster may know nothing about those clusters.
+That revision must be above all revisions of earlier clusters, although the restored cluster may know nothing about
+those clusters.
 
-Only the time can put clusters in order that never communicated. So the first leader raises the revision to a number
-that is derived from its clock and grows by 50,000 a second. No cluster sustains that rate of writes, so no cluster's
-revision overtakes that number. Until the year 2086 the number has at most 14 digits, which is the precision that Lua's
-JSON library preserves.
+If two clusters never communicated, only the wall clock can tell which of them is the later one. So the first leader
+raises the revision to a number that is derived from its clock and grows by 50,000 a second. No cluster sustains that
+rate of writes, so no cluster's revision overtakes that number. Until the year 2086 the number has at most 14 digits, so
+it stays exact in clients that use Lua's JSON library, which preserves only 14 digits.
 
-An earlier release used the microseconds since 1970 for all restores. If a revision already has more than 14 digits, a
-restore keeps using that formula. JavaScript represents such numbers exactly until the year 2255.
+An earlier release raised the revision to the microseconds since 1970 at every restore. If a revision already has more
+than 14 digits, a restore keeps using that formula. JavaScript represents such numbers exactly until the year 2255.
 """
 
 from __future__ import annotations
@@ -16,14 +17,14 @@ from __future__ import annotations
 REVISION_BUMP_DEFAULT = 1_000_000_000
 """The default amount that a restore adds to the revision of the snapshot.
 
-It is meant to exceed the writes between the snapshot and the loss of the cluster: it covers ten thousand writes a
-second for a day.
+It is meant to exceed the number of writes between the snapshot and the loss of the cluster: it covers ten thousand
+writes a second for a day.
 """
 REVISION_MAX = 1 << 62
 """The highest value to which a restore may raise the revision."""
 CLOCK_MIN_US = 1_700_000_000_000_000
 CLOCK_MAX_US = 9_000_000_000_000_000
-"""A time outside of these two bounds means that the clock is wrong."""
+"""The lowest and the highest plausible time, in microseconds since 1970. Any other time means a wrong clock."""
 US_PER_REVISION = 20
 RESTORED_REVISION_MIN = 10**12
 """The revision that corresponds to the time CLOCK_MIN_US.
@@ -33,9 +34,10 @@ No cluster reaches it by writes alone, so a higher revision shows that the clust
 LONG_REVISION_MIN = 10**14
 """The first revision with more than 14 digits."""
 COVERED_BUMP_MAX = 100_000_000_000
-"""If the revision already comes from the clock, a requested bump up to this size adds only 1.
+"""The largest requested increase of the revision (bump) that `bumped` may replace by an increase of 1.
 
-The first leader raises the revision by its clock anyway.
+That happens only if an earlier restore has already derived the revision from the clock. The first leader will then
+raise the revision to the number for the current time, which is above all revisions of the old cluster.
 """
 
 
@@ -54,7 +56,9 @@ def bumped(revision: int, bump: int) -> int:
 
 
 def revision_by_clock(revision: int, clock_us: int, *, long: bool = False) -> int | None:
-    """Returns the revision that corresponds to a time; None if the clock is wrong or gives no more than `revision`.
+    """Returns the revision that corresponds to a time; None if the time is implausible or the result is too low.
+
+    The result is too low unless it is above `revision`.
 
     With `long`, the result is the microseconds since 1970, as in the earlier release.
     """

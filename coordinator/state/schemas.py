@@ -3,7 +3,8 @@
 The state machine does not validate documents, because the result could depend on the release of a library. Instead, the
 member that proposes a write validates the documents, and adds *proofs* to the command. A proof is a hash of a document
 together with its schema. A write is applied only if it has a proof for each pair of document and schema that it
-produces. So the rule holds whatever has changed since the validation, and whichever interface the write comes from.
+produces. So no invalid document is stored, even if the document or its schema has changed since the validation, and
+whichever interface the write comes from.
 """
 
 from __future__ import annotations
@@ -17,10 +18,10 @@ from coordinator.state.model import Event, KeyValue
 from coordinator.state.results import Code, Failure
 
 VERSION = 2
-"""The first version of the state in which proofs are required."""
+"""The first version of the state's format (`model.VERSION`) in which proofs are required."""
 DOCUMENTS = b"/config/"
 SCHEMAS = b"/system/schemas"
-"""The key of a document's schema is this prefix, followed by the key of the document."""
+"""The prefix of the keys of schemas. The key of a document's schema is this prefix, followed by the document's key."""
 NEXT = b"+next"
 """The key suffix of the next version of a document, which replaces the current version in a gradual rollout.
 
@@ -59,9 +60,9 @@ def may_need_proof(key: bytes, get: Get) -> bool:
 
 
 def is_proven(events: Iterable[Event], get: Get, proofs: Container[bytes]) -> bool:
-    """Returns whether `proofs` covers every pair of document and schema in which these events change either part.
+    """Returns whether `proofs` has a proof for each pair of a document and its schema that the events change.
 
-    `get` returns a key as it is after the events.
+    A pair changes if the document or the schema does. `get` returns a key as it is after the events.
     """
     for event in events:
         kv, key = event.kv, event.key

@@ -1,8 +1,8 @@
 """A scrub checks memory: it recomputes the hashes and the size of the whole state, and compares them with the digest.
 
-The state machine updates its digest incrementally with each change (`digest.py`). A difference means that memory does
-not hold what was applied, because of a flipped bit or a mistake in the code. A scrub runs on the event loop, in small
-steps.
+The digest consists of sums of hashes, which the state machine updates with each change (`digest.py`). A difference
+between the recomputed sums and the digest means that memory does not hold what was applied, because of a flipped bit or
+a mistake in the code. A scrub runs on the event loop, in small steps.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from coordinator.state.sessions import RequestResults, size_of_result, size_of_s
 from coordinator.state.znodes.tree import contribution_of_folder
 
 RECORD_SIZE_BYTES = 2048
-"""In the budget of a step, a large record counts as one record for each multiple of this size."""
+"""The number of bytes that count as one record in the `budget` of `Scrub.step`, so that large records cost more."""
 
 
 class ScrubResult(msgspec.Struct, frozen=True):
@@ -39,7 +39,7 @@ class ScrubResult(msgspec.Struct, frozen=True):
     revision: int
     """The revision of the state that was checked."""
     damaged: tuple[str, ...]
-    """The parts that differ, by their names in `DigestParts`; empty if all is well."""
+    """The parts of the state that don't match the digest, by their names in `DigestParts`; empty if all is well."""
 
 
 Step = Generator[int, None, int]
@@ -48,8 +48,8 @@ Step = Generator[int, None, int]
 It yields how many records it has visited since its last yield, and returns the sum of the hashes of the records that it
 checked.
 
-It may check far fewer records than it visits: records that were added after the scrub began are skipped, and a page can
-consist of such records alone.
+It may check far fewer records than it visits: records that were added after the scrub began are skipped, and a page
+(the records that are read at once) can consist of such records alone.
 """
 
 
@@ -115,7 +115,7 @@ class Scrub:
                 size += size_of_key(kv)
             self._size += size
             # A page below the size limit may have visited up to PAGE_RECORDS_MAX keys, including keys that did not
-            # exist yet when the scrub began.
+            # exist yet when the scrub began. So that maximum is charged to the budget.
             yield len(page) if size >= PAGE_SIZE_BYTES else PAGE_RECORDS_MAX
         return sum
 

@@ -1,8 +1,8 @@
 """Plans the end of a session: its keys are deleted, or move to another session, called the successor session.
 
-The state machine has no rule for keeping a key. The `SessionExpire` command names the keys to keep, and for each of
-them the successor session and a second key, the *mark*. The mark is written in the same revision, so that readers can
-see that the key was kept.
+The state machine does not decide by itself which keys are kept. The `SessionExpire` command names the keys to keep, and
+for each of them the successor session and a second key, the *mark*. The mark is written in the same revision, so that
+readers can see that the key was kept.
 """
 
 from __future__ import annotations
@@ -33,9 +33,10 @@ class SessionEnd:
 def transfers_by_session(
     command: SessionExpire,
 ) -> dict[int, dict[bytes, tuple[Keep, SuccessorSession]]]:
-    """Returns the keys that a command keeps, by session.
+    """Returns the keys that a command keeps, indexed by the ending session that owns them.
 
-    A key is not kept if the command does not define the key's successor session, or if it ends that session too.
+    A key is not kept if the command does not define the key's successor session, or if the command ends the successor
+    session too.
     """
     successors: dict[int, SuccessorSession] = {}
     ending = set(command.ids) if command.kept else set()
@@ -56,7 +57,7 @@ def plan_session_end(
     transfers: Transfers | None = None,
     stamp: Stamp | None = None,
 ) -> SessionEnd:
-    """Returns the changes that end a session. Applies none of them."""
+    """Returns the changes that end a session. The changes are not applied."""
     owned = keyspace.keys_of(id)
     if not transfers:
         events = tuple(Event(key, None, keyspace.get(key), cause) for key in owned)

@@ -40,19 +40,20 @@ from coordinator_common.sizes import size_text
 RESULTS_MAX = 1024
 """The most results that one session stores for requests that are not acknowledged yet."""
 RESULTS_SIZE_BYTES_MAX = 4 * 1024 * 1024
-"""Once a session's stored results reach this encoded size, no further result is added.
+"""The limit for the encoded size of the results that one session stores.
 
-So they exceed this size by less than one result.
+Once the results have reached this size, further numbered writes are refused. So the results can exceed the limit, but
+by less than the size of one result.
 
-Like RESULTS_MAX, this is a constant rather than a setting, because every node must refuse the same requests.
+Like RESULTS_MAX, this is a constant rather than a setting, because every member must refuse the same requests.
 """
 USER_RESULTS_SIZE_BYTES_MAX = 128 * 1024 * 1024
 """The limit for the stored results of all sessions of one user, in a cluster with several users (`Accounts.shared`).
 
 From this size on, the user's numbered writes are refused if their result could contain keys with values.
 
-The size of a result is not known before its command is applied, so the limit can't be enforced when the command is
-proposed.
+The size of a result is not known before its command is applied, so the limit is enforced here, in the state machine,
+and not when the command is proposed.
 """
 USER_RESULTS_VERSION = 3
 """The first version of the state in which USER_RESULTS_SIZE_BYTES_MAX is enforced."""
@@ -76,7 +77,7 @@ class StoredResult(msgspec.Struct, frozen=True, gc=False):
     """The size of the encoded result."""
     hash: int
     nonce: int
-    """The nonce of the write (`RequestId.nonce`); 0 if unknown."""
+    """The value that tells this write from another write with the same number (`RequestId.nonce`); 0 if unknown."""
 
     def answer(self, request: RequestId) -> tuple[int, Result] | Failure:
         """Returns the stored revision and result if the request is a retry of this write.
@@ -105,12 +106,13 @@ class RequestResults(msgspec.Struct, gc=False):
     size_bytes: int = 0
     """The sum of the sizes of the results."""
     freeze_count: int = 0
-    """The `freeze_count` of the containing map when this object was made.
+    """The `freeze_count` that the `CopyOnWriteMap` which contains this object had when the object was made.
 
-    If the map's count is higher now, a frozen map may share this object, so it must be copied before it is changed.
+    If the map's count is higher now, a frozen view of the map may share this object, so the object must be copied
+    before it is changed.
     """
     holding: Holding | None = None
-    """The usage totals of the session's author, in which the size of the results is counted."""
+    """The usage totals of the user who opened the session. The size of the results is added to these totals."""
 
     def admit(self, request: RequestId) -> tuple[int, Result] | Failure | None:
         """Returns the stored result of a request, the Failure that refuses it, or None if it is to be applied."""
@@ -169,7 +171,10 @@ class RequestResults(msgspec.Struct, gc=False):
         return stored
 
     def acknowledge(self, below: int) -> list[StoredResult]:
-        """Removes and returns the results of requests below a number, which must be above the floor."""
+        """Raises the floor to `below`, which must be higher than the floor.
+
+        Removes and returns the results whose numbers are below the new floor.
+        """
         by_number = self.by_number
         sequences: Iterable[int] = range(self.floor, below)
         if below - self.floor > len(by_number):
@@ -184,7 +189,7 @@ class RequestResults(msgspec.Struct, gc=False):
         return removed
 
     def copy(self, freeze_count: int) -> RequestResults:
-        """Returns a copy that may change."""
+        """Returns a copy that can be changed without affecting this object."""
         return RequestResults(
             self.floor, self.by_number.copy(), self.size_bytes, freeze_count, self.holding
         )
@@ -201,7 +206,7 @@ def _is_plain_put(result: Result) -> bool:
 
 
 def _plain(result: ResultT) -> ResultT:
-    """Returns a result without the details of its keys, because snapshots can't store details in results."""
+    """Returns a result whose keys lack their Consul and ZooKeeper metadata, which snapshots can't store in results."""
     replace = msgspec.structs.replace
     if isinstance(result, TxnResult):
         return replace(result, responses=tuple(map(_plain, result.responses)))
@@ -220,7 +225,7 @@ def size_of_result(result: Result, encoded: bytes) -> int:
 
 
 def _empty_new_fields(result: Result) -> int:
-    """Returns the number of empty fields in a result that did not exist in version 1 of the state.
+    """Returns how many fields of a result are empty and were added after version 1 of the state's format.
 
     Each such field takes one byte when encoded. These bytes are left out of the size, because old and new members must
     agree on when a session's results are too large.
@@ -244,7 +249,7 @@ def size_of_session(session: Session) -> int:
 
 
 class FrozenSessions:
-    """The sessions and their results at one moment, until they are released."""
+    """A view of the sessions and their results as they were at one moment. It can be read until `release` is called."""
 
     def __init__(
         self,
@@ -283,7 +288,7 @@ class Sessions:
         self.get = self._sessions.get
         self._by_author: dict[str, SortedList] = {}
         """The ids of each author's sessions. Sessions without an author are not listed."""
-        # Has entries only for sessions that have numbered a request.
+        # This map has entries only for sessions that have numbered a request.
         self._results: CopyOnWriteMap[int, RequestResults] = CopyOnWriteMap()
         self.hash_of_sessions = self.hash_of_results = 0
         self.size_bytes = 0
@@ -299,7 +304,7 @@ class Sessions:
         return self._sessions.get(id) is not None  # type: ignore[arg-type]  # any key can be looked up
 
     def above(self, id: int) -> Iterator[Session]:
-        """Yields the sessions with a greater id, ascending. No session may open or end meanwhile."""
+        """Yields the sessions with an id above `id`, ascending. No session may open or end meanwhile."""
         return self._sessions.above(id)
 
     def of(self, author: str, above: int) -> Iterator[Session]:
@@ -337,9 +342,9 @@ class Sessions:
         return session
 
     def disown(self, author: str, count_max: int | None = None) -> None:
-        """Gives the sessions of a deleted user the author DELETED, and drops their results.
+        """Detaches sessions from a deleted user: replaces their author by DELETED, and drops their results.
 
-        The sessions stay open until they expire.
+        At most `count_max` sessions are detached; None means all. The sessions stay open until they expire.
         """
         for session in list(islice(self.of(author, 0), count_max)):
             self.end(session.id)
@@ -394,7 +399,7 @@ class Sessions:
             results.holding.results_size_bytes += size
 
     def refuse_large_result(self, author: str, op: Op) -> Failure | None:
-        """Returns the Failure of a numbered write whose author keeps too many results already."""
+        """Returns a Failure if `op` may return keys, and the results stored for `author` have reached their limit."""
         size = self.holdings.of(author).results_size_bytes
         if size < USER_RESULTS_SIZE_BYTES_MAX or not returns_keys(op):
             return None
@@ -425,7 +430,7 @@ class Sessions:
         return None if results is None else results.foresee(request)
 
     def freeze(self, page_max: int) -> FrozenSessions:
-        """Returns all sessions as they are now, to be read in pages of `page_max` sessions, then released."""
+        """Returns a view of all sessions as they are now, in pages of `page_max`. The caller must release it."""
         return FrozenSessions(self._sessions, self._results, page_max)
 
     def containers(self) -> Iterator[dict[Any, Any] | SortedList]:

@@ -25,8 +25,9 @@ def sizes_of(
 ) -> Iterator[KeySize]:
     """Yields the sizes of keys that are live or have earlier versions, ascending. The state must not change meanwhile.
 
-    If a key has more than `changes_max` changes, its `KeySize` has an `until_revision` and is the last item. To
-    continue, start at that key, and pass the `until_revision` as `after_revision`.
+    If a key has more than `changes_max` changes, its `KeySize` covers only the oldest `changes_max` changes, has an
+    `until_revision`, and is the last item yielded. To continue, start at that key, and pass the `until_revision` as
+    `after_revision`.
     """
     low, high = bounds(selector)
     archived = (
@@ -40,7 +41,8 @@ def sizes_of(
         complete = first + len(changes) == len(old)
         if complete and live is not None and live.mod_revision > after:
             changes = [*changes, live]
-        # Each change costs the size of an event, plus the size of the version that it replaced.
+        # Each change costs the size of its record in history (the key and a fixed overhead), plus the size of the
+        # version that it replaced.
         replaced = old[max(first - 1, 0) : max(first + len(changes) - 1, 0)] if changes else ()
         history = len(changes) * (len(key) + RECORD_OVERHEAD_BYTES)
         history += sum(size_of_key(kv) for kv in replaced if kv.version)

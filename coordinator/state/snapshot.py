@@ -5,14 +5,15 @@
     body    = msgpack [section, [record, …]]
 
 The version is the version of the state (`model.VERSION`). Sections come in the order in which `_parts` yields them,
-each in as many frames as it needs. The stream travels in slices, whose boundaries have no meaning.
+each in as many frames as it needs. The stream is passed on in slices of bytes, which may be cut anywhere.
 
 A snapshot holds the keys at the base revision (the revision of the last compaction) and all changes since, so that
 history is restored too. Data that can be derived from other data is not written. For example, a change does not include
 the previous version of its key. Sequence counters have their own section, and are not stored with the keys.
 
-Equal states give equal bytes, whatever led to them. In particular, where a frame ends depends only on the records, not
-on the parts in which `Capture` reads them.
+A `Capture` writes a snapshot in *parts*: portions of the state that are small enough to be read without blocking the
+event loop. Equal states give equal bytes, however the states came about. In particular, the end of a frame depends only
+on the records, not on how they were divided into parts.
 """
 
 from __future__ import annotations
@@ -64,14 +65,14 @@ from coordinator_common.snapshot_format import Section as Section
 
 FRAME_RECORDS_MAX = 1000
 FRAME_SIZE_BYTES = 64 * 1024
-"""A frame ends once it reaches this size. A larger record is never split."""
+"""The size at which a frame ends. A record is never split, even if it is larger."""
 
 
 class SessionRecord(msgspec.Struct, frozen=True, array_like=True):
     """A session in a snapshot.
 
-    Sessions are stored in ascending order of the id. `floor` is the lowest request number whose result may still be
-    asked for.
+    Sessions are stored in ascending order of the id. A session stores the results of its client's numbered writes for
+    retries, and `floor` is the lowest request number whose result may still be asked for.
     """
 
     session: Session
@@ -79,7 +80,7 @@ class SessionRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ResultRecord(msgspec.Struct, frozen=True, array_like=True):
-    """The result of a numbered write; in ascending order of session and sequence."""
+    """The stored result of a numbered write. The records are in ascending order of session and sequence."""
 
     session: int
     sequence: int
@@ -88,13 +89,16 @@ class ResultRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ResultWithNonce(ResultRecord, frozen=True, array_like=True):
-    """A result with the nonce of its write. All results are decoded as this type, whether or not they have a nonce."""
+    """A result with the nonce of its write, which tells apart two writes with the same number.
+
+    All results are decoded as this type, whether or not they have a nonce.
+    """
 
     nonce: Annotated[int, msgspec.Meta(ge=0)] = 0
 
 
 class PlainPut(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown_fields=True):
-    """A change that is a put without details.
+    """A change that is a put of a key without metadata for Consul or ZooKeeper.
 
     A frame that has only such changes can be decoded quickly as this type.
     """
@@ -106,7 +110,7 @@ class PlainPut(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_un
 
 
 class End(msgspec.Struct, frozen=True, array_like=True):
-    """The only record of END: how many records each section had."""
+    """The only record of the section END: how many records each section had."""
 
     sessions: int
     results: int
@@ -126,9 +130,10 @@ class End(msgspec.Struct, frozen=True, array_like=True):
 CHANGE_OVERHEAD_BYTES = 16
 """The most bytes that a change takes in the stream in addition to its key and its value."""
 DRAIN_SIZE_BYTES = 1024 * 1024
-"""One part of a capture returns at most twice this many bytes of the stream.
+"""The number of bytes of the stream for which a capture plans one part. A part returns at most twice as many.
 
-A single revision or session can be larger; further parts then return the remaining bytes.
+A single revision, or the results of a single session, can be larger. Extra parts, one for each multiple of this size,
+then return the remaining bytes.
 """
 
 COUNTED = (
@@ -160,10 +165,10 @@ class Capture:
         self._parts: Iterator[Part] | None = _parts(state)
 
     def read(self) -> Part | None:
-        """Takes the next part, on the event loop, within about a millisecond; None after the last one.
+        """Reads the next part of the state, which takes about a millisecond. Must be called on the event loop.
 
-        Returns a function that encodes the part. Call each such function once, on any thread, in the order in which
-        `read` returned them.
+        Returns a function that encodes the part, or None after the last part. Call each such function once, on any
+        thread, in the order in which `read` returned them.
         """
         if self._parts is None:
             return None
@@ -238,10 +243,10 @@ def _result_records(by_session: Iterable[tuple[int, RequestResults]]) -> Iterato
 
 
 def _history_parts(writer: _Writer, batches: Iterator[Batch]) -> Iterator[Part]:
-    """Yields parts with a limited number of events.
+    """Yields the parts for history, each with a limited number of events (changes of keys).
 
-    A batch with more events than the limit is still encoded in one part. But measuring its size is spread over several
-    reads, and so is returning its encoded bytes.
+    A revision with more events than the limit is still encoded in one part. But measuring its size is spread over
+    several calls of `Capture.read`, and so is returning its encoded bytes.
     """
     gathered: list[Batch] = []
     size = looked_at = 0
@@ -372,23 +377,23 @@ StateParts = tuple[Head, Keyspace, Sessions, Accounts, Archive]
 
 
 class Prepared:
-    """A state that was built from a snapshot beside the current one, for `StateMachine.restore`."""
+    """A state that was built from a snapshot, and with which `StateMachine.restore` can replace the current state."""
 
     def __init__(self, parts: StateParts) -> None:
         self._parts: StateParts | None = parts
 
     def take(self) -> StateParts:
-        """Returns the parts. Works only once, as two state machines must not share them."""
+        """Returns the components of the state. Works only once, as two state machines must not share them."""
         assert self._parts is not None, "the prepared state was used already"
         parts, self._parts = self._parts, None
         return parts
 
 
 def prepare(slices: Iterable[bytes], existing: Get | None = None) -> Prepared:
-    """Returns the state in a snapshot; raises DamageError if no `Capture` can have written it.
+    """Returns the state in a snapshot; raises DamageError if the bytes are not a valid snapshot.
 
-    `existing` returns a version of a key that is in memory already. If the snapshot has an equal one, the new state
-    shares that object. So it only affects memory use, never the content of the state.
+    `existing` returns a version of a key that is in memory already. If the snapshot has an equal version, the new state
+    shares that object. So `existing` only affects memory use, never the content of the state.
     """
     try:
         records = _Records(slices)
@@ -404,9 +409,9 @@ def prepare_readable(
 ) -> tuple[Prepared, Section | None]:
     """Returns as much of the state in a damaged snapshot as can be read, and the section in which reading stopped.
 
-    The section is None if everything was read. Otherwise it is SESSIONS, KEYS, CHANGES, USERS or ARCHIVE, each of which
-    also stands for the sections that follow it, up to the next one in this list. Raises DamageError if not even the
-    head can be read. If an `earlier` state is given, it supplies the data that can't be read.
+    The section is None if everything was read. Otherwise it is SESSIONS, KEYS, CHANGES, USERS or ARCHIVE, and reading
+    stopped in that section or in a later one that comes before the next name in this list. Raises DamageError if not
+    even the first section, HEAD, can be read. If an `earlier` state is given, it supplies the data that can't be read.
     """
     try:
         records = _Records(slices, lenient=True)
@@ -573,8 +578,9 @@ class _Restoration:
             # Keys are read in ascending order. So if a key of the earlier state sorts before the last key read and is
             # missing, it was deleted. Only the keys after the last key read are filled in.
             last = max(keyspace.copy_keys(b"", None), default=b"")
-            # If entries are missing from the log, the earlier state may have higher revisions than this state, so they
-            # are capped.
+            # If entries are missing from the log, keys of the earlier state may have higher revisions than the
+            # recovered state. A key can't be newer than its state, so the keys' revisions are capped at the recovered
+            # revision.
             keyspace.load(
                 [
                     msgspec.structs.replace(
@@ -673,7 +679,7 @@ class _Restoration:
         return self._keyspace.history_size
 
     def _take_created(self, body: msgspec.Raw) -> bool:
-        """Takes a whole frame at once if its changes only create keys without details; returns whether it did."""
+        """Applies a whole frame at once if its changes are all `PlainPut`s of new keys; returns whether it did."""
         try:
             frame = _plain_puts.decode(body)
         except msgspec.ValidationError:
@@ -683,7 +689,8 @@ class _Restoration:
         revisions: list[list[KeyValue]] = []
         stamp = None
         for revision, puts in enumerate(frame, self._keyspace.revision + 1):
-            if puts[0].stamp != stamp:  # The revisions of one log entry share one stamp object.
+            # Consecutive revisions with equal stamps (author and time) share one stamp object, to save memory.
+            if puts[0].stamp != stamp:
                 stamp = puts[0].stamp
             kvs = []
             for put in puts:

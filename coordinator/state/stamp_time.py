@@ -1,10 +1,10 @@
-"""The time with which the state stamps changes.
+"""The time of the state, which is recorded in the *stamp* (author and time) of each change.
 
-The state takes the time of the newest entry, unless that time is only slightly earlier than the state's time. If the
-entry's time is much earlier, the time of the state is *set back* to it.
+Each log entry carries the leader's time. If that time is later than the state's time, the state adopts it. If it is
+slightly earlier, the state keeps its own time. If it is much earlier, the time of the state is *set back* to it.
 
-Before SET_BACK_VERSION the time never goes back. A single entry from a clock that is ahead then freezes the time until
-the other clocks have caught up.
+While the cluster uses a version of the state below SET_BACK_VERSION, the time never goes back. A single entry from a
+clock that is ahead then freezes the time until the other clocks have caught up.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 from coordinator.state.model import SET_BACK_VERSION, SetBack
 
 SET_BACK_MS_MIN = 5_000
-"""The time is set back only by at least this much.
+"""The smallest amount by which the time is set back. An entry whose time is less far behind leaves the time as it is.
 
 So stamps stay in order if the clocks of successive leaders differ by less.
 """
@@ -44,10 +44,12 @@ class StampTime:
     def counts_from_ms(self, stamped_ms: int, revision: int = 0) -> int:
         """Returns the time from which the age of a change counts.
 
-        A change whose stamp lies in the future was made before the time was set back. Nothing more is known about it,
-        so its age counts from the set-back. Once the state's time passes the stamp, the stamp counts again, so a clock
-        that was behind for a while does not make changes look older. Pass the change's `revision` if a client may have
-        chosen the stamp's time: changes made after the set-back then keep their stamp.
+        A change whose stamp lies in the future was made before the time was set back. Its true time is unknown, so its
+        age counts from the time to which the state was set back. Once the state's time passes the stamp, the age counts
+        from the stamp again. So a clock that was behind for a while does not make changes look older for good.
+
+        A time that a client chose can lie in the future without any set-back. For such a time, pass the change's
+        `revision`: if the change was made after the set-back, its age then always counts from its stamp.
         """
         back = self.set_back
         if back is not None and stamped_ms > self.time_ms and revision <= back.revision:

@@ -36,12 +36,15 @@ from coordinator.state.view import Meter, Metered, View, bounds, holds, read_ran
 RANGES_SIZE_BYTES_MAX = 3 * 1024 * 1024
 """The limit for the total size of all range results of one transaction.
 
-Each range still returns at least one item. Further items are left out, and `more` is set.
+Each range still returns at least one item. Items beyond the limit are left out, and the result's `more` is set.
 """
 SEQUENCE_MAX = 9_999_999_999
 
 UNDECODABLE = Failure(Code.UNDECODABLE, "the command can't be decoded, or nests too deep")
-"""The message gives no details, because it must be the same on every node, whatever made the node's decoder give up."""
+"""The result of a malformed command.
+
+The message gives no details, because it must be the same on every member, whatever made the member's decoder give up.
+"""
 TOO_MUCH_WORK = Failure(
     Code.TOO_MUCH_WORK,
     "the command looks at or changes too many keys at once; do it in parts",
@@ -66,10 +69,10 @@ class Transaction:
     As a `View`, the transaction shows the keys with its changes so far.
 
     Every key that a scan visits is counted, even a key that the transaction deleted. When the count exceeds
-    VISITED_KEYS_MAX, scans end early and the operation fails. The count depends on the state alone, not on the memory
-    that a node has freed.
+    VISITED_KEYS_MAX, scans end early and the operation fails. The count is the same on every member, because it does
+    not depend on how much compacted history a member has freed.
 
-    After a Failure the key space is unchanged, and the transaction must not be used any more, not for `commit` either.
+    After a Failure the key space is unchanged, and the transaction must not be used any more, not even for `commit`.
     """
 
     def __init__(
@@ -92,7 +95,7 @@ class Transaction:
         return bool(self._changes)
 
     def is_proven(self, proofs: Container[bytes]) -> bool:
-        """Returns whether all documents fit their schemas after the changes; see `schemas.is_proven`."""
+        """Returns whether `proofs` shows that the changed configuration documents fit their schemas (`schemas.py`)."""
         return schemas.is_proven(self._changes.values(), self.get, proofs)
 
     def commit(self) -> Batch | None:
@@ -154,7 +157,7 @@ class Transaction:
         return PutResult(key, prev if op.prev_kv else None)
 
     def _next_sequence_key(self, stem: bytes) -> bytes | Failure:
-        """Returns the key with the next unused number of its parent, and advances the counter."""
+        """Returns `stem` with the next unused number of its parent prefix appended, and advances that counter."""
         parent = parent_of(stem)
         number = self._counters.get(parent)
         if number is None:
@@ -213,7 +216,7 @@ class Transaction:
         """Returns a view of the keys at the revision of a range.
 
         At an old revision, counting may go through all keys within the bounds, whatever the limit of the range. So all
-        of them are charged to the meter.
+        of them count towards VISITED_KEYS_MAX.
         """
         view = self._keyspace.at(op.revision)
         if isinstance(view, Failure):
@@ -262,7 +265,7 @@ class Transaction:
         return DecidedTxn(succeeded, tuple(ops))
 
     def _check_first(self, decided: DecidedTxn) -> Failure | None:
-        """Returns a failure that is certain before any operation runs, if any. Puts are checked before ranges."""
+        """Returns a failure that can be detected before any operation runs, or None. Puts are checked before ranges."""
         ops = list(_flat(decided))
         for op in ops:
             if isinstance(op, Put):

@@ -1,8 +1,9 @@
-"""Deletes a user with many sessions in several commands, so that applying none of them takes long.
+"""Splits the deletion of a user with many sessions into several commands, so that each command is quick to apply.
 
-Each command detaches some sessions from the user, and the proposing member then proposes the next command. The last
-command detaches the remaining sessions and deletes the user. So no session ever belongs to a name that a new user could
-get. If the proposing member fails midway, the user still exists and can be deleted again.
+Each command *detaches* some sessions from the user: they stay open, but no longer belong to the user's name. The member
+that proposed the command then proposes the next command. The last command detaches the remaining sessions and deletes
+the user. So no session ever belongs to a name that a new user could get. If the proposing member fails midway, the user
+still exists and can be deleted again.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ def take_step(accounts: Accounts, sessions: Sessions, change: DeleteUser) -> Fai
     Returns None and changes nothing if the caller is to apply the whole deletion now.
     """
     count = sessions.holdings.of(change.name).count
-    # A user must not be able to outrun its deletion by opening sessions.
+    # A user must not be able to put off its deletion for ever by opening sessions. So if it has opened many since the
+    # previous command, the deletion is completed at once.
     outruns = change.sessions_left and count > change.sessions_left + STEP_SESSIONS // 2
     if count <= STEP_SESSIONS or outruns or accounts.refuse_deletion(change.name) is not None:
         return None

@@ -1,7 +1,10 @@
-"""Ranges and compares, evaluated on a view: an ordered set of keys.
+"""Evaluates range reads and the compares of transactions on a *view*, which is an ordered set of keys.
 
 There are three views: the live keys, the keys at an old revision, and the keys in the middle of a transaction. Ranges
 and compares work the same on each.
+
+A range with a delimiter lists keys like a directory: all keys that have the same prefix up to the next delimiter are
+returned as that one prefix, which is called a *child*.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from coordinator.state.results import Code, Failure, RangeResult
 
 KV_OVERHEAD_BYTES = 48
 CHILD_OVERHEAD_BYTES = 8
-"""The bytes that a key, or a child prefix, takes in a message in addition to its content.
+"""The bytes that a key, or a child prefix, takes in a response message in addition to its content.
 
 For a key, these are three revision numbers and a session id of up to ten bytes each, plus field tags and lengths. If
 this overhead were not counted, a message with many short keys would be several times the requested size.
@@ -45,7 +48,7 @@ class View(Protocol):
 
 
 class Meter:
-    """Counts the keys that one command reads or changes, against a limit. Once exceeded, it stays exceeded."""
+    """Counts the keys that one command reads or changes, against a limit. An exceeded meter stays exceeded."""
 
     __slots__ = ("left",)
 
@@ -63,7 +66,7 @@ class Meter:
 
 
 class Metered:
-    """A view that counts the keys of its scans.
+    """A view that uses a `Meter` to count each key that its scans yield.
 
     When the meter is exceeded, scans end early, and their results must be discarded.
     """
@@ -94,7 +97,7 @@ def bounds(selector: Selector) -> tuple[bytes, bytes | None]:
 
 
 def prefix_end(prefix: bytes) -> bytes | None:
-    """Returns the lowest key above all that start with `prefix`; None if there is none."""
+    """Returns the lowest key that sorts after all keys that start with `prefix`; None if there is none."""
     stem = prefix.rstrip(b"\xff")
     return stem[:-1] + bytes((stem[-1] + 1,)) if stem else None
 
@@ -125,9 +128,10 @@ def read_range(
     """Runs a range on a view, which the caller has chosen to match the range's revision.
 
     The items of the result take at most `size_bytes_max` bytes (see `size_of`), but at least one is returned; `more` is
-    set if items were left out. Without a delimiter, the cost is proportional to the items returned, plus that of
-    `View.count`. With a delimiter, it is proportional to all items that match, but not to the keys below each child. If
-    `counted` is False, the cost is proportional to the items returned, and `count` is only the number of those items.
+    set if items were left out. Without a delimiter, the cost is proportional to the items returned, plus the cost of
+    `View.count`. With a delimiter, the cost is proportional to the number of matching items, where a child counts once,
+    however many keys are below it. If `counted` is False, the cost is proportional to the items returned, and `count`
+    is only the number of those items.
     """
     if query.selector.end is None and not (query.delimiter or query.start_after):
         return _read_one(view, query)
@@ -160,7 +164,7 @@ def _take(page: Iterator[KeyValue], size_bytes_max: int) -> list[KeyValue]:
     kvs: list[KeyValue] = []
     left = size_bytes_max
     while more := list(islice(page, MEASURED_KEYS)):
-        # Sums over many keys take a fraction of the time of calling `size_of` for each.
+        # Adding up the lengths of many keys at once is much faster than calling `size_of` for each key.
         size = sum(map(len, map(_key, more))) + sum(map(len, map(_value, more)))
         left -= size + KV_OVERHEAD_BYTES * len(more)
         kvs += more
@@ -172,7 +176,7 @@ def _take(page: Iterator[KeyValue], size_bytes_max: int) -> list[KeyValue]:
 def _read_uncounted(
     view: View, query: Range, low: bytes, high: bytes | None, size_bytes_max: int | None
 ) -> RangeResult:
-    """Reads a page without counting all matches. Searches read all keys this way, so it must be quick."""
+    """Reads a page without counting all matches. This must be quick, because a search reads all keys this way."""
     kvs: list[KeyValue] = []
     append = kvs.append
     limit = query.limit if query.limit > 0 else sys.maxsize
@@ -219,7 +223,7 @@ def filters(query: Range) -> bool:
 
 
 def passes(kv: KeyValue, query: Range) -> bool:
-    """Returns whether the revisions of a key are within the bounds of a range."""
+    """Returns whether a key passes a range's filters on `mod_revision` and `create_revision`."""
     return (
         kv.mod_revision >= query.min_mod_revision
         and kv.create_revision >= query.min_create_revision
@@ -234,7 +238,7 @@ def sorts(query: Range) -> bool:
 
 
 def arrange(kvs: list[KeyValue], query: Range) -> None:
-    """Sorts keys in place, in the order that a range asks for. They must be in ascending order of the key before."""
+    """Sorts keys in place, in the order that a range asks for. The list must already be sorted by key."""
     if sorts(query):
         # A stable sort, even with `reverse`: ties stay in ascending order of the key.
         kvs.sort(key=PROPERTIES[query.order], reverse=query.descending)
@@ -389,7 +393,7 @@ _MEANINGLESS = Failure(
 def holds(view: View, compare: Compare) -> bool | Failure:
     """Returns whether a compare holds in the view; a Failure if its operand or operator does not fit its target.
 
-    Over a range, it stops at the first key that decides the result.
+    Over a range, the evaluation stops at the first key that decides the result.
     """
     operand, holds_for = compare.operand, _OPERATORS[compare.operator]
     if compare.target is Target.EXISTS:

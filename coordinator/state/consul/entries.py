@@ -1,7 +1,8 @@
 """Runs the operations of Consul's key-value store. Consul calls its keys *entries*.
 
-These transactions differ from the others in three ways. A key may change several times. A write that leaves a key as it
-is creates no new version. And every step runs even after a step has failed, so that the client learns of all failures.
+Consul's transactions differ from ordinary transactions (`transaction.py`) in three ways. A key may change several times
+in one transaction. A write that leaves a key as it is creates no new version. And every step runs even after a step has
+failed, so that the client learns of all failures.
 """
 
 from __future__ import annotations
@@ -68,7 +69,8 @@ class EntryTransaction(Transaction):
     def _put_entry(self, step: EntryPut) -> Problem | None:
         key, verb, now = step.key, step.verb, self.get(step.key)
         session = 0 if now is None else now.session
-        # As in Consul, a write that neither locks nor unlocks resets the lock index.
+        # As in Consul, a write that neither locks nor unlocks resets the lock index, which counts how often the key was
+        # acquired.
         lock_index = 0
         if verb is Verb.CAS and step.index != (0 if now is None else now.mod_revision):
             return Problem.STALE

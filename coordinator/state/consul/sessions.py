@@ -1,11 +1,14 @@
-"""Consul's sessions. Each is an ordinary session plus a *record*, which says what happens to its keys when it ends.
+"""Consul's sessions.
+
+A Consul session is an ordinary session plus a *record*, which says what happens to the session's keys when it ends.
 
 The record is stored as a key, so that it can be watched. The session does not own that key, because the session's user
 would then need the right to write it. Instead, the state machine writes the record when the session opens, and deletes
 it when the session ends.
 
-A lock delay is stored as a key too, and its value is the time at which the delay ends. That key is owned by a system
-session whose TTL equals the delay.
+A *lock delay* is the time after the end of a session during which its keys can't be locked again. The delay is stored
+as a key too, whose value is the time at which the delay ends. That key is owned by a session of the cluster itself,
+whose TTL equals the delay, so the key disappears afterwards.
 """
 
 from __future__ import annotations
@@ -64,13 +67,13 @@ def acting_in(
     get: Callable[[bytes], KeyValue | None],
     version: int,
 ) -> str:
-    """Returns the name under which a user acts on a session.
+    """Returns the user name that counts when checking whether `user` may use a session.
 
-    The name is that of the session's author if the user's Consul token may be a replacement for the author's token.
-    Otherwise it is the user's own name.
+    The result is the name of the session's author (the user who opened it) if the Consul token of `user` counts as a
+    replacement for the author's token. Otherwise the result is `user`.
 
     A token counts as a replacement if it has the same policies as the author's token. Once the author is deleted, any
-    token counts. In both cases the token must have write access to some key. The rights to the session's keys are
+    token counts. In both cases the new token must have write access to some key. The rights to the session's keys are
     checked separately.
     """
     author = session.author
@@ -91,8 +94,9 @@ def is_delayed(view: View, key: bytes, time_ms: int, version: int) -> bool:
     if delay is None or not delay.value.isdigit() or len(delay.value) > 20:
         return False
     late_ms = time_ms - int(delay.value)
-    # If the delay's key still exists this long after its end time, the clock may have jumped forward. The delay then
-    # lasts until the session that owns the key expires, which does not depend on the wall clock.
+    # If the delay's key still exists more than LOCK_DELAY_MS_MAX after the delay's end, the clock may have jumped
+    # forward. The delay then lasts until the session that owns the key expires, which does not depend on the wall
+    # clock.
     jumped = version >= SET_BACK_VERSION and late_ms > LOCK_DELAY_MS_MAX and delay.session != 0
     return late_ms < 0 or jumped
 
@@ -103,7 +107,7 @@ def plan_open(keyspace: Keyspace, session: int, record: bytes, stamp: Stamp | No
 
 
 def plan_end(keyspace: Keyspace, session: int, cause: Cause, stamp: Stamp) -> SessionEnd | None:
-    """Returns the changes that end a session; None if it has no record. Applies none of them."""
+    """Returns the changes that end a session; None if it has no record. The changes are not applied."""
     stored = keyspace.get(record_key(session))
     if stored is None:
         return None

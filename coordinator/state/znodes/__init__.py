@@ -1,1 +1,1 @@
-"""ZooKeeper's tree of znodes, over the keys below a prefix; see `gateways/zookeeper/DESIGN.md`."""
+"""Presents the keys below a prefix as ZooKeeper's tree of znodes; see `gateways/zookeeper/DESIGN.md`."""

@@ -23,13 +23,16 @@ class Permit(enum.IntEnum):
 
 
 OPEN = (Acl(31, "world", "anyone"),)
-"""Nearly all znodes have this ACL, so it is stored as an empty one."""
+"""The ACL that allows everyone everything. Nearly all znodes have it, so it is stored as an empty tuple."""
 READ_ONLY = (Acl(1, "world", "anyone"),)
 
 SUPER = "super"
 """The scheme of the super user, to whom every ACL allows everything."""
 _AUTHENTICATED = ("digest", "sasl", "x509")
-"""The schemes of the client's identities to which an ACL entry with the scheme `auth` expands."""
+"""The schemes in which an identity counts as authenticated.
+
+An ACL entry with the scheme `auth` is stored as one entry for each identity that the client has in these schemes.
+"""
 
 ACL_SIZE_MAX = 32 * 1024
 """The largest allowed size of one ACL, as `size_of` measures it."""

@@ -2,6 +2,9 @@
 
 A write from a ZooKeeper client changes znodes, and the changes of keys are derived from that (`operations.py`). Every
 other write changes keys, and the changes of znodes are derived from that (`adopt`).
+
+A znode is *implied* if it has no key of its own, and exists only because it has children or is built in. A *step* is
+one creation, deletion or data change of a znode, from which watch events are made.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from coordinator.state.znodes.events import EventType, usual_steps
 from coordinator.state.znodes.tree import INT_MAX, Folder, Tree, ZnodeWithData
 
 Steps = tuple[ZnodeStep, ...] | None
-"""See `Batch.znode_steps`."""
+"""The steps of one revision, or None if they can be derived from its changes of keys; see `Batch.znode_steps`."""
 
 
 class TreeChange:
@@ -42,7 +45,7 @@ class TreeChange:
         self._folders[folder.key] = folder
 
     def store(self, key: bytes, entry: ZnodeWithData) -> None:
-        """Replaces an existing znode, without an event."""
+        """Replaces an existing znode without recording a step, so no watch is triggered."""
         self.entries[key] = entry
         folder, implied = self.folder(key), entry.znode if entry.implied else None
         if folder is not None and folder.implied is not implied:
@@ -67,7 +70,7 @@ class TreeChange:
         *,
         implied: bool = False,
     ) -> ZnodeWithData:
-        """Gives a znode new data, and returns it."""
+        """Gives a znode new data, and returns the changed znode."""
         znode = replace(
             old.znode,
             mzxid=self.revision,
@@ -111,7 +114,7 @@ class TreeChange:
 def adopt(change: TreeChange, events: tuple[Event, ...]) -> tuple[tuple[Event, ...], Steps]:
     """Updates the tree for changes of keys that did not come from ZooKeeper's protocol.
 
-    Returns the events and the steps to commit.
+    Returns the events, with znode metadata added to the written keys, and the steps. The caller must commit both.
     """
     own = sorted((event for event in events if change.tree.holds(event.key)), key=attrgetter("key"))
     adopted = {event.key: event for event in own}

@@ -1,8 +1,8 @@
 """The events that ZooKeeper's watches get for a revision.
 
 A *step* (`ZnodeStep`) is one creation, deletion or data change of a znode. Usually the steps can be derived from the
-changes of keys: there is one step for each changed key, and the parent has the open ACL. In all other cases the batch
-lists its steps explicitly (`ZnodeBatch`).
+changes of keys: there is one step for each changed key, provided that the znode's parent has the open ACL, which allows
+everyone everything. In all other cases the record of the revision lists its steps explicitly (`ZnodeBatch`).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class EventType(enum.IntEnum):
 
 
 class ZnodeEvent(NamedTuple):
-    """A watch event. Only watchers that `acl` allows to read the znode receive it."""
+    """A watch event. A watcher receives it only if `acl` allows that watcher to read the znode."""
 
     type: EventType
     path: bytes

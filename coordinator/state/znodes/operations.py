@@ -52,7 +52,8 @@ ANY_VERSION = -1
 WORK_MAX = 16 * 1024 * 1024
 """The limit on the work of one command, in bytes.
 
-It counts the ACLs that the command checks or stores, and the data that it rewrites when it changes an ACL.
+The work is the size of the ACLs that the command checks or stores, plus the size of the data that it rewrites when it
+changes an ACL.
 """
 
 
@@ -70,7 +71,7 @@ def remove_due(
 
 
 class Multi:
-    """Runs the operations of one command: all of them take effect, or none.
+    """Runs a multi, which is ZooKeeper's transaction: all of its operations take effect, or none.
 
     Each operation sees the effects of the earlier ones.
     """
@@ -194,7 +195,8 @@ class Multi:
         if parent.implied and parent_key not in self._tree.built_in:
             siblings = change.folder(parent_key)
             if siblings is not None and siblings.count == 1:
-                # A client that deletes a subtree expects the parent to stay until it deletes that, too.
+                # The parent has no key of its own, and would vanish with its last child. But a client that deletes a
+                # subtree expects the parent to stay until the client deletes it, so the parent gets a key.
                 self._write_again(parent_key)
         change.delete(key, entry)
         return ZnodeDone(op.path)
@@ -258,7 +260,7 @@ class Multi:
     def _write_again(self, key: bytes) -> bool:
         """Rewrites a znode's key unchanged, which ZooKeeper's clients don't notice.
 
-        Returns False if the znode does not exist, or if the author may not write the key.
+        Returns False if the znode does not exist, or if the user who sent the command may not write the key.
         """
         entry = self._change.entry(key)
         if entry is None or not self._rights.allow(Need(Access.WRITE, key, key + b"\0")):

@@ -1,8 +1,9 @@
 """Keeps the writes of a ZooKeeper session in order, although they may reach the log in a different order.
 
-A session numbers its writes, and only the write with the next number is applied. That number is stored as the session's
-floor (`sessions.py`), which for other clients tracks acknowledged results. No results are stored, because ZooKeeper's
-clients never send a write again.
+A session numbers its writes, and only the write with the next number is applied. That number is stored in the session's
+`floor` (`state/sessions.py`). For other protocols, this field says which stored results of writes the client has
+acknowledged. ZooKeeper's clients never send a write again, so no results are stored for them, and the field is free for
+this use.
 """
 
 from __future__ import annotations
@@ -13,7 +14,10 @@ from coordinator.state.sessions import Sessions
 OPEN_MAX = 1024
 """The most writes that one connection may have proposed and still be waiting for."""
 GAP = 64 * OPEN_MAX
-"""A new connection skips this many numbers, so that no pending write of the previous one can still be applied."""
+"""How many write numbers a session skips when it moves to a new connection.
+
+The pending writes of the previous connection then have numbers that are too low, so none of them can still be applied.
+"""
 SEQUENCE_MAX = 1 << 62
 
 OUT_OF_ORDER = Failure(Code.OUT_OF_ORDER, "an earlier write of the session was not applied")

@@ -1,6 +1,7 @@
 """Reconstructs the ACL and the sequence counter that a parent znode had at an earlier revision.
 
-The folders that describe parents (`tree.py`) have no history, so some of this is inferred.
+The counter, and the ACL of a parent without a key of its own, are stored in a record called a folder (`tree.py`). Old
+versions of folders are not kept, so their earlier values must be inferred.
 """
 
 from __future__ import annotations
@@ -13,16 +14,16 @@ from coordinator.state.results import Failure
 from coordinator.state.znodes.tree import INT_MAX, ZnodeWithData
 
 NAMES_MAX = 1000
-"""How many of the last keys below a deleted znode are searched for sequence numbers."""
+"""How many keys below a deleted znode are searched for sequence numbers, starting with the key that sorts last."""
 _NUMBERED = re.compile(rb"[^/]*(0[0-9]{9})")
 """Matches a name that ends with ten digits, the first of which is 0.
 
-Higher numbers are more likely to be timestamps than sequence numbers.
+Ten digits that don't begin with 0 are more likely to be a timestamp than a sequence number.
 """
 
 
 class PastZnodes:
-    """Answers one read, at a revision that history has. The object must not be kept across an await."""
+    """Answers one read at a revision that is not compacted. The object must not be kept across an await."""
 
     def __init__(self, keyspace: Keyspace, revision: int) -> None:
         self._keyspace = keyspace
@@ -37,7 +38,7 @@ class PastZnodes:
     def sequence(self, key: bytes) -> int:
         """Returns the next sequence number of a znode.
 
-        For a deleted znode, the number is inferred from the names of the children that history still has.
+        For a deleted znode, the number is inferred from the names of the former children that are still in memory.
         """
         if self._survivor(key) is not None:
             folder = self._tree.folders.get(key)
@@ -55,8 +56,8 @@ class PastZnodes:
             return () if kv.znode is None else kv.znode.acl
         if (entry := self._survivor(key)) is not None:
             return entry.znode.acl
-        # The parent had no key of its own, and vanished with its last child. The step that records a delete includes
-        # the ACL of the deleted znode's parent.
+        # The parent had no key of its own, and vanished with its last child. Its ACL can still be found, because
+        # history records the parent's ACL with each delete of a znode.
         for version in self._keyspace.old_versions(descendant):
             if not version.version and version.mod_revision > self._revision:
                 return self._parents_in(version.mod_revision).get(key, ())

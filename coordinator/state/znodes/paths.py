@@ -10,7 +10,7 @@ DEPTH_MAX = 128
 ROOT = b"/"
 CONFIG = b"/zookeeper/config"
 BUILT_IN = (ROOT, b"/zookeeper", CONFIG, b"/zookeeper/quota")
-"""The znodes that always exist, each after its parent."""
+"""The paths of the znodes that always exist. Each is listed after its parent."""
 
 RESERVED = (b"/config/", b"/flags/", b"/services/", b"/system/")
 """Prefixes that can't hold znodes, because their keys have special rules that writes of znodes would bypass."""

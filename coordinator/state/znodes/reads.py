@@ -35,7 +35,10 @@ class Znodes:
 
     @property
     def prefix(self) -> bytes:
-        """The key of a znode is this prefix, followed by the znode's path. It is empty until the tree is mounted."""
+        """The prefix of the keys of all znodes: a znode's key is this prefix, followed by the znode's path.
+
+        The prefix is empty until `MountZnodes` has set it.
+        """
         return self._tree.prefix
 
     @property
@@ -58,7 +61,7 @@ class Znodes:
         return 0 if folder is None else folder.created
 
     def at(self, revision: int) -> PastZnodes:
-        """Returns a reader for the ACLs and counters that parent znodes had at a revision.
+        """Returns a reader for the ACLs and sequence counters that parent znodes had at a revision.
 
         The caller must have the right to read all znodes.
         """
@@ -92,8 +95,8 @@ class Znodes:
         """Returns the names of the children, in time proportional to their number.
 
         If there are more than `at_once` children, it returns an iterator instead of a list. The iterator gives the
-        names as they are now, even if the state changes while it is read. It yields an empty name for each key that it
-        skips.
+        names as they were at this call, even if the state changes while it is read. It goes through all keys below the
+        znode, and yields an empty name for each key that adds no new child.
         """
         below = self._below(path)
         entry = self._permitted(path, Permit.READ, identities)
@@ -122,7 +125,7 @@ class Znodes:
         return self._stat(path, entry).num_children + sum(folder.count for folder in deeper)
 
     def ephemerals(self, session: int, start: bytes) -> list[bytes]:
-        """Returns the paths of the znodes of a session that begin with `start`."""
+        """Returns the paths that begin with `start` and name an ephemeral znode of a session."""
         tree = self._tree
         wanted = tree.prefix + start
         keys = self._keyspace.keys_of(session)
@@ -133,7 +136,7 @@ class Znodes:
         return [key[len(tree.prefix) :] for key in found]
 
     def events(self, batch: Changes) -> list[ZnodeEvent]:
-        """Returns the events of a revision, in order."""
+        """Returns the watch events of a revision, in order."""
         tree, start = self._tree, len(self._tree.prefix)
         steps = batch.znode_steps
         found = []
@@ -143,7 +146,7 @@ class Znodes:
             else steps
         ):
             if not step.key.startswith(tree.root):
-                continue  # The step dates from when another prefix was mounted.
+                continue  # The change was made while the znodes were stored below another prefix.
             found.append(ZnodeEvent(EventType(step.type), step.key[start:], step.acl))
             if step.type != EventType.DATA_CHANGED:
                 parent = tree.parent_of(step.key)[start:]

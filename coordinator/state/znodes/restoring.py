@@ -1,4 +1,4 @@
-"""Gives the keys of a `RestoringTxn` their saved znode metadata, in the same revision that writes them."""
+"""Gives copied or restored keys (`RestoringTxn`) their saved znode metadata, in the revision that writes the keys."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from coordinator.state.znodes.tree import INT_MAX, Folder, Tree, ZnodeWithData
 
 
 class RestoringChange(TreeChange):
-    """A `TreeChange` for `adopt` that applies the saved metadata.
+    """A `TreeChange` that also applies the saved metadata while `adopt` updates the tree for the written keys.
 
-    Versions and sequence numbers never decrease, because clients compare them.
+    A saved version or sequence number never lowers the current one, because clients rely on these numbers to increase.
     """
 
     def __init__(
@@ -33,7 +33,7 @@ class RestoringChange(TreeChange):
         elif (saved := self._saved.get(key)) is not None:
             entry = self._restored(key, entry, saved, new=True)
         above = self._parents.get(self.tree.parent_of(key))
-        # The saved counter has counted this child already.
+        # If the parent has a saved sequence counter, that counter includes this child already, and must not advance.
         super().create(key, entry, parent, counted=above is None or not above.znode_sequence)
 
     def set_data(
@@ -57,7 +57,8 @@ class RestoringChange(TreeChange):
     ) -> ZnodeWithData:
         znode = entry.znode
         acl = znode.acl if saved.acl is None else saved.acl
-        # A TTL node must not live longer than its original.
+        # The TTL runs from `mtime`. So a TTL node gets its saved `mtime` even if it exists already, or it would live
+        # longer than the znode from which it was copied.
         mtime = min(saved.mtime, znode.mtime) if saved.mtime and (new or saved.ttl_ms > 0) else 0
         znode = replace(
             znode,

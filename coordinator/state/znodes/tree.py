@@ -1,4 +1,4 @@
-"""Turns the keys below a prefix into a tree of znodes.
+"""Turns the keys below a prefix, called the *mounted* prefix, into a tree of znodes.
 
 Each znode that has ever had children has a *folder*: a record with the number of its children and their sequence
 counter.
@@ -25,10 +25,10 @@ from coordinator.state.znodes.paths import BUILT_IN, CONFIG, is_path
 from coordinator_common.snapshot_format import Folder as Folder
 
 INT_MAX = (1 << 31) - 1
-"""Versions wrap around to 0 after this."""
+"""The highest version of a znode. The next version after it is 0."""
 
 Age = Callable[[int, int], int]
-"""Returns how many milliseconds ago a change happened, given its time and its revision."""
+"""A function that returns how many milliseconds ago a change happened, given its time and its revision."""
 
 
 class ZnodeWithData(msgspec.Struct, frozen=True, gc=False):
@@ -51,8 +51,8 @@ class ZnodeWithData(msgspec.Struct, frozen=True, gc=False):
             znode.ctime,
             znode.mtime,
             znode.version,
-            # As in ZooKeeper, `cversion` wraps around to negative numbers, so the number of creations can still be
-            # computed from it.
+            # As in ZooKeeper, `cversion` wraps around to negative numbers, not to 0. That way a client can still
+            # compute the number of created children from it.
             ((cversion + INT_MAX + 1) & (2 * INT_MAX + 1)) - INT_MAX - 1,
             znode.aversion,
             signed_id(self.session),
@@ -74,7 +74,8 @@ class ZnodeWithData(msgspec.Struct, frozen=True, gc=False):
 def znode_of(kv: KeyValue) -> Znode:
     """Returns the znode metadata of a key.
 
-    If the key was written before its prefix was mounted, the metadata is derived from the key's revisions and stamp.
+    If the key was written before its prefix was mounted, the metadata is derived from the key's revisions and the time
+    of its last write.
     """
     if kv.znode is not None:
         return kv.znode
@@ -94,7 +95,7 @@ class Tree:
     def __init__(self) -> None:
         self.prefix = b""
         self.root = b""
-        """The key of the root, with which all keys of znodes begin."""
+        """The key of the root znode. The keys of all other znodes begin with it."""
         self.built_in: tuple[bytes, ...] = ()
         self.folders: CopyOnWriteMap[bytes, Folder] = CopyOnWriteMap()
         self.hash = self.size_bytes = 0
@@ -113,7 +114,7 @@ class Tree:
         return key[: max(key.rfind(b"/"), len(self.root))]
 
     def znode_of_folder(self, folder: bytes) -> bytes:
-        """Returns the key of the znode whose children begin with a prefix."""
+        """Returns the key of the znode whose children's keys begin with `folder`, a prefix that ends with a slash."""
         return folder if folder == self.root else folder.removesuffix(b"/")
 
     def entry(self, keys: View, key: bytes) -> ZnodeWithData | None:
@@ -157,7 +158,7 @@ class Tree:
     def mount(self, keys: View, prefix: bytes) -> None:
         """Builds the tree from the keys below a prefix, in time proportional to their number.
 
-        No key may be below the previous prefix.
+        No key may be left below the previously mounted prefix.
         """
         self.update(dict.fromkeys(self.folders.keys_after(None, len(self.folders))))
         self.prefix, self.root, self.ephemeral_count = prefix, prefix + b"/", 0
@@ -190,7 +191,7 @@ class Tree:
         folders[key] = Folder(key, old.created + 1, old.count + 1, pzxid, old.implied)
 
     def load(self, keys: View, folders: Mapping[bytes, Folder]) -> bool:
-        """Loads the folders of a snapshot, of which the root must be first.
+        """Loads the folders of a snapshot. The folder of the root must come first.
 
         Returns False if they don't match the keys.
         """
