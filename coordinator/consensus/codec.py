@@ -1,8 +1,8 @@
 """The messages between members, and their encoding.
 
-On the wire a message is `u32 length | u32 crc32 | payload`. The numbers are little-endian, and the payload is a tagged
-array in MessagePack. Decoding is typed and strict: unknown tags, missing or extra fields and numbers out of range are
-errors.
+On the wire, each message is one frame: `u32 length | u32 crc32 | payload`. The numbers are little-endian, and the
+payload is a tagged array in MessagePack. Decoding is typed and strict: unknown tags, missing or extra fields and
+numbers out of range are errors.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class CodecError(ValueError):
 
 
 class Hello(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=1):
-    """The first message that each side of a connection sends. The dialing side sends its `Hello` first."""
+    """The first message that each side of a connection sends. The side that connected sends its `Hello` first."""
 
     protocol: Count
     cluster_key: int
@@ -64,7 +64,7 @@ class Vote(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
 class Append(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5):
     """Raft's AppendEntries, with the leader's entries from `prev_index + 1` on.
 
-    A message without entries is a heartbeat or a commit notice.
+    A message without entries is a heartbeat, or only announces a new commit index (see `notice`).
     """
 
     term: Count
@@ -74,14 +74,14 @@ class Append(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
     entries: tuple[tuple[Count, bytes], ...]
     """The term and the content of each entry."""
     notice: bool = False
-    """Whether the message only announces a new commit index. The follower then replies only if it rejects it."""
+    """Whether the message only announces a new commit index. The follower then replies only to reject the message."""
 
 
 class AppendAck(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=6):
     """The reply to an Append.
 
     If `rejected` is false, the follower's log matches the leader's up to `index`, and is on disk up to there. If
-    `rejected` is true, the logs differ at `prev_index`, and the leader should try `index` as the next entry.
+    `rejected` is true, the logs differ at `prev_index`, and the leader should send its entries from `index` on.
     """
 
     term: Count
@@ -91,7 +91,7 @@ class AppendAck(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fie
 
 
 class TermNotice(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=7):
-    """The reply to a message with an old term."""
+    """The reply to a message with an old term. It tells that message's sender the current term."""
 
     term: Count
 
@@ -111,7 +111,7 @@ class ProbeAck(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
 
 
 class ReadRequest(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=10):
-    """A follower asks the leader for an index that includes everything committed before this request."""
+    """A follower asks the leader for a read index: an index that covers all entries committed before this request."""
 
     round: Count
 
@@ -141,7 +141,10 @@ class SnapshotChunk(
 
 
 class SnapshotAck(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=13):
-    """The follower has the first `offset` bytes of the snapshot. If `resend` is true, the leader must go back there."""
+    """The follower has the first `offset` bytes of the snapshot.
+
+    If `resend` is true, the leader must send the bytes from `offset` on again.
+    """
 
     term: Count
     index: Count
@@ -150,7 +153,7 @@ class SnapshotAck(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 
 
 class Payload(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=14):
-    """Bytes that one member's application sends to another's."""
+    """Bytes that the application (the state machine on top of Raft) sends to the application of another member."""
 
     content: bytes
 
@@ -186,7 +189,10 @@ class RemovalNotice(
 class FolderRefusal(
     msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=19
 ):
-    """Tells the receiver that its data folder is not the one that it had before. Only sent after a `folder_notice`."""
+    """Tells the receiver that it is refused, because the id of its data folder differs from the id that it had before.
+
+    This message is only sent in reply to a `folder_notice`.
+    """
 
 
 class ConfirmingReadRequest(ReadRequest, frozen=True, tag=20):
@@ -230,8 +236,8 @@ _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 _FOLDER_NOTICE: Final = b"\x93\xa1l\x90"
 """The prefix of a folder notice, which is a `Payload` that carries the id of the sender's data folder.
 
-The id needs this disguise because earlier releases refuse unknown messages, and unknown fields in a `Hello`. They read
-this payload as a `node.messages.ConnectionLost` without sessions, which has no effect.
+The id travels in a `Payload` because earlier releases refuse both unknown messages and unknown fields in a `Hello`.
+Those releases read this payload as a `node.messages.ConnectionLost` without sessions, which has no effect.
 """
 
 

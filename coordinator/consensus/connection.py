@@ -1,4 +1,7 @@
-"""One connection to another member: its frames, its encryption, and its first message, the `Hello`."""
+"""One connection to another member: its frames, its encryption, and its first message, the `Hello`.
+
+A frame is one encoded message, preceded by its length and checksum.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ class _Listener(Protocol):
 
 
 class ConnectionOwner(Protocol):
-    """What a connection needs from its transport."""
+    """The methods that a connection calls on its owner, the `transport.TcpTransport`."""
 
     @property
     def settings(self) -> EngineSettings: ...
@@ -52,12 +55,12 @@ class ConnectionOwner(Protocol):
 
 
 class Connection(asyncio.Protocol):
-    """Frames over one TCP connection, with or without TLS."""
+    """Sends and receives frames over one TCP connection, with or without TLS."""
 
     def __init__(
         self, owner: ConnectionOwner, dialed: int | None, tls: TlsStream | None = None
     ) -> None:
-        """`tls` encrypts an outgoing connection. Whether an incoming connection uses TLS shows in its first bytes."""
+        """`tls` encrypts an outgoing connection. For an incoming connection, TLS is detected from the first bytes."""
         self.dialed = dialed
         """The id of the member that this member dialed; None for an incoming connection."""
         self.member = 0
@@ -85,7 +88,10 @@ class Connection(asyncio.Protocol):
         self.answered = False
         """Whether the peer has sent any data."""
         self._may_use_tls = dialed is None and owner.settings.tls is not None
-        """Whether it is still unknown if the peer uses TLS."""
+        """True until the first bytes of an incoming connection have shown whether the peer uses TLS.
+
+        The value is always false if this member has no TLS configuration.
+        """
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -172,7 +178,7 @@ class Connection(asyncio.Protocol):
                 self._refuse(f"its certificate is that of {', '.join(certified)}")
 
     def refuse_revoked(self) -> bool:
-        """Closes the connection if the peer's certificate is revoked; returns whether it is."""
+        """Closes the connection if the peer's certificate is revoked; returns whether the certificate is revoked."""
         tls = self._owner.settings.tls
         revoked = self._tls is not None and tls is not None and tls.refuses(self._tls)
         if revoked:
@@ -211,7 +217,10 @@ class Connection(asyncio.Protocol):
             self._owner.listener.peer_writable(self.member)
 
     def send(self, frame: bytes) -> bool:
-        """Returns False if the connection is closing or the send window is full."""
+        """Sends a frame. Returns False instead if the connection is closing, or if the frame exceeds the send window.
+
+        The send window, `send_window_bytes_max`, is the limit on the bytes that wait in the write buffer.
+        """
         transport = self._transport
         if transport is None or self._refused or transport.is_closing():
             return False
@@ -233,13 +242,13 @@ class Connection(asyncio.Protocol):
         self._transport.write(frame)
 
     def close(self) -> None:
-        """Closes after sending pending data. Nothing more is received."""
+        """Closes the connection after sending pending data. Nothing more is received."""
         self._refused = True
         if self._transport is not None:
             self._transport.close()
 
     def abort(self) -> None:
-        """Closes at once. Nothing more is received; `connection_lost` follows."""
+        """Closes the connection at once. Nothing more is received, and `connection_lost` is called later."""
         self._refused = True
         if self._transport is not None:
             self._transport.abort()

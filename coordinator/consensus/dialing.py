@@ -1,10 +1,11 @@
 """Keeps a member connected to another one.
 
-Of two members, the one with the higher id dials. The member with the lower id only dials if there has been no
-connection for a while. When the connection breaks, the dialing member reconnects at once. Most connections break
-because a process has ended. The peer's operating system then refuses the new connection, which is the quickest way to
-detect that the process has ended. The process that ended may be the one that dials. So the member with the lower id
-also checks, shortly after a break, whether its peer still listens.
+Of two members, the one with the higher id dials, that is, opens the connection. The member with the lower id only dials
+if there has been no connection for a while. When the connection breaks, the dialing member reconnects at once. Most
+connections break because a process has ended. The peer's operating system then refuses the new connection, which is the
+quickest way to detect that the process has ended. If the process that ended is the dialing member, however, nobody
+reconnects. So the member with the lower id also checks, shortly after a connection breaks, whether its peer still
+listens.
 """
 
 from __future__ import annotations
@@ -24,25 +25,25 @@ from coordinator.consensus.settings import split_address
 REDIAL_MS_MIN = 50
 REDIAL_MS_MAX = 500
 FIRST_CHECK_MS = 20
-"""How long after a break the member with the lower id waits for the other one to dial."""
+"""How long the member with the lower id waits for a reconnect before it checks whether its peer still listens."""
 TAKE_OVER_MS = 2_000
-"""The member with the lower id dials when there was no connection for this long."""
+"""The time without a connection after which the member with the lower id dials, too."""
 CHECK_PAUSES_MS = (20, 50, 100)
-"""The pauses between the attempts to connect after a break, until an attempt succeeds or is refused."""
+"""The pauses between the attempts to connect after a connection broke. A success or a refusal ends the attempts."""
 
 
 class Dialed(enum.Enum):
     """The outcome of an attempt to connect."""
 
     CONNECTED = enum.auto()
-    """The connection was made, and has ended since."""
+    """The connection was made. It has already ended by the time that `_dial` returns this outcome."""
     REFUSED = enum.auto()
     """The machine refuses connections: no process listens."""
     FAILED = enum.auto()
 
 
 class DialOwner(ConnectionOwner, Protocol):
-    """What a dialer needs from its transport."""
+    """The methods that a dialer calls on its owner, the `transport.TcpTransport`."""
 
     def connected(self, member: int) -> bool: ...
 
@@ -106,7 +107,7 @@ class Dialer:
         return False
 
     async def _check_peer(self) -> None:
-        """Checks after a break whether the peer still listens, and reports it if not."""
+        """Checks whether the peer still listens after the connection broke. If not, calls the owner's `refused`."""
         now = self._loop.time()
         often = now - self._checked_at < REDIAL_MS_MAX / 1_000
         self._checked_at = now
@@ -146,7 +147,11 @@ class Dialer:
         return outcome
 
     async def _probe_port(self) -> Dialed:
-        """Checks whether the peer listens, without a `Hello`: connections made by both sides at once would collide."""
+        """Checks whether the peer listens, by opening a TCP connection and closing it at once.
+
+        No `Hello` (the first message between members) is sent. The peer may be dialing at the same moment, and two real
+        connections between the same members would collide.
+        """
         outcome, transport = await self._connect(asyncio.Protocol)
         if transport is not None:
             transport.abort()

@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Protocol
 
 RESERVE_BYTES = 256 * 1024
-"""The number of zeros that are written after the content of a file to reserve space for later appends."""
+"""The number of zero bytes that are written after the content of a file to reserve space for later appends."""
 _RESERVING_APPEND_BYTES_MAX = 65_536
-"""An append that is larger than this reserves no space, because the file would have to grow again soon."""
+"""The size of the largest append after which space is reserved. Larger appends would use up the reserve too soon."""
 
 if sys.platform == "darwin":
     import errno
@@ -26,8 +26,8 @@ if sys.platform == "darwin":
         try:
             fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
         except OSError as error:
-            # Fall back to fsync only if the file system does not support F_FULLFSYNC. After a failed write, a second
-            # sync could wrongly report success.
+            # Fall back to fsync only if the file system does not support F_FULLFSYNC. Any other error may mean that a
+            # write has failed, and a second sync could then wrongly report success.
             if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):
                 raise
             os.fsync(descriptor)
@@ -78,7 +78,7 @@ class Disk(Protocol):
     def remove(self, name: str) -> None: ...
 
     def sync_folder(self) -> None:
-        """Returns once created, renamed and removed names are on stable storage."""
+        """Returns once all creations, renames and removals of files are on stable storage."""
         ...
 
     def boot_id(self) -> bytes:
@@ -113,10 +113,12 @@ class LocalDisk:
     """A folder of the file system."""
 
     def __init__(self, folder: Path, *, reserving: str | None = None) -> None:
-        """Files whose names begin with `reserving` grow in large steps, and end with zeros until they are closed.
+        """`reserving` is the name prefix of the files for which space is reserved ahead; None means no files.
 
-        Most syncs of such a file then write only the new content. Whenever a file grows, its new size must be written
-        too, which costs the file system another write or two.
+        Such a file grows in large steps, and ends with zeros until it is closed.
+
+        Reserving makes syncs cheaper. Whenever a file grows, a sync must write its new size too, which costs the file
+        system another write or two. With reserved space, most syncs write only the new content.
         """
         self.folder = folder
         self._reserving = reserving

@@ -1,4 +1,4 @@
-"""TLS between members: each proves by its certificate which member it is.
+"""TLS between members: each member proves its identity with its certificate.
 
 Encryption is a filter between a connection and its socket, so that limits, message order and timeouts are the same with
 and without TLS. Limits and timeouts apply from the first byte of the handshake.
@@ -50,7 +50,7 @@ class PeerTls:
         """
         self.required = required
         self.revoked = revoked or RevokedByCluster()
-        """The certificates that the cluster has revoked. Certificates that the CA file revokes are refused, too."""
+        """The certificates that the cluster has revoked. Those on a revocation list in the CA file are refused, too."""
         self._name = name
         self._certificate = certificate
         self._key = key
@@ -82,14 +82,16 @@ class PeerTls:
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),
             read_revocations(self._authorities),
         )
-        # The host name is not checked: a certificate identifies a member by its name, as its address may change.
+        # The host name is not checked: a certificate contains the member's name instead, because a member's address may
+        # change.
         made.client.check_hostname = False
         made.server.num_tickets = 0
         for context in (made.server, made.client):
             context.minimum_version = ssl.TLSVersion.TLSv1_2
             context.set_ciphers("ECDHE+AESGCM:ECDHE+CHACHA20")
             context.options |= ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION
-            # The file may hold only the intermediate CA that signs for this cluster.
+            # Accept a chain that does not end at a root CA: the CA file may contain nothing but the intermediate CA
+            # that signs this cluster's certificates.
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
             load_authorities(context, self._authorities)
             load_certificate(context, self._certificate, self._key)
@@ -97,7 +99,7 @@ class PeerTls:
         return made
 
     def _check_own_certificate(self, contexts: _Contexts) -> None:
-        """Connects this member with itself. Raises ConfigError if it would refuse its own certificate."""
+        """Runs a TLS handshake of this member with itself. Raises ConfigError if its own certificate is refused."""
         client = TlsStream(contexts.client, server=False)
         server = TlsStream(contexts.server, server=True)
         received = bytearray()
@@ -126,7 +128,10 @@ class TlsStream:
 
     def __init__(self, context: ssl.SSLContext, *, server: bool) -> None:
         self.established = False
-        """Whether the handshake is complete. With TLS 1.3, the server may still refuse the client's certificate."""
+        """Whether the handshake is complete.
+
+        With TLS 1.3, the server may refuse the client's certificate even later.
+        """
         self.ended = False
         """Whether the peer has closed the connection."""
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -166,10 +171,11 @@ class TlsStream:
 
 
 def begins_tls(data: bytes | bytearray | memoryview) -> bool:
-    """Returns whether a connection that begins with this data, at least three bytes, uses TLS.
+    """Returns whether a connection that begins with `data` uses TLS. At least three bytes are needed to tell.
 
     A TLS handshake begins with its type, 22, and a version from 3.1 on (RFC 8446, section 5.1). An unencrypted
-    connection can't begin that way: read as the length of a frame, these bytes exceed the size limit of a `Hello`.
+    connection can't begin that way. It begins with the length of its first message, the `Hello`, and these bytes would
+    be a length above the size limit of that message.
     """
     return data[0] == 22 and data[1] == 3 and data[2] != 0
 

@@ -1,4 +1,8 @@
-"""Opens the data folder of one member: locks it, checks who owns it, and recovers the journal and the snapshots."""
+"""Opens the data folder of one member: locks it, checks who owns it, and recovers the journal and the snapshots.
+
+The journal is the Raft log on disk, together with the term and the vote. The owner of a folder is the member that its
+`identity.json` names.
+"""
 
 from __future__ import annotations
 
@@ -30,8 +34,8 @@ LOCK = "lock"
 FOUNDED = "journal.founded"
 """An empty file that marks the data folders of a cluster's initial members.
 
-Earlier releases neither write nor read it. A restore removes it, because its name begins with `journal.`; see
-`staging`.
+Earlier releases neither write nor read this file. Restoring a snapshot into the folder removes the file, because
+`staging` removes all old files whose names begin with `journal.`.
 """
 _PASSING = (errno.EIO, errno.ENOSPC, errno.EDQUOT)
 """Disk errors that may be temporary, so that the next start may succeed."""
@@ -52,7 +56,8 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     reborn: Literal["", "restored", "forced"] = ""
     """How the cluster was created from an earlier cluster; empty if it was not.
 
-    "restored" means from a snapshot, and "forced" means from the last surviving member.
+    "restored" means that it was restored from a snapshot. "forced" means that it was created from the data of the last
+    surviving member.
     """
 
 
@@ -63,7 +68,8 @@ class MemberFolder:
         """Creates the folder if necessary, locks it, and completes an interrupted replacement of its content.
 
         If `disk` is given, it is used instead of the folder's real files, and nothing is created or locked. Raises
-        ConfigError, FatalError if the disk fails, or DamageError.
+        ConfigError if the folder is in use or unusable, FatalError if the disk fails, and DamageError if the
+        replacement can't be completed.
         """
         self.path = path
         self.disk: Disk = disk or LocalDisk(path, reserving=JOURNAL_PREFIX)
@@ -104,7 +110,7 @@ class MemberFolder:
     def check(self, identity: Identity) -> Identity | None:
         """Returns the identity that is stored in the folder, or None if the folder is new.
 
-        Raises ConfigError if another member owns the folder, or DamageError.
+        Raises ConfigError if another member owns the folder, and DamageError if `identity.json` is damaged.
         """
         found = read_identity(self.path, self.disk)
         if found is None:
@@ -123,7 +129,7 @@ class MemberFolder:
         return found
 
     def claim(self, identity: Identity) -> None:
-        """Stores the owner of a new folder, and marks the folder if the owner is an initial member. Raises OSError."""
+        """Stores the owner of a new folder, and creates the file `FOUNDED` for an initial member. Raises OSError."""
         if identity.member_id in identity.member_set.voters:
             replace_file(self.disk, FOUNDED, b"")
         write_identity(self.disk, identity)
@@ -135,7 +141,7 @@ def write_identity(disk: Disk, identity: Identity) -> None:
 
 
 def _make_folder(path: Path) -> None:
-    """Creates the folder and its parents, each synced before the next one, so that a power loss can't remove them."""
+    """Creates the folder and its missing parents. Each is synced at once, so that a power loss can't remove it."""
     missing = [folder for folder in (path, *path.parents) if not folder.exists()]
     for folder in reversed(missing):
         folder.mkdir(exist_ok=True, mode=0o700 if folder == path else 0o777)
@@ -184,7 +190,8 @@ class Storage:
         """Locks and reads the data folder. If `disk` is given, it is read instead of the folder's real files.
 
         Raises ConfigError if the folder is in use, unusable or owned by another member, FatalError if the disk fails,
-        and DamageError if the data is damaged. Raises HistoryForked if the member has stopped with that error before.
+        and DamageError if the data is damaged. Raises HistoryForked if the member once stopped because its leader
+        lacked entries that the member had committed.
         """
         self._folder = MemberFolder(settings.data_dir, disk)
         self._identity = Identity(
@@ -242,14 +249,18 @@ class Storage:
             )
 
     def note_fork(self, reason: str) -> None:
-        """Records a forked history, so that this member refuses to start again. Raises OSError.
+        """Records a fork of the history, so that this member refuses to start again. Raises OSError.
 
-        The record is needed because a later leader may no longer be able to detect the fork.
+        A fork means that the leader lacks entries that this member has committed. The record is needed because a later
+        leader may no longer be able to detect the fork.
         """
         replace_file(self._folder.disk, FORKED, reason.encode() + b"\n")
 
     def finish_recovery(self) -> None:
-        """Syncs the recovered journal, then stores the folder ids and, in a new folder, the owner. Raises OSError."""
+        """Syncs the recovered journal, then stores the ids of the members' data folders (`folder_ids`).
+
+        In a new folder, the owner is stored too. Raises OSError.
+        """
         self.journal.sync()
         self.folder_ids.store()
         if not self._used_before:
@@ -274,8 +285,8 @@ def is_alone(member: int, member_set: MemberSet, met: Iterable[int]) -> bool:
 def partner_of(member: int, member_sets: Sequence[MemberSet], met: Iterable[int]) -> int | None:
     """Returns the other voter if the cluster certainly consists of two voters and no learner; otherwise None.
 
-    `member_sets` has the newest committed member set and then the newest member set. `met` has the ids of all members
-    that this member was ever connected to.
+    `member_sets` has two member sets (Raft configurations): the newest committed one, and the newest one in the log.
+    `met` has the ids of all members that this member was ever connected to.
     """
     known = {member, *met} - set(member_sets[0].removed)
     known.update(each.id for member_set in member_sets for each in member_set.members)
@@ -295,10 +306,11 @@ def replace_content(
 ) -> None:
     """Replaces the whole content of the folder by a snapshot, a log that begins right after it, and an owner.
 
-    `slices` are the parts of the state. `term` is the member's current term, which is at least the term in
-    `description`. `opening` is the content of the log's first entry, which represents the last entry of the snapshot.
-    If the program ends before this returns, the folder either keeps its old content, or gets the new content at the
-    next `staging.finish`. Raises OSError, or DamageError if an earlier replacement can't be completed.
+    `slices` are the encoded parts of the state that the snapshot will contain. `term` is the member's current term,
+    which is at least the term in `description`. `opening` is the content of the log's first entry, which represents the
+    last entry of the snapshot. If the program ends before this returns, the folder either keeps its old content, or
+    gets the new content at the next `staging.finish`. Raises OSError, or DamageError if an earlier replacement can't be
+    completed.
     """
     staging.finish(disk)
     waiting = staging.StagedDisk(disk)

@@ -1,10 +1,10 @@
 """Data folders have ids, so that a member that lost its data can't take part as if it still had it.
 
-The initial members of a cluster compute their member ids from the cluster token and their names. So if an initial
-member is started with an empty data folder, the other members take it for the same member, although it has forgotten
-its votes and the entries that it acknowledged. Therefore each data folder gets a random id, and each member stores the
-folder id that it has seen for each other member. The folder ids are in a file of their own, because earlier releases
-refuse an `identity.json` with unknown fields.
+The initial members of a cluster compute their member ids from their names and the cluster token, a configured string
+that they share. So if an initial member is started with an empty data folder, the other members take it for the same
+member, although it has forgotten its votes and the entries that it acknowledged. Therefore each data folder gets a
+random id, and each member stores the folder id that it has seen for each other member. The folder ids are in a file of
+their own, because earlier releases refuse an `identity.json` with unknown fields.
 """
 
 from __future__ import annotations
@@ -34,12 +34,13 @@ class FolderIds:
     """The ids of this member's data folder and of the other members' data folders."""
 
     def __init__(self, disk: Disk, cluster_key: int, *, new: bool) -> None:
-        """`new` is true if the folder has no owner yet. Raises DamageError or OSError."""
+        """`new` is true if no member has stored its identity in the folder yet. Raises DamageError or OSError."""
         self._disk = disk
         self._cluster_key = cluster_key
         found = None if new else read_folder_ids(disk)
         if found is not None and found.cluster_key != cluster_key:
-            # The folder has since been turned into a new cluster, so the stored ids no longer apply.
+            # The ids were stored for another cluster, and a new cluster has since been created from this folder's data.
+            # So the stored ids no longer apply.
             found = None
         self.own = secrets.randbits(63) or 1 if found is None else found.own
         self.members = {} if found is None else dict(found.members)
@@ -47,13 +48,13 @@ class FolderIds:
     def store(self) -> None:
         """Stores the ids. Must be called at each start, before other members connect. Raises OSError.
 
-        The file is written even if nothing has changed. After a crash or a failed sync, it may have been read from the
-        operating system's cache without being on disk.
+        The file is written even if nothing has changed. The reason is that after a crash or a failed sync, the content
+        that was read may exist only in the operating system's cache, and not on disk.
         """
         self.write(self.encode())
 
     def encode(self) -> bytes:
-        """Returns the present content of the file."""
+        """Returns the content that the file must have for the ids that are known now."""
         content = _Content(_FORMAT_VERSION, self._cluster_key, self.own, self.members)
         return msgspec.json.encode(content) + b"\n"
 

@@ -1,7 +1,8 @@
 """The interface between consensus and the rest of the server: `Consensus` and the `Application` that it drives.
 
 Consensus puts opaque entries into the same order on all members, and stores them durably. It knows nothing of keys or
-sessions. Everything here is called on the event loop of the node, and is not thread-safe unless stated.
+sessions. The application is the state machine that applies the entries. A member's *journal* is its Raft log on disk.
+Everything here is called on the server's event loop, and is not thread-safe unless stated.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ class AddLearner:
 
 @dataclass(frozen=True)
 class Promote:
-    """Promotes a learner that has caught up to a voter."""
+    """Makes a learner a voter. The learner must have caught up with the leader's log."""
 
     id: int
 
@@ -104,7 +105,10 @@ class Condition(msgspec.Struct, frozen=True, gc=False):
     """How well a member keeps up with the cluster."""
 
     staleness_s: float | None = None
-    """The seconds since this member last had every committed entry applied; None if it never had since its start."""
+    """The seconds since this member was last up to date, meaning that it had applied every committed entry.
+
+    The value is None if the member has not been up to date since it started.
+    """
     behind: bool = False
     """Whether this member has known for a whole election timeout that it has not applied all committed entries."""
     sync_running_s: float = 0.0
@@ -114,7 +118,10 @@ class Condition(msgspec.Struct, frozen=True, gc=False):
     dropped_out: bool = False
     """Whether this member has stopped storing the leader's entries; see `Consensus.drop_out`."""
     catching_up: bool = False
-    """Whether this member has lost the end of its journal. It does not lead until it has the lost entries again."""
+    """Whether this member has lost the newest part of its journal, and has not received the lost entries again yet.
+
+    Meanwhile, the member does not lead.
+    """
     incidents: tuple[Incident, ...] = ()
     snapshot_damaged: bool = False
     """Whether this member has found its newest snapshot damaged, and has not replaced that snapshot yet."""
@@ -132,12 +139,12 @@ class Capture(Protocol):
         ...
 
     def release(self) -> None:
-        """Releases the memory of this capture. Idempotent."""
+        """Releases the memory of this view of the state. Idempotent."""
         ...
 
 
 class Application(Protocol):
-    """The state machine that consensus drives. An exception in any of these methods stops the node."""
+    """The state machine that consensus drives. An exception in any of these methods stops this member."""
 
     @property
     def requests_may_confirm(self) -> bool:
@@ -149,13 +156,13 @@ class Application(Protocol):
         ...
 
     def capture(self) -> Capture:
-        """Returns the state after the last applied entry. Must be quick. The caller releases the capture."""
+        """Returns a view of the state after the last applied entry. Must be quick. The caller releases the view."""
         ...
 
     def prepare(self, slices: Iterable[bytes]) -> object:
         """Decodes the encoded parts of a `Capture` of any member. Called on another thread.
 
-        Does not change the current state. Raises DamageError if the slices are not the parts of a capture.
+        Does not change the current state. Raises DamageError if `slices` are not the encoded parts of a `Capture`.
         """
         ...
 
@@ -176,7 +183,7 @@ class Application(Protocol):
         ...
 
     def message_received(self, member: int, payload: bytes) -> None:
-        """Receives the payload of another member's `Consensus.send`. The payload is not trusted."""
+        """Receives the bytes that another member passed to `Consensus.send`. The application must validate them."""
         ...
 
     def peer_changed(self, member: int, connected: bool) -> None:
@@ -240,21 +247,22 @@ class Consensus(Protocol):
     def confirming_term(self) -> int:
         """The term that this member puts into its requests to the leader, to confirm that it knows no newer term.
 
-        The value is 0 while this member must not give such a confirmation. See `confirm`.
+        The leader can count such a request as an answer to its leadership check; see `confirm`. The value is 0 while
+        this member must not give such a confirmation.
         """
         ...
 
     @property
     def members(self) -> tuple[Peer, ...]:
-        """The members, learners included, of the newest member set in the log; sorted by name."""
+        """The voters and learners in the log's newest member set (Raft's configuration), sorted by name."""
         ...
 
     @property
     def busy(self) -> bool:
         """True while this member syncs entries that are not committed yet, or transfers its leadership.
 
-        Meanwhile the caller should collect its proposals, until `Application.ready_to_propose` is called or the leader
-        changes.
+        Meanwhile the caller should hold back its proposals and batch them, until `Application.ready_to_propose` is
+        called or the leader changes.
         """
         ...
 
@@ -267,7 +275,9 @@ class Consensus(Protocol):
         ...
 
     async def start(self) -> None:
-        """Recovers from disk (calls `restore` and `apply`), listens for other members and starts to take part.
+        """Recovers the state from disk, listens for other members, and starts to take part in the cluster.
+
+        Recovery calls `Application.restore` and `Application.apply`.
 
         Raises ConfigError if the address or the data folder is in use, or if the folder belongs to another cluster.
         Raises DamageError if the data is damaged.
@@ -279,7 +289,7 @@ class Consensus(Protocol):
         ...
 
     def fail(self, error: FatalError) -> None:
-        """Stops the engine at once, because of an error that the application found. It can't be restarted."""
+        """Stops the engine at once, because of an error that the application found. A restart is impossible."""
         ...
 
     def propose(self, entry: bytes, version: int = 1) -> int | None:
@@ -294,48 +304,55 @@ class Consensus(Protocol):
         ...
 
     async def confirm(self, timeout_s: float, member: int = 0, term: int = 0) -> int | None:
-        """On the leader: confirms with a quorum, after this call, that this member still leads.
+        """On the leader: has a quorum confirm that this member still leads, at some time after the call began.
 
         Returns the confirmed term, or None if leadership was lost or no quorum answered in time. All waiting calls
         share one probe, which is a round of messages to the voters. Always yields to the event loop at least once.
 
-        If the call serves a request of another member, `member` is that member and `term` is the `confirming_term` in
-        its request. If that member and the leader form a quorum, the request counts as the confirmation, and no probe
-        is sent. The requesting member must therefore discard the reply if its own term has changed by the time the
-        reply arrives.
+        If the call is made on behalf of a request from another member, `member` is that member and `term` is the
+        `confirming_term` in its request. If that member and the leader form a quorum, the request counts as the
+        confirmation, and no probe is sent. The requesting member must therefore discard the reply if its own term has
+        changed by the time the reply arrives.
         """
         ...
 
     async def read_barrier(self, timeout_s: float) -> bool:
-        """Returns True once everything committed before the call is applied here (ReadIndex, Ongaro 2014, 6.4).
+        """Returns True once this member has applied all entries that were committed before the call.
 
-        Works on any member. Returns False if no leader could be confirmed in time. All waiting calls share one probe.
-        Always yields to the event loop at least once.
+        This is ReadIndex (Ongaro 2014, section 6.4), and works on any member. Returns False if no leader could be
+        confirmed in time. All waiting calls share one round of messages that confirms the leader. Always yields to the
+        event loop at least once.
         """
         ...
 
     async def transfer_leadership(self, target: int | None, timeout_s: float) -> bool:
         """On the leader: transfers leadership to the voter `target`, or to the most up-to-date voter if it is None.
 
-        Proposals wait during the transfer. Returns True once another term has begun, or if the target is this leader.
-        Returns False if this member does not lead, or still leads after the timeout. Raises RequestError if the target
-        can't lead.
+        Proposals wait during the transfer. Returns True as soon as this member stops leading, for whatever reason. So
+        True does not prove that the target was elected, or that a new term has begun. Also returns True if the target
+        is this leader itself.
+
+        Returns False if this member does not lead, still leads after the timeout, or stops meanwhile, or if `target` is
+        None and no other voter is connected. Raises RequestError if the target is not a connected voter, or if another
+        transfer is under way.
         """
         ...
 
     def resign(self, cause: str, fitter: Collection[int]) -> None:
-        """On the leader: begins to transfer leadership to one of the members in `fitter`.
+        """On the leader: begins to transfer leadership to one of `fitter`, the members better suited to lead.
 
-        Nothing happens if all of those members have recently resigned themselves. After the transfer, this member
-        leaves elections to the other members for a while. A leader whose disk hangs or is slow resigns without this
-        call. `cause` is the reason, for the log message.
+        Nothing happens if each of those members is unresponsive or has itself given up leadership recently, or if this
+        leader's last attempt to resign was only a few election timeouts ago. After the transfer, this member lets the
+        other members campaign first for a while. A leader whose disk hangs or is slow resigns without this call.
+        `cause` is the reason, for the log message.
         """
         ...
 
     def drop_out(self, wanted: bool) -> None:
         """While `wanted` is true, this member stores no entries, does not answer the leader and does not campaign.
 
-        The member still votes. If it leads, it resigns first. Only drop out while the other voters form a quorum.
+        The member still votes. If it leads, it resigns first. The caller must only pass True while the other voters
+        form a quorum without this member.
         """
         ...
 

@@ -1,7 +1,7 @@
 """The log of one member: entries, term, vote and commit index, in append-only files.
 
-A frame is written by one write and one fsync, and is recovered completely or not at all. Its payload is a sequence of
-records:
+The files consist of numbered frames. A frame is a batch of changes that is written by one write and one fsync, and is
+recovered completely or not at all. Its payload is a sequence of records:
 
     ENTRY index term bytes   appends an entry                 BASE index    drops the entries before an index
     CUT index                drops an entry and all later     STATE         sets the term and the vote
@@ -62,9 +62,10 @@ REGULAR_4: Final = b"\x05"
 REGULAR_5: Final = b"\x06"
 """The kinds of entries. The first byte of an entry's content is its kind.
 
-REGULAR is an entry of the application, NO_OP is a leader's no-op, and MEMBERS is a member set. REGULAR_2 to REGULAR_5
-are entries that need versions 2 to 5 of the application. A member stops when it receives an entry of a kind that it
-does not know. So an older release can't skip an entry of a newer version and diverge.
+REGULAR is an entry of the application (the state machine), NO_OP is a leader's no-op, and MEMBERS is a member set
+(Raft's configuration). REGULAR_2 to REGULAR_5 are entries that need versions 2 to 5 of the application. A member stops
+when it receives an entry of a kind that it does not know. So an older release can't skip an entry of a newer version
+and diverge.
 """
 KINDS: Final = (REGULAR, NO_OP, MEMBERS, REGULAR_2, REGULAR_3, REGULAR_4, REGULAR_5)
 APPLICATION_KINDS: Final = (REGULAR, REGULAR_2, REGULAR_3, REGULAR_4, REGULAR_5)
@@ -82,7 +83,7 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 
 
 class JournalSync:
-    """One frame that is being written."""
+    """The job of writing one frame to disk and syncing it."""
 
     def __init__(
         self,
@@ -94,10 +95,10 @@ class JournalSync:
         replaced: tuple[str, int] | None = None,
         record_end: Callable[[], None] | None = None,
     ) -> None:
-        """`replaced` is the file and offset of a recovered frame that is written again in the new file `name`.
+        """`replaced` is the old file and offset of the last recovered frame, if this job writes that frame again.
 
-        The old file is truncated at that offset once the new file is on disk. `record_end` is called once the frame is
-        on disk.
+        The frame then goes into the new file `name`, and the old file is truncated at that offset once the new file is
+        on disk. `record_end` is called once the frame is on disk.
         """
         self._record_end = record_end
         self.name = name
@@ -187,7 +188,7 @@ class Journal:
         self._active_last = 0
         self._active_format = 0
         self._format = FORMAT_VERSIONS[0]
-        """The format of the next file."""
+        """The format version of the next file."""
         self._closed: list[_Segment] = []
         self._closed_size = 0
         self._base = 0
@@ -206,16 +207,16 @@ class Journal:
         """
         self._with_dropped = with_dropped
         self._leftovers: list[tuple[str, int]] = []
-        """The files that end with a torn or replaced frame, each with the size to cut it to; 0 means to remove it."""
+        """The files that `repair` must shorten, each with its new size. A size of 0 means that the file is removed."""
         self._end: JournalEnd | None = None
-        """The newest record of the journal's end that was prepared for `end_file`."""
+        """The newest record of the journal's end that was handed out to be written to `end_file`."""
         self._recover()
         if repair:
             self.repair()
 
     @property
     def empty(self) -> bool:
-        """Whether this journal is new."""
+        """Whether this journal is new: it has no frames and no unsynced changes."""
         return self._sequence == 0 and not self._records
 
     @property
@@ -307,7 +308,8 @@ class Journal:
     def start_sync(self) -> JournalSync | None:
         """Returns a sync that writes all unsynced changes as one frame, or None if there are no changes.
 
-        Only one sync may run at a time. A new commit index alone needs no sync, as it is only a hint.
+        Only one sync may run at a time. If only the commit index has changed, no sync is needed, as the stored commit
+        index is only a hint.
         """
         if self._running is not None:
             raise FatalError("a sync of the journal is already under way")
@@ -335,7 +337,7 @@ class Journal:
             content,
             creates=creates,
             replaced=self._replaced,
-            # When a new file begins, the record of the end is synced too. So the loss of a whole file is noticed even
+            # When a new file begins, `end_file` is synced too. So the loss of a whole journal file is noticed even
             # right after a power failure.
             record_end=self._recording(end, sync=creates),
         )
@@ -351,8 +353,9 @@ class Journal:
     def record_commit(self) -> Callable[[], None] | None:
         """Returns a function that writes a new commit index to `end_file`, or None if there is nothing to record now.
 
-        The function must run on the thread that syncs the journal, and does not sync. Without this record, a restarted
-        member would not know that its last entries were committed, and would let a leader replace them.
+        The returned function must run on the thread that syncs the journal. It does not sync `end_file`. Without this
+        record, a restarted member would not know that its last entries were committed, and would let a leader replace
+        them.
         """
         commit_index, end = min(self.commit_index, self.synced_index), self._end
         if end is None or commit_index <= end.commit_index or self._running is not None:
@@ -372,7 +375,8 @@ class Journal:
         obsolete: list[str] = []
         whole = self._closed and self._closed[0].name == _FIRST_SEGMENT
         if whole and self.size_bytes < self._segment_size_bytes:
-            # Keep a small journal that still has all entries, because it can replace a damaged snapshot.
+            # Remove no files while the journal is small and still begins at entry 1. If the snapshot gets damaged, the
+            # state can then be rebuilt from the journal alone.
             return obsolete
         while self._closed and self._closed[0].last_index < self._synced_first:
             segment = self._closed.pop(0)
@@ -381,7 +385,10 @@ class Journal:
         return obsolete
 
     def remove_segments(self, names: Sequence[str]) -> None:
-        """Removes files durably one by one, oldest first, because a gap would look like damage."""
+        """Removes files one by one, oldest first, and syncs each removal.
+
+        Otherwise a crash could leave a gap between the remaining files, which recovery would take for damage.
+        """
         for name in names:
             self._disk.remove(name)
             self._disk.sync_folder()
@@ -403,7 +410,10 @@ class Journal:
             self.end_file.close()
 
     def repair(self) -> None:
-        """Cuts off the torn or replaced frames that recovery has found at the ends of files. Raises OSError."""
+        """Cuts off the leftover frames that recovery has found at the ends of files. Raises OSError.
+
+        A leftover frame is either torn (partly written), or has been written again at the beginning of the next file.
+        """
         for name, size in self._leftovers:
             if size:
                 self._disk.truncate(name, size)

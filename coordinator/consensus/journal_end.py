@@ -1,14 +1,15 @@
 """A record of where the journal ends, by which a member notices that its newest frames are gone.
 
-The journal alone can't show such a loss: if its newest file is missing or cut short, it looks like a journal that ended
-earlier. So after each sync of the journal has returned, a small file is overwritten with the number of the synced
-frame. That write is usually not synced. The record is therefore never ahead of the journal on disk, and a crash can't
-cause a false alarm.
+The journal is the Raft log on disk, and a frame is the numbered batch of changes that one sync writes. The journal
+alone can't show such a loss: if its newest file is missing or cut short, it looks like a journal that ended earlier. So
+after each sync of the journal has returned, a small file is overwritten with the number of the synced frame. That write
+is usually not synced. The record is therefore never ahead of the journal on disk, and a crash can't cause a false
+alarm.
 
-After a power failure, the record may be outdated by as long as the operating system delays writes, and then reveals
-only losses of older frames. It may also be unreadable, and then reveals nothing. To tell whether the record may be
-outdated, it has a second checksum that includes the machine's boot id. If that checksum matches, the machine has not
-restarted since the record was written.
+A power failure can undo the latest writes of the record, which the operating system had only cached. The record is then
+outdated, and only reveals the loss of frames up to the one that it names. The record may also be unreadable, and then
+reveals nothing. So that a reader can tell whether the record may be outdated, the record has a second checksum that
+includes the machine's boot id. If that checksum matches, the machine has not restarted since the record was written.
 
 Earlier releases ignore the files of this module, which does no harm. Frames that an earlier release appends have higher
 numbers than the record. And when an earlier release replaces the content of a data folder, it removes all files with
@@ -25,7 +26,7 @@ from coordinator.consensus.disk import Disk
 
 END = "journal.end"
 LOST = "journal.lost"
-"""The file with a copy of the record that revealed a loss. It survives restarts until the member has caught up."""
+"""The file with a copy of the record that revealed a loss. It is kept until the member has caught up again."""
 _MAGIC = b"CRDEND1\n"
 _RECORD = struct.Struct("<8s7Q")
 _CHECKSUM = struct.Struct("<I")
@@ -52,7 +53,10 @@ class JournalEnd(NamedTuple):
         return self.last_term, self.last_index
 
     def merged(self, earlier: JournalEnd) -> JournalEnd:
-        """Returns one record for this loss and an earlier one, with the higher vote, position and commit index."""
+        """Combines the records of two losses: this record, and the record of an `earlier` loss.
+
+        The result has the later term with its vote, the higher position and the higher commit index.
+        """
         return JournalEnd(
             self.frame,
             *max((self.term, self.vote), (earlier.term, earlier.vote)),
@@ -66,7 +70,10 @@ class EndFile:
     """A file that holds one `JournalEnd`. The methods raise OSError."""
 
     def __init__(self, disk: Disk, name: str, folder_id: int) -> None:
-        """A record with a different `folder_id` was left in the folder by an earlier member, and is ignored."""
+        """`folder_id` is the random id of this member's data folder.
+
+        A stored record with a different id is ignored, because an earlier member left it in the folder.
+        """
         self._disk = disk
         self._name = name
         self._folder_id = folder_id

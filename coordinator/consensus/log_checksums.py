@@ -1,7 +1,10 @@
-"""Log checksums: fingerprints of entries that a member keeps after compaction, to compare its log with other logs.
+"""Log checksums: fingerprints of selected log entries, by which a member compares its log with other logs.
+
+A member keeps the fingerprints even after the entries themselves have been compacted.
 
 In Raft, two entries with the same index and term are equal. That no longer holds once a member has returned with an old
-copy of its folder, because then a term can be used twice. So entries are also compared by a checksum.
+copy of its data folder. That member has forgotten its votes, so two leaders can be elected in the same term. So entries
+are also compared by a checksum.
 """
 
 from __future__ import annotations
@@ -44,7 +47,8 @@ class Fingerprint(msgspec.Struct, frozen=True, gc=False, array_like=True):
 def fingerprint(index: int, term: int, content: bytes) -> Fingerprint:
     """Returns the fingerprint of an entry.
 
-    A no-op gets no checksum, because a no-op may be a placeholder for the last entry of a snapshot.
+    A no-op gets no checksum, because it may not be the original entry: a member that installs a snapshot puts a no-op
+    into its log in place of the snapshot's last entry.
     """
     return Fingerprint(index, term, zlib.crc32(content) if len(content) > 1 else None)
 
@@ -52,7 +56,8 @@ def fingerprint(index: int, term: int, content: bytes) -> Fingerprint:
 class LogChecksums:
     """The fingerprints of the first two entries of each term in a member's log, including compacted terms.
 
-    The first entry of a term is usually a no-op, and the second usually has a unique content.
+    Two are kept because the first entry of a term is usually a no-op, which has no checksum. The second entry usually
+    has a unique content.
     """
 
     def __init__(self) -> None:
@@ -75,10 +80,14 @@ class LogChecksums:
             self._marks.pop()
 
     def up_to(self, index: int, further: Iterable[Fingerprint] = ()) -> list[Fingerprint]:
-        """Returns the fingerprints up to `index` in ascending order, merged with `further` ones of the same log."""
+        """Returns the fingerprints up to `index` in ascending order.
+
+        `further` are additional fingerprints of the same log, which are merged into the result.
+        """
         found = {mark.index: mark for mark in chain(self, further) if mark.index <= index}
-        # Keep only two fingerprints of each term. After a restart there can be more, because the first entries in the
-        # journal are noted too, although they are usually not the first entries of their term.
+        # Keep only two fingerprints of each term. After a restart there can be more, because recovery also fingerprints
+        # the two oldest entries that are left after compaction, although they are usually not the first entries of
+        # their term.
         terms = groupby(map(found.__getitem__, sorted(found)), key=lambda mark: mark.term)
         return [mark for _, marks in terms for mark in islice(marks, 2)][-LOG_CHECKSUMS_MAX:]
 

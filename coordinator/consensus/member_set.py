@@ -36,7 +36,8 @@ class MemberSet(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fie
     removed: tuple[int, ...] = ()
 
     def __post_init__(self) -> None:
-        # The check is here so that it runs wherever a member set is decoded: log, snapshot and `identity.json`.
+        # This check is in `__post_init__` so that it runs wherever a member set is decoded: log, snapshot and
+        # `identity.json`.
         if not self.voters:
             raise ValueError("a member set has no voter")
 
@@ -195,14 +196,14 @@ class ConfigurationHistory:
         return cut or found
 
     def snapshot_taken(self, index: int) -> None:
-        """Forgets the member sets that were superseded by `index`, the index of a snapshot that is now on disk."""
+        """Called when a snapshot at `index` is on disk. Forgets all member sets before the one in effect at `index`."""
         if index > self._base_index:
             base = self.at(index)
             self._changes = [change for change in self._changes if change[0] > index]
             self._base, self._base_index = base, index
 
     def snapshot_adopted(self, index: int, member_set: MemberSet) -> None:
-        """Continues from a snapshot of the leader, which has replaced the log up to its index."""
+        """Called when the leader's snapshot has replaced the log up to `index`. `member_set` is the snapshot's set."""
         self._rebase(member_set, index)
         self.log_changed(index + 1)
 

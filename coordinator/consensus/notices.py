@@ -1,7 +1,8 @@
-"""The messages of `engine.history_check`, which members of earlier releases must be able to ignore.
+"""Notices: the messages by which members detect diverged logs and duplicate processes (`engine.history_check`).
 
-Earlier releases close the connection when they receive an unknown message. So a notice travels in a `Payload`,
-disguised as an extra field of a `node.messages.KeepAliveReply` that answers no request.
+Members of earlier releases must be able to ignore notices, but they close the connection when they receive an unknown
+message. So a notice travels in a `Payload`, disguised as an extra field of a `node.messages.KeepAliveReply` that
+answers no request.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ class LogCheck(msgspec.Struct, frozen=True, array_like=True, tag=2):
     committed: Annotated[tuple[Fingerprint, ...], msgspec.Meta(max_length=16)]
     """The fingerprints of some of the follower's committed entries, beginning with its last committed entry."""
     catching_up: bool
-    """Whether the follower knows that it has lost the end of its journal."""
+    """Whether the follower knows that it has lost the newest part of its log on disk, and has not caught up yet."""
 
 
 class LogDiffers(msgspec.Struct, frozen=True, array_like=True, tag=3):
@@ -38,7 +39,7 @@ class LogDiffers(msgspec.Struct, frozen=True, array_like=True, tag=3):
 
 
 class Forked(msgspec.Struct, frozen=True, array_like=True, tag=4):
-    """The sender stops, because its leader lacks entries that the sender has committed."""
+    """Announces that the sender is shutting down, because its leader lacks entries that the sender has committed."""
 
     commit_index: Count
 

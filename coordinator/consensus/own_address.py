@@ -1,9 +1,10 @@
-"""Finds out whether the address that the cluster has stored for this member leads to its listener.
+"""Finds out whether the address that the cluster has stored for this member leads to this member's listening socket.
 
-A member that listens at a different address still takes part, because it connects to the other members. So the mistake
-would show only when a second member has moved too, and the two can't reach each other. The settings alone don't show
-whether a different address is a mistake or a forwarded port, as behind NAT. Therefore the member probes the stored
-address: it connects to the address, sends nothing, and checks whether that connection arrives at its own listener.
+A member that listens at a different address than the stored one still takes part in the cluster, because it opens
+connections to the other members itself. So a wrong stored address would go unnoticed until a second member's address is
+wrong too, and the two can't reach each other. The settings alone don't show whether a different address is a mistake or
+a forwarded port, as behind NAT. Therefore the member probes the stored address: it connects to the address, sends
+nothing, and checks whether that connection arrives at its own listener.
 """
 
 from __future__ import annotations
@@ -32,14 +33,14 @@ class OwnAddress:
         self.astray = False
         """Whether the stored address is known not to lead to this member."""
         self.probed = asyncio.Event()
-        """The transport sets this when an incoming connection ends without having sent anything."""
+        """The event that a probe has arrived. The transport sets it when an incoming connection ends without data."""
         self._settings = settings
 
     async def check(self, address: str, bound: Sequence[Any], *, alone: bool) -> None:
         """Returns once `address` is known to lead to this member. `bound` has the addresses of the listening sockets.
 
-        `alone` is true if the cluster has no other member. Nobody is expected to forward the address yet in that case,
-        so the address is only compared with `bound`, and the call returns whatever the result is.
+        `alone` is true if the cluster has no other member. Port forwarding may not be set up yet in that case. So the
+        address is not probed, but only compared with `bound`, and the call returns even if they don't match.
         """
         self.astray = False
         listening = self._settings.bind_address or self._settings.this.address

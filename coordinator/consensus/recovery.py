@@ -1,4 +1,8 @@
-"""Reads the journal and the snapshots of a data folder, and finds out whether any of their data has been lost."""
+"""Reads the journal and the snapshots of a data folder, and finds out whether any of their data has been lost.
+
+The journal is the Raft log on disk, together with the term and the vote. It is written in frames, one for each sync. A
+frame is torn if a crash interrupted its write.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,10 @@ from coordinator.errors import DamageError, HistoryForked, NewerFormat
 
 IDENTITY = "identity.json"
 FORKED = "journal.forked"
-"""The file that says why the member stopped with `HistoryForked`. The member does not start while this file exists."""
+"""The file that says why the member stopped with `HistoryForked`. The member does not start while this file exists.
+
+`HistoryForked` means that the leader lacked entries that this member had committed.
+"""
 DAMAGED_PREFIX = "damaged-"
 """The prefix that is added to the name of a damaged snapshot, so that the file is kept but no longer used."""
 
@@ -40,7 +47,10 @@ class Recovery:
         self.newest: Snapshot | None = None
         """The snapshot from which the state is restored before the journal is replayed; None if there is none."""
         self.snapshot_damage: DamageError | None = None
-        """The damage of the newest snapshot, if the journal has the entries to start without it; otherwise None."""
+        """The error that made the newest snapshot unusable; None if there was no such error.
+
+        If it is set, the journal has enough entries for the member to start without that snapshot.
+        """
         try:
             self.newest = self.snapshots.newest()
             self._check_start()
@@ -55,7 +65,10 @@ class Recovery:
         self.journal.end_file = self._end_file
         self.journal.log_checksums.load(disk, folder_id)
         self.lost = self._lost_file.read()
-        """Where the journal ended before it lost its end; None if nothing was lost, or if the member has caught up."""
+        """Where the journal ended before its newest frames were lost.
+
+        The value is None if nothing was lost, or if the member caught up again before this start.
+        """
         if end is not None:
             self._compare(end)
         if self.lost is not None:
@@ -70,18 +83,21 @@ class Recovery:
 
     @property
     def lacks_entries(self) -> bool:
-        """Whether the loss includes entries, rather than only a term or a vote."""
+        """Whether the journal has lost entries, rather than nothing, or only a term or a vote."""
         return self.lost is not None and self.position < self.lost.position
 
     def member_sets(self, first: MemberSet) -> ConfigurationHistory:
-        """Returns the member sets in the log. `first` is the member set in `identity.json`. Raises FatalError."""
+        """Returns the member sets (Raft's configurations) in the log. Raises FatalError.
+
+        `first` is the member set in `identity.json`.
+        """
         if self.newest is None:
             return ConfigurationHistory(first, self.journal, 1)
         member_set = self.newest.description.member_set
         return ConfigurationHistory(member_set, self.journal, self.newest.index)
 
     def loss(self) -> DamageError:
-        """Returns the error that describes `lost`."""
+        """Returns an error that describes what the journal has lost. `lost` must not be None."""
         assert self.lost is not None
         what = f"it has lost its vote in term {self.lost.term}"
         if self.lacks_entries:
@@ -107,9 +123,11 @@ class Recovery:
             )
 
     def _earlier_start(self, error: DamageError) -> Snapshot | None:
-        """Returns an older snapshot from which the journal can be replayed, or None if the journal begins at entry 1.
+        """Finds another starting point for the replay of the journal when the newest snapshot is damaged or missing.
 
-        Raises `error` if the journal can't make up for the damaged or missing snapshot in either way.
+        Returns an older snapshot whose last entry is still in the journal. Failing that, returns None if the journal
+        begins at entry 1, so that no snapshot is needed. Raises `error` if there is no such starting point, or if the
+        journal ends before the damaged snapshot's index.
         """
         journal, names = self.journal, self.snapshots.names()
         if journal.entries and journal.last_index >= max(map(index_in_name, names), default=0):
@@ -124,7 +142,7 @@ class Recovery:
         raise error
 
     def repair(self) -> None:
-        """Stores the record of a loss, cuts off torn frames, and renames damaged snapshots. Raises OSError."""
+        """Stores `lost` in a file, cuts off torn frames, and renames damaged snapshots. Raises OSError."""
         if self.lost is not None:
             replace_file(self._disk, LOST, self._lost_file.encode(self.lost))
         self.journal.repair()
@@ -135,6 +153,6 @@ class Recovery:
             self._disk.sync_folder()
 
     def forget_loss(self) -> None:
-        """Removes the record of the loss. Raises OSError."""
+        """Removes the file in which `repair` has stored `lost`. Raises OSError."""
         self._disk.remove(LOST)
         self._disk.sync_folder()

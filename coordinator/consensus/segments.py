@@ -1,14 +1,17 @@
 """The format of the journal's files, and how they are read at recovery.
 
-A segment file is a header (magic, format version, salt, number of its first frame, crc32) followed by frames (magic,
-number, length, crc32 of the payload, crc32 of this header, payload). The checksums of a frame depend on the salt, a
-random number that is never published. So no client can write content that looks like a frame or its header. For the
-same reason, searching for intact frames after a torn frame only takes time in proportion to the size of the file.
+The journal is the Raft log on disk. Its files are called segments, and each sync appends one numbered frame to the
+newest segment. A segment is a header (magic, format version, salt, number of its first frame, crc32) followed by frames
+(magic, number, length, crc32 of the payload, crc32 of this header, payload). The checksums of a frame depend on the
+salt, a random number that is never published. So no client can write content that looks like a frame or its header.
+This also keeps the search for intact frames after a torn (partly written) frame linear in the size of the file, because
+a fake header is rejected without a checksum of its payload being computed.
 
 Zeros may follow the last frame. They are space that was reserved for more frames (`disk.py`).
 
-Formats 3 to 6 have the same layout as format 2, but may also contain entries of the kinds REGULAR_2 to REGULAR_5
-(`journal.py`). A release that doesn't know such a kind doesn't know the file's format either, and refuses the file.
+Formats 3 to 6 have the same layout as format 2, but may also contain entries that need a newer version of the state
+machine (the kinds REGULAR_2 to REGULAR_5 in `journal.py`). A release that doesn't know such a kind doesn't know the
+file's format either, and refuses the file.
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ from coordinator.errors import DamageError, NewerFormat
 FORMAT_VERSIONS = (2, 3, 4, 5, 6)
 PREFIX = "journal-"
 UNFINISHED = "journal.new"
-"""Name of a new file until its first frame is on disk."""
+"""The temporary name that a new file has until its first frame is on disk."""
 _SEGMENT_MAGIC = b"CRDLOG\r\n"
 _SEGMENT_HEADER = struct.Struct("<8sHIQ")
 _CHECKSUM = struct.Struct("<I")
@@ -110,7 +113,7 @@ class SegmentReader:
                 position += _FRAME_HEADER_SIZE + len(frame[1])
 
     def _read_header(self) -> bool:
-        """Returns False if the member crashed while it created the file."""
+        """Reads and checks the file's header. Returns False if a crash left the header incomplete."""
         content = self._content
         if len(content) >= _HEADER_SIZE:
             header = content[: _SEGMENT_HEADER.size]

@@ -16,7 +16,7 @@ _TIMING = Timing()
 
 @dataclass(frozen=True)
 class EngineSettings:
-    """Settings of one engine. The names contain the units of times and sizes."""
+    """The settings of one engine. The name of each time or size contains its unit."""
 
     name: str
     """The name of this member, which must be the name of one of `peers`."""
@@ -30,7 +30,7 @@ class EngineSettings:
     bind_address: str | None = None
     """The host:port on which to listen for other members; None means this member's own address in `peers`."""
     advertised_address: str = ""
-    """The address from which connections are forwarded to `bind_address`; empty if the operator has named none."""
+    """The external address that is forwarded to `bind_address`, as behind NAT; empty if none is configured."""
     tls: PeerTls | None = None
     """The TLS configuration for connections between members; None means that they are not encrypted."""
 
@@ -39,7 +39,7 @@ class EngineSettings:
     election_timeout_ms_max: int = _TIMING.election_timeout_ms_max
     tick_ms: int = _TIMING.tick_ms
     hello_timeout_ms: int = 5_000
-    """A connection without a `Hello` after this time is closed."""
+    """How long a new connection may take to deliver its first message, the `Hello`, before it is closed."""
 
     frame_size_bytes_max: int = _LIMITS.peer_frame_size_bytes_max
     send_window_bytes_max: int = _LIMITS.peer_send_window_bytes_max
@@ -51,7 +51,7 @@ class EngineSettings:
     """The largest number of unacknowledged messages with entries that may be in flight to one follower."""
     appends_in_flight_size_bytes_max: int = 4 * MIB
     retained_entries: int = 1_000
-    """Number of applied entries that stay in the journal after a snapshot, for followers that are slightly behind."""
+    """Number of applied entries that stay in the log after a snapshot, for followers that are slightly behind."""
     snapshot_size_bytes_max: int = 4 * KIB * MIB
     """Largest snapshot that is accepted from another member."""
     snapshot_bytes_per_s_max: int = _LIMITS.snapshot_bytes_per_s_max
@@ -94,22 +94,22 @@ class EngineSettings:
 
     @property
     def entry_size_bytes_max(self) -> int:
-        """The largest entry that fits in a frame, with room for the message around it."""
+        """The size of the largest entry that fits in one message between members, beside the message's other fields."""
         return self.frame_size_bytes_max - 4 * KIB
 
     @property
     def segment_size_bytes(self) -> int:
-        """Size at which the journal begins another file."""
+        """The file size at which the journal (the Raft log on disk) begins another file."""
         return max(self.journal_size_bytes_max // 8, 4 * KIB)
 
     @property
     def silence_ms_max(self) -> int:
-        """A connection over which nothing arrives for this long is dead."""
+        """How long a connection may deliver no data before it counts as dead."""
         return 2 * self.election_timeout_ms_max
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """Splits host:port or [ipv6]:port. Raises ConfigError when it is neither."""
+    """Splits host:port or [ipv6]:port. Raises ConfigError if the address has neither form."""
     host, colon, port = address.rpartition(":")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]

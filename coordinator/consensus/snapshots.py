@@ -1,13 +1,14 @@
-"""Snapshot files: the application's state at one index, which replaces the log up to there.
+"""Snapshot files: the state machine's state at one log index, which replaces the log up to that index.
 
-A file is a header (magic, format version, size of the description, the description: index, term, member set), a
-Zstandard stream of slices, and a trailer (magic, BLAKE2b-128 of everything before it). A slice is one encoded part of
-the state, stored as `u32 length | bytes`. The file is written under a temporary name, synced and renamed, and used only
-after the whole file was checked. Only the newest file is used.
+A file is a header (magic, format version, size of the `Description`, and the `Description` itself), a Zstandard stream
+of slices, and a trailer (magic, BLAKE2b-128 of everything before it). A slice is one encoded part of the state, stored
+as `u32 length | bytes`. The file is written under a temporary name, synced and renamed, and used only after the whole
+file was checked. Only the newest file is used.
 
-The stream may begin with a skippable frame (RFC 8878, section 3.1.2) that contains the log checksums
-(`log_checksums.py`). The checksums show the recovery tools which history a backup belongs to. Zstandard's decoders skip
-that frame, so every release reads the file.
+The stream may begin with a skippable frame (RFC 8878, section 3.1.2) that contains the log checksums, which are
+fingerprints of selected log entries (`log_checksums.py`). With these checksums, the recovery tools can tell whether a
+backup and another copy of the data come from the same log. Zstandard's decoders skip that frame, so every release reads
+the file.
 """
 
 from __future__ import annotations
@@ -41,11 +42,14 @@ _SLICE_SIZE_BYTES_MAX = 64 * MIB
 _DESCRIPTION_SIZE_BYTES_MAX = 1 * MIB
 _BLOCK = 256 * KIB
 _SYNC_SIZE = 4 * MIB
-"""A snapshot file is synced after this many bytes, so that a sync of the journal never waits for a whole snapshot."""
-_REMOVAL_STEP = 16 * MIB
-"""An old snapshot is truncated in steps of this size before it is removed.
+"""The number of bytes that are written to a snapshot file between two syncs.
 
-Removing 2 GiB at once would delay the syncs of the journal by 0.2 s.
+If the file were only synced at its end, a sync of the Raft log could have to wait for the whole snapshot.
+"""
+_REMOVAL_STEP = 16 * MIB
+"""The size of the steps in which an old snapshot is truncated before it is removed.
+
+Removing 2 GiB at once would delay the syncs of the Raft log by 0.2 s.
 """
 _SKIPPABLE = struct.Struct("<II")
 _SKIPPABLE_MAGIC = 0x184D2A50
@@ -71,7 +75,7 @@ class Snapshot(msgspec.Struct, frozen=True):
     size: int
     """The size of the file in bytes."""
     log_checksums: tuple[Fingerprint, ...]
-    """The checksums of the log up to the snapshot's index; empty in files that earlier releases have written."""
+    """The fingerprints of selected entries up to the snapshot's index; empty in the files of earlier releases."""
 
     @property
     def index(self) -> int:

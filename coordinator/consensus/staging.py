@@ -1,9 +1,9 @@
 """Replaces the files of a data folder atomically.
 
 New files are first staged, which means that they are written next to the old files with the prefix `next.`. Then one
-rename activates a plan, which is a file that lists the staged files. If there is no active plan, staged files are
-leftovers and are removed. If there is an active plan, the replacement is continued whenever the folder is opened,
-however often it is interrupted. So the folder has either all of its old content or all of its new content.
+rename activates a plan, which is a file that lists the staged files. Whenever the folder is opened, it is checked for
+an active plan. Without one, any staged files are leftovers and are removed. With one, the replacement is resumed, no
+matter how often it has been interrupted. So the folder has either all of its old content or all of its new content.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class _Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class StagedDisk:
-    """The staged files of a folder, under their final names. Implements `disk.Disk`."""
+    """A view of a folder that shows only the staged files, without their prefix. Implements `disk.Disk`."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -71,7 +71,7 @@ class StagedDisk:
 
 
 def activated(disk: Disk) -> bool:
-    """Whether there is an active plan, so that the staged files replace the others."""
+    """Whether there is an active plan, which means that the staged files are going to replace the old files."""
     return PREFIX + _PLAN in disk.names()
 
 
@@ -89,7 +89,10 @@ def activate(disk: Disk) -> None:
 
 
 def finish(disk: Disk) -> None:
-    """Completes an activated replacement, or removes staged files. Raises DamageError or OSError."""
+    """Completes the replacement if it was activated; otherwise removes any staged files.
+
+    Raises DamageError or OSError.
+    """
     if not activated(disk):
         _remove(disk, [name for name in disk.names() if name.startswith(PREFIX)])
         return

@@ -1,13 +1,13 @@
 """Connections to the other members.
 
-There is one connection between two members; `dialing` determines which of them makes it. Both sides first send a
-`Hello`. A peer from another cluster or with another protocol version is refused. A member that was removed from this
-cluster is told of its removal. An unknown member is accepted, because the entry that adds it may not have arrived here
-yet.
+There is one connection between two members; the module `dialing` determines which of them dials (opens the connection).
+Both sides first send a `Hello`. A peer from another cluster or with another protocol version is refused. A member that
+was removed from this cluster is told of its removal. An unknown member is accepted, because the log entry that adds it
+may not have reached this member yet.
 
 A new connection replaces an old one. Unread data of the old connection is dropped, so that messages of two connections
-are never mixed. Each side sends at least a `Ping` regularly; a connection over which nothing arrives for too long is
-closed.
+are never mixed. Each side regularly sends a `Ping` if it has nothing else to send. A connection over which nothing
+arrives for too long is closed.
 """
 
 from __future__ import annotations
@@ -46,10 +46,11 @@ RENEW_S = 1.0
 
 RIVAL_DIALS = 3
 RIVAL_PAUSE_S = 1.0
-"""Two processes are assumed to run as one member if it dials `RIVAL_DIALS` times while its connection is in use.
+"""`RIVAL_DIALS` and `RIVAL_PAUSE_S` are the thresholds for detecting two processes that run as the same member.
 
-An attempt only counts if data has arrived on the existing connection more than `RIVAL_PAUSE_S` after the last attempt
-that counted.
+Such a clone is reported once a member has dialed `RIVAL_DIALS` times while its existing connection is in use. An
+attempt only counts if data has arrived on the existing connection more than `RIVAL_PAUSE_S` after the last attempt that
+counted.
 """
 
 _REMOVED = "it was removed from this cluster"
@@ -109,7 +110,7 @@ class TcpTransport:
         self.listener = listener
         self.own_address = OwnAddress(settings)
         self._address = settings.this.address
-        """This member's address in the newest member set."""
+        """This member's address according to the newest cluster membership in the log."""
         self._checking: asyncio.Task[None] | None = None
         self._peers: dict[int, Peer] = {}
         self._removed: frozenset[int] = frozenset()
@@ -211,7 +212,10 @@ class TcpTransport:
         return str(member) if peer is None else peer.name
 
     def connection_made(self, connection: Connection) -> bool:
-        """Registers a connection without a `Hello` yet; returns False if there are too many."""
+        """Registers a new connection, which has not sent its `Hello` yet. Returns False if the limit is exceeded.
+
+        The limit on such connections is `UNIDENTIFIED_MAX`.
+        """
         self._unidentified.add(connection)
         return len(self._unidentified) <= UNIDENTIFIED_MAX
 
@@ -306,10 +310,11 @@ class TcpTransport:
         return None
 
     def _note_rival(self, used: Connection) -> None:
-        """Counts an attempt to dial by a member whose connection `used` is still active, and reports a clone.
+        """Counts an attempt to dial by a member whose existing connection, `used`, is still active.
 
         A process only dials after it has given up its connection, and then sends nothing more over that connection. So
-        if data keeps arriving between the attempts, a second process is running as the same member.
+        if data keeps arriving between the attempts, a second process is running as the same member. After `RIVAL_DIALS`
+        such attempts, the listener's `peer_cloned` is called.
         """
         if used.last_received > used.rivalled_at + RIVAL_PAUSE_S:
             used.rivalled_at = asyncio.get_running_loop().time()
@@ -328,7 +333,8 @@ class TcpTransport:
         while True:
             await asyncio.sleep(pause)
             now = loop.time()
-            # If this process was paused, received data may not have been read yet.
+            # If this process was paused, received data may not have been read yet. So a check that runs late closes no
+            # connections.
             late = now - last_check > silence_max / 2
             last_check, pause = now, period
             for connection in list(self._open.values()):

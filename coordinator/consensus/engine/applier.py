@@ -1,4 +1,4 @@
-"""Applies committed entries to the application, in order, each once."""
+"""Applies committed entries to the application (the state machine), in order and each exactly once."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ class Applier:
     def __init__(
         self, core: Core, application: Application, *, slice_s: float, more: Callable[[], None]
     ) -> None:
-        """The applier yields to the event loop after `slice_s` seconds, and calls `more` to be run again later."""
+        """`slice_s` is the time slice: the seconds after which the applier yields to the event loop.
+
+        If entries remain, the applier calls `more`, which must schedule another call of `apply_committed`.
+        """
         self._core = core
         self._application = application
         self._slice_s = slice_s
@@ -45,7 +48,7 @@ class Applier:
         if entry is None:
             raise FatalError(f"committed entry {index} is not in the log")
         self.size_bytes += len(entry.content)
-        # The index moves first, so that this entry is never applied twice, whatever happens below.
+        # Advance the applied index first, so that this entry is never applied twice, even if applying it fails.
         self._core.applied_index = index
         if entry.content[:1] not in APPLICATION_KINDS:
             return

@@ -1,12 +1,13 @@
-"""Restricts a member that has lost the end of its journal, until it again has every entry it may have acknowledged.
+"""Restricts the part that a member takes in elections after it has lost the end of its journal (its log on disk).
 
-Such a member does not campaign. It votes only for a candidate that certainly has all of the lost entries that were
-committed. DESIGN.md has the proof, under "Votes after a loss".
+The restrictions last until the member again has every entry that it may have acknowledged. Until then, the member does
+not campaign. It votes only for a candidate that certainly has all of the lost entries that were committed. DESIGN.md
+has the proof, under "Votes after a loss".
 
-The member follows a leader as usual. Its acknowledgements count, because the acknowledged entries are on its disk. It
-has caught up when its log on disk is as up to date as the recorded end of the lost log (`journal_end.py`). If that
-record may be outdated, the member must also complete a linearizable read, which proves that it has all entries that
-were committed before it started.
+The member follows a leader as usual. Its acknowledgements count, because the acknowledged entries are on its disk. A
+separate file records where the journal ended before the loss (`journal_end.py`). The member has caught up when its log
+on disk is at least as up to date as that record. If the record may be outdated, as after a power failure, the member
+must also complete a linearizable read, which proves that it has all entries that were committed before it started.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ def admitted_position(
     candidate: int,
     theirs: tuple[int, int],
 ) -> tuple[int, int] | None:
-    """Returns the log position with which a candidate enters the usual up-to-date check, or None to refuse the vote.
+    """Returns the log position to use for the candidate in Raft's up-to-date check, or None to refuse the vote.
 
     A position is the term and the index of a log's last entry. `theirs` is the candidate's real position. `met` has the
     ids of all members that this member was ever connected to.
@@ -53,8 +54,9 @@ def admitted_position(
     member_sets = (history.at(journal.commit_index), history.newest)
     if candidate != partner_of(this, member_sets, met) or theirs[1] < committed:
         return None
-    # The candidate is the other one of two members, so entries that it lacks were never committed. Such entries must
-    # not count against the only member that can lead.
+    # The cluster has only two members, so a commit needs both, and entries that the candidate lacks were never
+    # committed. The candidate is the only member that can lead now. So it must get the vote even if this member has
+    # such entries.
     return max(theirs, journal.position)
 
 
@@ -81,7 +83,10 @@ class CatchingUp:
         """This event is set when the member has caught up, or from the start if it has lost nothing."""
         self._read: Waiter | None = None
         self._mark: int | None = None
-        """The `Journal.mark` at which the log had caught up in memory, and which must be synced; None until then."""
+        """The journal's change counter (`Journal.mark`) when the log had caught up in memory; None until then.
+
+        The member has caught up once the journal is synced up to this change.
+        """
         self._ending = False
         if not self.active:
             self.done.set()
@@ -100,7 +105,7 @@ class CatchingUp:
         return replace(request, last_term=position[0], last_index=position[1])
 
     def tick(self) -> None:
-        """Checks whether this member has caught up. Must be called in each pass of the engine while `active`."""
+        """Checks whether this member has caught up. While `active`, each round of the engine's work must call this."""
         journal, lost = self._recovery.journal, self._recovery.lost
         assert lost is not None
         if self._read is None and not lost.exact:

@@ -1,9 +1,10 @@
-"""The one place that touches the inside of `SyncObj`, PySyncObj's implementation of Raft.
+"""The only module that accesses the private members of `SyncObj`, PySyncObj's implementation of Raft.
 
-`Core` is a subclass of `SyncObj` that uses our journal and transport. It exposes Raft's state under typed names, and
-has methods for the operations that the rest of this package needs. Where it overrides a method of `SyncObj`, it calls
-`CoreCallbacks` instead. DESIGN.md lists every private name of `SyncObj` that is used here, with the reason. A test
-compares that list and this file with the release that `check_release` requires.
+`Core` is a subclass of `SyncObj` that uses our journal (the Raft log on disk) and our transport. It exposes Raft's
+state under typed names, and has methods for the operations that the rest of this package needs. Where its overrides of
+`SyncObj`'s methods need the rest of the engine, they call `CoreCallbacks`. DESIGN.md lists every private name of
+`SyncObj` that is used here, with the reason. A test compares that list and this file with the release that
+`check_release` requires.
 """
 
 from __future__ import annotations
@@ -31,18 +32,19 @@ SOURCE_SHA256 = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe
 """The SHA-256 of the file pysyncobj/syncobj.py in that release."""
 
 EXTENSIONS_MAX = 2
-"""How often in a row a leader that was paused may restart the check-quorum timeout of a follower that has not answered.
+"""The number of times in a row that a leader may restart the check-quorum timeout of a silent follower.
 
-Without this limit, a leader that is partitioned and keeps pausing would never step down. It would go on telling the
-followers on its side of the partition that they are up to date.
+A leader restarts these timeouts after its own process was paused, because answers may be waiting unread. Without this
+limit, a leader that is partitioned and keeps pausing would never step down. It would go on telling the followers on its
+side of the partition that they are up to date.
 """
 
 
 def check_release() -> None:
     """Raises FatalError unless the installed PySyncObj is exactly the release `VERSION`.
 
-    The overrides depend on the code of the methods around them: a release with the same names and signatures could
-    still break their guarantees.
+    The overrides in `Core` depend on how the other methods of `SyncObj` are implemented. So another release could break
+    them even if it had the same names and signatures.
     """
     version = syncobj.VERSION
     if version != VERSION:
@@ -62,7 +64,7 @@ class CoreCallbacks(Protocol):
     """The callbacks that a `Core` uses in place of the parts of `SyncObj` that it overrides."""
 
     def send_when_durable(self, member: int, message: Message) -> None:
-        """Sends a message that depends on the journal once the journal is synced."""
+        """Sends a message, but only after the journal's current content has been synced."""
         ...
 
     def may_campaign(self) -> bool:
@@ -134,7 +136,11 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self.voting = self.this in voters
         """Whether this member votes."""
         self.may_lead = self.voting
-        """Whether this member may become leader: it is a voter, or its removal is not known to be committed yet."""
+        """Whether this member may become leader.
+
+        A voter may, and so may a removed voter until it knows that its removal is committed. A member that has lost the
+        end of its journal may not, until it has caught up.
+        """
         others = [self._node(member) for member in sorted(voters) if member != self.this]
         self._adapter = JournalAdapter(journal)
         make_journal = syncobj.createJournal
@@ -283,7 +289,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return self.is_quorum(sum(self.answered_within(m, seconds) for m in self.others))
 
     def reset_answer_times(self) -> None:
-        """Treats the followers as if they had just answered, because this leader itself was paused."""
+        """Treats the followers as if they had just answered. Called after this leader's own process was paused."""
         for member in self.others:
             if (extensions := self._extensions.get(member, 0)) < EXTENSIONS_MAX:
                 self.note_answer(member)
@@ -303,12 +309,14 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             return
         self._quorum_index = self._callbacks.quorum_index() if self.leading else 0
         self.doTick(0)
-        # `SyncObj` always counts the leader itself, even if it does not vote.
+        # In its check-quorum, `SyncObj` always counts the leader itself, even if the leader is no longer a voter. So
+        # check the quorum again for such a leader.
         answered = self.voting or self.quorum_answered_within(self.conf.leaderFallbackTimeout)
         if self.leading and not answered:
             self._step_down()
         if not self.leading and self._SyncObj__raftElectionDeadline < self.now():
-            # The timeout passed without an election: no other voter is reachable, hence no leader either.
+            # The election timeout has passed without word from a leader, and no election could be started. So forget
+            # the leader.
             self._SyncObj__raftLeader = None
 
     def append(self, content: bytes, version: int = 1) -> int:
@@ -370,7 +378,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self._deliver(member, {"type": "response_vote", "term": term})
 
     def follow_leader(self, member: int, term: int, commit_index: int = 0) -> None:
-        """Records a sign of life of this term's leader and follows its commit index; the log does not change."""
+        """Records a sign of life of this term's leader and adopts its commit index; the log does not change."""
         if (
             self._SyncObj__raftState == _FOLLOWER
             and self._SyncObj__raftLeader == member
@@ -404,7 +412,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self._callbacks.log_changed(previous + 1)
 
     def adopt_snapshot(self, index: int, term: int) -> None:
-        """Continues from a snapshot that the application has restored.
+        """Moves Raft's state forward to a snapshot that the application has restored.
 
         The log is kept if it contains the snapshot's last entry. Otherwise the whole log is replaced by one no-op with
         the index and the term of that entry.
@@ -505,7 +513,7 @@ class JournalAdapter(SyncObjJournal):  # type: ignore[misc]  # pysyncobj has no 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
         self.vote_mark = 0
-        """The value of `Journal.mark` after the last change of the term or the vote."""
+        """The journal's change counter (`Journal.mark`) after the last change of the term or the vote."""
 
     def __len__(self) -> int:
         return len(self._journal.entries)
@@ -558,7 +566,7 @@ class JournalAdapter(SyncObjJournal):  # type: ignore[misc]  # pysyncobj has no 
 
 
 class TransportAdapter(SyncObjTransport):  # type: ignore[misc]  # pysyncobj has no types
-    """Converts the few messages that `SyncObj` still sends itself, and passes them on."""
+    """Converts the few messages that originate in `SyncObj` to our message types, and passes them on for sending."""
 
     def __init__(self, callbacks: CoreCallbacks) -> None:
         super().__init__(None, None, [])

@@ -1,13 +1,14 @@
 """Decides whether the event loop may block until a sync of the journal has finished.
 
-Syncs run on another thread. Waking the event loop from that thread costs more CPU time than a sync of a fast disk
-takes, and this adds to the latency of a write when there are no concurrent writes. Blocking the loop avoids the
-wake-up, but makes everything else on the node wait for the disk. So the loop only blocks for small frames, for at most
-`DISK_SLOW_S`, and only while the disk is fast. The disk counts as fast if at least one in ten of the latest syncs took
-less than a millisecond. The other syncs may have taken longer only because the CPUs were busy.
+The journal is the Raft log on disk. Its syncs run on another thread. Waking the event loop from that thread costs more
+CPU time than a sync of a fast disk takes, and this adds to the latency of a write when there are no concurrent writes.
+Blocking the loop avoids the wake-up, but makes everything else in the server wait for the disk. So the loop only blocks
+for syncs that write little data, for at most `DISK_SLOW_S`, and only while the disk is fast. The disk counts as fast if
+at least one in ten of the latest syncs took less than a millisecond. So small a share is enough because the other syncs
+may have been delayed by busy CPUs rather than by the disk.
 
-After a slow sync, the loop does not block again until the disk has been fast for a while. So in a series of slow syncs,
-only the first one can delay the loop.
+After a sync that took longer than `DISK_SLOW_S`, the loop does not block again until the disk has been fast for a
+while. So in a series of slow syncs, only the first one can delay the loop.
 """
 
 from __future__ import annotations
@@ -17,7 +18,10 @@ from coordinator.thresholds import DISK_FAST_S, DISK_SLOW_S
 FRAME_SIZE_BYTES_MAX = 16_384
 PROOF = 90
 _GAIN = 9
-"""The credit that a fast sync earns. Other syncs cost 1, so the credit grows if more than one in ten syncs is fast."""
+"""The points that a fast sync adds to the disk's credit, a score that must be high enough for the loop to block.
+
+A sync that is neither fast nor slow subtracts 1. So the credit grows if more than one in ten syncs is fast.
+"""
 
 
 class DiskSpeed:
@@ -38,5 +42,5 @@ class DiskSpeed:
             self._credit -= 1
 
     def suits_loop(self, frame_size_bytes: int) -> bool:
-        """Whether the event loop may block during the sync of a frame of this size."""
+        """Whether the event loop may block during a sync that writes this many bytes."""
         return self._credit >= self._proof and frame_size_bytes <= FRAME_SIZE_BYTES_MAX

@@ -1,7 +1,8 @@
 """Checks every message from another member, and dispatches it to the part of the engine that handles it.
 
-`SyncObj` trusts its network. Here the sender, the term and the log are checked first, so that `SyncObj` only receives
-messages that it handles correctly.
+`SyncObj`, the Raft implementation of the library PySyncObj, does not validate the messages that it receives. So this
+module first checks each message's sender, its term, and how it fits this member's log. As a result, `SyncObj` only
+receives messages that it handles correctly.
 """
 
 from __future__ import annotations
@@ -99,11 +100,11 @@ class Dispatcher:
         self._voters_term = 0
 
     def receive(self, member: int, message: Message) -> None:
-        """Handles a message. An exception must stop this member.
+        """Handles a message. If this method raises an exception, the caller must stop this member.
 
-        The sender may not be in this member's member set yet. Messages from leaders and candidates are accepted anyway,
-        because their logs may be newer. Votes, and replies to a leader, count toward a quorum only if they come from
-        voters.
+        The sender may not be in this member's Raft configuration yet. Messages from leaders and candidates are accepted
+        anyway, because their logs may be newer. Votes, and replies to a leader, count toward a quorum only if they come
+        from voters.
         """
         match message:
             case Append():
@@ -126,7 +127,7 @@ class Dispatcher:
             case PreVote():
                 self._handle_pre_vote(member, message)
             case PreVoteGrant():
-                # If a quorum has granted its pre-vote, the next pass of the engine starts the election.
+                # Once a quorum has granted pre-votes, the engine starts the election in its next round of work.
                 self._elections.handle_grant(member, message.term)
             case TimeoutNow():
                 self._transfer.note_handover(member)
@@ -294,8 +295,9 @@ class Dispatcher:
             if mine is None or mine.term != term:
                 break
             if mine.content != content and mine.content != NO_OP:
-                # Two different entries have the same index and term, so the term was used twice. A no-op is exempt,
-                # because it may be a placeholder for the last entry of a snapshot.
+                # Two different entries have the same index and term, so the term was used twice. A no-op in this
+                # member's log is exempt, because installing a snapshot puts a no-op in place of the snapshot's last
+                # entry.
                 self._history_check.stop(member, mine.index)
             matching += 1
         if matching == len(append.entries):
@@ -306,7 +308,9 @@ class Dispatcher:
         core.handle_entries(member, append, matching)
 
     def _acknowledge_known(self, member: int, end: int, append: Append) -> None:
-        """Handles a message without new entries. Its commit index is valid up to `end`, the last entry that it covers.
+        """Handles an `Append` that contains no new entries.
+
+        The message only proves that the logs match up to the index `end`, so its commit index is capped at `end`.
 
         The reply is also a sign of life, so it does not wait for the disk: it acknowledges only the entries that are
         already synced.

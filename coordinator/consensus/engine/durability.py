@@ -1,4 +1,4 @@
-"""Syncs the journal, and delays the messages that depend on it.
+"""Syncs the journal (the Raft log on disk), and delays messages until the changes that they report are on disk.
 
 Acknowledgements, votes and requests for votes wait in an outbox until the fsync that covers them has returned. One
 fsync runs at a time, and covers everything appended before it started. It runs on a thread of its own. If the disk is
@@ -25,7 +25,11 @@ from coordinator.metrics.measures import Histogram
 from coordinator.thresholds import DISK_SLOW_S
 
 COMMIT_RECORD_S = 0.02
-"""If no sync has begun for this long, a new commit index is written to the record of the journal's end, unsynced."""
+"""The time since the start of the last sync after which a new commit index is stored on its own.
+
+Normally the next sync stores the commit index. If there is nothing to sync, the index is written, without an fsync, to
+the small file that records where the journal ends (`journal_end.py`).
+"""
 
 
 class Durability:
@@ -58,7 +62,10 @@ class Durability:
         self._thread = JournalThread()
         self._outbox: deque[tuple[int, int, Message]] = deque()
         self._newest: dict[int, tuple[int, Message]] = {}
-        """For each member, the `Journal.mark` that the last delayed message to it waits for, and that message."""
+        """For each member, the last delayed message to it, preceded by the `Journal.mark` of that message.
+
+        The mark is the number of the journal change that must be on disk before the message is sent.
+        """
         self._running: asyncio.Future[None] | None = None
         self._last_write: asyncio.Future[None] | None = None
         """The future of the latest write that `write_file` has started."""
@@ -153,16 +160,17 @@ class Durability:
         self._disk_speed.note(duration_s)
 
     def write_file(self, write: Callable[[], None], written: Callable[[], None]) -> None:
-        """Runs `write`, which writes some other file, on the journal's thread. Then calls `written` on the loop.
+        """Runs `write`, which writes a file outside the journal, on the journal's thread.
 
-        As with a sync, a failed write is never repeated: this member stops instead.
+        Afterwards, `written` is called on the event loop. As with a sync, a failed write is never repeated: this member
+        stops instead.
         """
         writing = asyncio.get_running_loop().run_in_executor(self._thread, write)
         self._last_write = writing
         writing.add_done_callback(lambda future: self._note_written(written, future))
 
     async def stop(self) -> None:
-        """Waits for the running sync and, unless `abandon` was called, syncs the rest. Raises OSError."""
+        """Waits for the running sync. Then syncs the remaining changes, unless `abandon` was called. Raises OSError."""
         self._stopped = True
         self._run_next()
         for running in (self._running, self._last_write):
@@ -171,8 +179,8 @@ class Durability:
         try:
             if not self._abandoned and not self._journal.syncing:
                 loop = asyncio.get_running_loop()
-                # Remove the obsolete files first. The final sync may remove newer files, and files must go oldest
-                # first.
+                # Remove the obsolete files first. The final sync may remove newer files, and files must be removed
+                # oldest first, because a gap between them would look like damage.
                 obsolete = tuple(self._obsolete)
                 await loop.run_in_executor(self._thread, self._journal.remove_segments, obsolete)
                 await loop.run_in_executor(self._thread, self._journal.sync)
@@ -281,8 +289,8 @@ class _AwaitedJob:
 class JournalThread(Executor):
     """One thread that runs calls in order.
 
-    `ThreadPoolExecutor` creates two futures for each call, and a lock that both threads contend for. That costs several
-    times as much as this class, for each sync of the journal.
+    `ThreadPoolExecutor` creates two futures for each call, and a lock that both threads contend for. That overhead is
+    several times as large as the overhead of this class, and each sync of the journal would pay it.
     """
 
     def __init__(self) -> None:
@@ -290,7 +298,7 @@ class JournalThread(Executor):
         self._thread: Thread | None = None
 
     def submit(self, call: Callable[..., Any], /, *arguments: Any, **named: Any) -> Any:
-        """Returns a future of the running loop, which `loop.run_in_executor` returns unchanged."""
+        """Queues a call, and returns an asyncio future for it, so that `loop.run_in_executor` needs no second one."""
         loop = asyncio.get_running_loop()
         ended: asyncio.Future[Any] = loop.create_future()
         self._put(_Job(loop, ended, lambda: call(*arguments, **named)))

@@ -10,17 +10,20 @@ own vote does not count.
 
 A leader is *suspected* when its connection breaks, because that usually means that its process has ended. If the leader
 also refuses a new connection, it counts as *gone*. This member then grants pre-votes. It also asks for pre-votes
-itself, but after a short random delay, because the other members notice the failure at the same moment. A new
-connection clears the suspicion. If no connection succeeds within a fraction of the election timeout, the leader counts
-as gone, too. These rules only start pre-votes, so a leader stays in office if a majority still hears from it.
+itself. It does so after a short random delay, because the other members notice the failure at the same moment, and
+simultaneous candidates would split the vote. A new connection clears the suspicion. If no connection succeeds within a
+fraction of the election timeout, the leader counts as gone, too. These rules only start pre-votes, so a leader stays in
+office if a majority still hears from it.
 
 When all members start together, there is no leader. So a member that is connected to all other voters, and has heard
-from no leader since its start, only waits for a few heartbeat periods instead of an election timeout. A member that is
-the only voter doesn't wait at all.
+from no leader since its start, asks for pre-votes after a few heartbeat periods instead of a whole election timeout. A
+member that is the only voter doesn't wait at all.
 
-An election takes two syncs in a row, the candidate's term and then the votes, and these may take longer than any
-timeout. So a member neither asks for pre-votes nor grants them while its term or vote is being synced. After the sync,
-it goes on refusing for as long as the sync took (DESIGN.md, "When disks are slow").
+An election takes two disk syncs in a row: the candidate syncs its new term, and then the voters sync their votes. On
+slow disks these syncs may take longer than any timeout, and new elections would keep interrupting the running one. So a
+member neither asks for pre-votes nor grants them while its term or vote is being synced. After the sync, this pause
+continues for as long as the sync took, but at most for the shortest election timeout (DESIGN.md, "When disks are
+slow").
 """
 
 from __future__ import annotations
@@ -38,30 +41,34 @@ from coordinator.metrics.measures import DiskLatency
 
 SUSPICION_SHARE_MIN = 0.25
 SUSPICION_SHARE_MAX = 0.5
-"""A leader whose connection broke must reconnect within a random share of the shortest election timeout.
+"""The bounds of the time that a leader has to reconnect after its connection broke, before it counts as gone.
 
-The share is drawn between `SUSPICION_SHARE_MIN` and `SUSPICION_SHARE_MAX`.
+The time is a random fraction of the shortest election timeout, between `SUSPICION_SHARE_MIN` and `SUSPICION_SHARE_MAX`.
 """
 
 REFUSED_S_MAX = 0.015
-"""Longest random delay before a member asks for votes after the leader's process has ended."""
+"""Longest random delay before a member asks for pre-votes after the leader's process has ended."""
 ASK_AGAIN_S = 0.05
-"""A member that did not grant a pre-vote is asked again after this time: it may not have noticed yet that the leader
-is gone.
+"""The time after which a member that did not grant a pre-vote is asked again.
+
+At the first request, that member may not have noticed yet that the leader is gone.
 """
 
 START_HEARTBEATS_MIN = 1.5
 START_HEARTBEATS_MAX = 2.5
-"""After its start, a member waits for a leader for a random number of heartbeat periods between these two bounds."""
+"""The bounds, in heartbeat periods, of the random time for which a newly started member waits for a leader."""
 
 RACE_SHARE = 0.25
-"""If two members ask for pre-votes within this share of the shortest election timeout, one of them withdraws."""
+"""The window in which two requests for pre-votes count as simultaneous, as a fraction of the shortest election timeout.
+
+Of two members that ask simultaneously, one withdraws its request.
+"""
 
 log = structlog.get_logger()
 
 
 class Elections:
-    """Pre-votes, leader stickiness, and elections to transfer leadership."""
+    """Handles pre-votes, refuses candidates while there is a leader, and campaigns when the leader asks for it."""
 
     def __init__(
         self,
@@ -139,7 +146,7 @@ class Elections:
         return not core.vote_is_synced or core.now() < self._undecided_until
 
     def note_sync(self) -> None:
-        """Called after each sync of the journal. If it stored a new term or vote, pre-votes pause for a while.
+        """Called after each sync of the Raft log. If the sync stored a new term or vote, pre-votes pause for a while.
 
         The vote or the vote request that waited for the sync is only sent now, and needs time to take effect.
         """
@@ -154,7 +161,7 @@ class Elections:
         self._send(member, question)
 
     def handle_grant(self, member: int, term: int) -> bool:
-        """Counts a granted pre-vote; returns whether a quorum has granted one."""
+        """Counts a granted pre-vote; returns whether a quorum has now granted pre-votes."""
         core = self._core
         if self._asked_at is None or term != core.term + 1 or not core.is_voter(member):
             return False
@@ -174,7 +181,8 @@ class Elections:
             return False
         asking = self._asked_at is not None and core.now() - self._asked_at < self._race_s
         if asking and (theirs, member) < (mine, core.this):
-            # Both members are asking at once and would split the votes. This member has precedence.
+            # Both members are asking at once and would split the votes. This member has precedence, because its log is
+            # more up to date, or is equally up to date and its id is higher.
             return False
         if asking:
             self._asked_at = None
@@ -219,7 +227,7 @@ class Elections:
         core.shorten_election_timeout(share * self._timeout_s_min)
 
     def peer_refused(self, member: int) -> None:
-        """Called when a member whose connection broke refuses a new one: a suspected leader is gone."""
+        """Called when a member whose connection broke refuses a new one. A suspected leader then counts as gone."""
         core = self._core
         if core.leading or self._suspected != member:
             return

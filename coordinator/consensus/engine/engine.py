@@ -32,7 +32,10 @@ from coordinator.metrics.measures import Measures
 from coordinator_common.sizes import size_text
 
 LAST_WORDS_S = 0.6
-"""How long connections stay open after a fork was found, so that the other members learn of it."""
+"""How long connections stay open after this member has found a fork, so that it can tell the other members.
+
+A fork means that the leader lacks entries that this member has committed.
+"""
 
 _log = logging.getLogger(__name__)
 _T = TypeVar("_T")
@@ -54,8 +57,8 @@ class Engine:
     ) -> None:
         """`on_fatal` is called once, on the loop, if the engine stops because of an error.
 
-        `disk` and `make_transport` replace the data folder and TCP, for tests. If `disk` is given, the event loop never
-        blocks on a sync, unless a `disk_speed` that allows blocking is given too.
+        `disk` and `make_transport` let tests replace the files of the data folder and the TCP transport. If `disk` is
+        given, the event loop never blocks on a sync, unless a `disk_speed` that allows blocking is given too.
         """
         self.settings = settings
         self.measures = measures or Measures()
@@ -230,7 +233,7 @@ class Engine:
 
     @property
     def astray(self) -> bool:
-        """Whether this member's stored address is known not to lead to it."""
+        """Whether it is known that the address that the cluster has stored for this member does not reach it."""
         return isinstance(self._transport, TcpTransport) and self._transport.own_address.astray
 
     def client_address(self, member: int) -> str:
@@ -239,13 +242,16 @@ class Engine:
     # Not part of the interface.
 
     async def caught_up(self) -> None:
-        """Returns once `Condition.catching_up` is false. The engine must have been started."""
+        """Returns once this member has received again any entries that it lost from its disk.
+
+        `Condition.catching_up` is then false. The engine must have been started.
+        """
         await self.replica.catching_up.done.wait()
 
     async def compact_now(self) -> int:
         """Takes a snapshot of the current state; returns the index of the newest snapshot.
 
-        Journal files that are no longer needed are removed with the next sync.
+        Files of the Raft log that are no longer needed are removed with the next sync.
         """
         replica = self._running
         if replica is None:
@@ -344,7 +350,7 @@ class Engine:
         self._running = None
         self._replica.durability.abandon()
         self._replica.cancel_waiting()
-        # Not awaited here: this may be called by the transport itself.
+        # Close the transport in a separate task, because the transport itself may be the caller of this method.
         self._closing = asyncio.get_running_loop().create_task(self._close())
         if self._on_fatal is not None:
             self._on_fatal(self.failure)

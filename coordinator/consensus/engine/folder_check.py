@@ -1,7 +1,7 @@
 """Ignores a member whose data folder is not the one that it had before; see `consensus.folder_ids`.
 
-Each member sends the id of its folder as the first message of each connection. Members of earlier releases don't, and
-are accepted.
+Such a member has forgotten its votes and its log. Each data folder has a random id, which its member sends as the first
+message of each connection. Members of earlier releases send no id, and are accepted without this check.
 """
 
 from __future__ import annotations
@@ -53,7 +53,8 @@ class FolderCheck:
     def note_connection(self, member: int, connected: bool) -> None:
         """Called before anything else is sent or received over a new connection, and when it is lost.
 
-        The first message of a connection always fits into its send window.
+        The folder id is sent without a check for failure, because the send buffer of a new connection always has room
+        for it.
         """
         self._waiting.pop(member, None)
         self._refused.discard(member)

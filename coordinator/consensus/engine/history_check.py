@@ -1,9 +1,10 @@
-"""Detects two faults that Raft rules out: a member that returns with an old copy of its folder, or that runs twice.
+"""Detects two faults that Raft assumes never happen: a member returns with an old copy of its data, or runs twice.
 
-Such a member can help to elect a leader that lacks committed entries. So a follower sends the leader a `LogCheck` on
-each new connection and in each new term. The check arrives before the follower's other messages. If the logs differ,
-the leader's `LogDiffers` therefore arrives before the reply to any read, and before any snapshot. The follower then
-stops with its data unchanged. Members of earlier releases ignore these notices.
+Such a member can help to elect a leader that lacks committed entries, which is called a *fork* of the history. So a
+follower sends the leader a `LogCheck`, with fingerprints of some of its committed entries, on each new connection and
+in each new term. The check arrives before the follower's other messages. If the logs differ, the leader's `LogDiffers`
+therefore arrives before the reply to any read, and before any snapshot. The follower then stops with its data
+unchanged. Members of earlier releases ignore the messages of this module, which are called notices.
 """
 
 from __future__ import annotations
@@ -30,7 +31,10 @@ from coordinator.consensus.notices import (
 from coordinator.errors import HistoryForked
 
 SHRUNK_S = 900.0
-"""For how long a shrunken log is reported. The member catches up at once, but an operator must still be told."""
+"""For how long the leader reports a shrunken log: a follower's log that lacks entries that it had acknowledged.
+
+The follower catches up at once, but an operator must still be told.
+"""
 CLONE_S = 60.0
 """For how long a clone (a second process that runs as the same member) is reported after its last sign of life."""
 LOG_CHECKSUMS_SENT = 8
@@ -41,7 +45,7 @@ _log = logging.getLogger(__name__)
 
 
 class HistoryCheck:
-    """Compares logs, as a follower and as a leader, and keeps the incidents that were found about other members."""
+    """Compares logs, as a follower and as a leader, and keeps the incidents (faults found in other members)."""
 
     def __init__(
         self,
@@ -58,9 +62,12 @@ class HistoryCheck:
         self._catching_up = catching_up
         self._process = secrets.randbits(62)
         self._processes: dict[int, list[int]] = {}
-        """For each member, the random numbers of its processes, in the order in which the processes first connected."""
+        """For each member, the ids of its processes, in the order in which the processes first connected.
+
+        A process picks a random id when it starts.
+        """
         self._checked = (0, 0)
-        """The leader and the term of the last `LogCheck` on a connection that still exists."""
+        """The leader to which the last `LogCheck` was sent, and its term; (0, 0) once that connection has ended."""
         self._acknowledged: dict[int, int] = {}
         """For each member, the highest committed index that it had acknowledged before its present connection."""
         self._incidents: dict[tuple[int, IncidentKind], tuple[str, float]] = {}
@@ -119,7 +126,10 @@ class HistoryCheck:
             self._checked = (leader, core.term)
 
     def stop(self, leader: int, index: int) -> NoReturn:
-        """Tells the others that the leader lacks this member's committed entry at an index. Raises HistoryForked."""
+        """Stops this member by raising HistoryForked, because the leader lacks its committed entry at `index`.
+
+        The other members are told of the fork first.
+        """
         commit_index = self._core.commit_index
         for peer in self._members():
             if peer.id != self._core.this:
@@ -182,7 +192,8 @@ class HistoryCheck:
         if process not in seen:
             seen.append(process)
             del seen[:-PROCESSES_MAX]
-            # The member has restarted, so its fork may have been repaired. If not, it stops and is reported again.
+            # The member has restarted, so its fork may have been repaired. If the fork remains, the member will stop
+            # again, and the fork will be reported again.
             self._incidents.pop((member, "forked-history"), None)
         elif process != seen[-1]:
             self.note_clone(member)

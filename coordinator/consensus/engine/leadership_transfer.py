@@ -1,7 +1,7 @@
 """Leadership transfers (Ongaro 2014, section 3.10).
 
 The target first receives the whole log, then it is asked to start an election at once. Meanwhile no entry is appended,
-so that the target's log stays as long as the leader's and it can't lose the election.
+so that the target's log remains complete, and no voter refuses the target because of its log.
 """
 
 from __future__ import annotations
@@ -15,9 +15,12 @@ from coordinator.consensus.engine.core import Core
 from coordinator.errors import RequestError, Status
 
 RESIGNED_S = 60.0
-"""For this many seconds after a member has handed over its leadership, it is the last choice as the next leader."""
+"""For how long a member that has resigned (handed over its leadership) is avoided as the next leader."""
 KEEPING_UP_ENTRIES = 1_000
-"""A member that resigned recently is still preferred to members that are more than this many entries behind it."""
+"""The penalty, in log entries, for a member that resigned recently when the next leader is chosen.
+
+Such a member is only preferred to members that are more than this many entries behind it.
+"""
 
 
 class LeadershipTransfer:
@@ -32,7 +35,10 @@ class LeadershipTransfer:
         request_pass: Callable[[], None],
         ended: Callable[[], None],
     ) -> None:
-        """The target is asked again to start an election after `retry_s`. `ended` is called after each attempt."""
+        """`retry_s` is the interval at which the request to start an election is repeated to the target.
+
+        `ended` is called at the end of each transfer, whether or not the transfer succeeded.
+        """
         self._ended = ended
         self._resigned_at: dict[int, float] = {}
         self._core = core

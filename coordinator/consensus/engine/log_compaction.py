@@ -1,9 +1,10 @@
 """Log compaction: when the journal has grown, takes a snapshot and drops the entries that it covers.
 
-A snapshot costs time in proportion to the size of the state. So the next snapshot is due only when the journal is as
-large as the last snapshot was before compression. Then a write costs the same with ten keys as with a million. Only the
-last part of such a large journal is kept in memory. A follower that needs earlier entries gets a snapshot. If the
-newest snapshot ends before the entries in memory begin, the leader first takes a new one.
+The journal is the Raft log on disk. A snapshot costs time in proportion to the size of the state. So the next snapshot
+is due only when the journal exceeds both `journal_size_bytes_max` and the uncompressed size of the last snapshot. The
+cost of snapshots per write is then the same with ten keys as with a million. Of a journal above
+`journal_size_bytes_max`, only the newest entries are kept in memory. A follower that needs earlier entries gets a
+snapshot. If the newest snapshot ends before the entries in memory begin, the leader first takes a new one.
 
 At a restart, applying entries is several times slower than loading a snapshot. So a member that is idle, or that is
 stopping, takes a snapshot early if a restart would have many entries to apply.
@@ -41,22 +42,26 @@ ENTRIES_PER_STEP = 1_000
 RETRY_S = 10.0
 """The pause before the next attempt after a snapshot could not be written for lack of space, or came out damaged."""
 OPEN_ATTEMPTS_MAX = 3
-"""How many attempts `open` makes. The snapshot that is already being written may be too old, and the next may fail."""
+"""The number of attempts that `LogCompaction.open` makes to get a snapshot of the current state.
+
+Several are needed, because a snapshot that is already being written may be too old, and the next one may fail.
+"""
 EARLY_STATE_SHARE = 1 / 3
 EARLY_JOURNAL_SHARE = 1 / 16
-"""An early snapshot is only taken if the entries that were applied since the last snapshot reach two sizes.
+"""The two thresholds for an early snapshot, which an idle or stopping member takes to speed up its next start.
 
-These are `EARLY_STATE_SHARE` of the last snapshot's uncompressed size, and `EARLY_JOURNAL_SHARE` of
-`journal_size_bytes_max`.
+The total size of the entries that were applied since the last snapshot must reach both `EARLY_STATE_SHARE` of that
+snapshot's uncompressed size, and `EARLY_JOURNAL_SHARE` of `journal_size_bytes_max`.
 """
 QUIET_S = 1.0
 QUIET_SIZE_BYTES = 64 * KIB
-"""A member counts as idle when it has applied less than `QUIET_SIZE_BYTES` of entries for at least `QUIET_S`."""
+"""The thresholds for being idle: a member applies at most `QUIET_SIZE_BYTES` of entries in `QUIET_S` or longer."""
 RETAINED_SHARE = 1 / 4
 RETAINED_SHARE_QUIET = 1 / 64
-"""The entries that are kept after a snapshot may take up `RETAINED_SHARE` of `journal_size_bytes_max`.
+"""The size limits for the old entries that are kept after a snapshot, as fractions of `journal_size_bytes_max`.
 
-`RETAINED_SHARE_QUIET` applies instead if this member is idle, and no other member is behind or disconnected.
+`RETAINED_SHARE` is the normal limit. `RETAINED_SHARE_QUIET` applies instead if this member is idle, and no other member
+is behind or disconnected.
 """
 
 
@@ -144,7 +149,7 @@ class LogCompaction:
         self._in_use = in_use
         self._first_index_needed = first_index_needed
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="snapshot")
-        """Snapshots have a thread of their own, so that they and other work on threads don't delay each other."""
+        """The thread that writes snapshots. It is not shared, so snapshots and other work don't delay each other."""
         self._held: list[HeldSnapshot] = []
         self._cancelled = False
         self._size_floor = 0
@@ -216,7 +221,8 @@ class LogCompaction:
         core, applied = self._core, self._applier.size_bytes
         if applied <= self._quiet_size_max and core.term == self._quiet_term:
             return core.now() >= self._quiet_at and self._settled()
-        # Wait for at least an election timeout. Until then, a leader that hangs looks like a leader without writes.
+        # The pause in writes must last at least an election timeout. Before that, a follower can't tell a leader that
+        # hangs from a leader that has no writes to send.
         self._quiet_at = core.now() + max(QUIET_S, self._settings.election_timeout_ms_max / 1_000)
         self._quiet_size_max, self._quiet_term = applied + QUIET_SIZE_BYTES, core.term
         return False
@@ -265,7 +271,8 @@ class LogCompaction:
         """Returns a snapshot of the current state or a later one; its file stays until closed. Raises RequestError."""
         wanted = self._core.applied_index
         if self.newest is not None and self.newest.index >= wanted:
-            # Check the existing file first. While there are no writes, every backup would be a copy of this one file.
+            # Check the existing file for damage first. While there are no writes, every backup is a copy of this one
+            # file, so all of them would have its damage.
             await self.verify(self.newest)
         for _ in range(OPEN_ATTEMPTS_MAX):
             if self.newest is not None and self.newest.index >= wanted and not self.damaged:
@@ -313,7 +320,7 @@ class LogCompaction:
         return None
 
     def measured(self, slices: Iterator[bytes]) -> Iterator[bytes]:
-        """Yields the slices of a snapshot that is being restored, and notes their size."""
+        """Yields the slices (encoded parts of the state) of a snapshot being restored, and records their total size."""
         size = 0
         for piece in slices:
             size += len(piece)
@@ -341,7 +348,7 @@ class LogCompaction:
                 return
             self._durations.observe(perf_counter() - began)
             if self.damaged and not await self.verify(snapshot):
-                # This disk damages new files, too, so the journal keeps its entries.
+                # The replacement for the damaged snapshot is damaged too. So don't drop any entries from the journal.
                 if snapshot.index > self.newest_index:
                     await self._on_thread(self._store.remove, snapshot)
                 self._postpone()
@@ -360,7 +367,7 @@ class LogCompaction:
                 await self._on_thread(return_freed_memory)
         except Exception as error:
             if isinstance(error, OSError) and error.errno in _FULL:
-                # The journal still has all entries. The next attempt follows when it has grown further.
+                # The journal still has all entries. The next attempt follows when the journal has grown further.
                 _log.warning("no room to write a snapshot: %s", error)
                 self._postpone()
                 return
@@ -381,8 +388,8 @@ class LogCompaction:
 
         The slices of the state are read on the event loop, and are encoded, compressed and written on the thread.
         """
-        # Carry over the log checksums of the previous snapshot. If that snapshot came from a leader, it is the only
-        # source of checksums for entries that this member has never had.
+        # Carry over the log checksums (fingerprints of selected entries) of the previous snapshot. If that snapshot
+        # came from a leader, it is the only source of checksums for entries that this member has never had.
         inherited = self.newest.log_checksums if self.newest is not None else ()
         log_checksums = self._journal.log_checksums.up_to(description.index, inherited)
         writer = await self._on_thread(self._store.begin, description, log_checksums)

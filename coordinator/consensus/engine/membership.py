@@ -26,11 +26,11 @@ from coordinator.consensus.member_set import (
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 
 LEARNER_LAG_MAX = 1_000
-"""Number of entries that a learner may be behind when it is promoted."""
+"""The largest number of entries by which a learner may lag behind the leader and still be promoted."""
 
 
 class Membership:
-    """Appends changed member sets and waits until they are committed."""
+    """Appends each new member set (Raft's configuration) to the log, and waits until it is committed."""
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class Membership:
         transferring: Callable[[], bool],
         changed: Callable[[], None],
     ) -> None:
-        """`responsive` returns whether a member answered recently; `changed` is called after an append."""
+        """`responsive` returns whether a member answered recently; `changed` is called after each appended change."""
         self._core = core
         self._history = history
         self._responsive = responsive

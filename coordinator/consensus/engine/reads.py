@@ -1,12 +1,12 @@
 """Linearizable reads without a write: ReadIndex (Ongaro 2014, section 6.4).
 
-A leader records its commit index and sends a probe to all voters. Once a quorum has answered that it knows no newer
-term, the recorded index covers every entry that was committed before the probe. One probe serves all reads that were
-waiting when it was sent. For a read on a follower, the follower requests such an index from the leader. The read then
-waits until this member has applied the index.
+A leader records its commit index and sends all voters a probe, a message that asks them to confirm its term. Once a
+quorum has answered that it knows no newer term, the recorded index covers every entry that was committed before the
+probe. One probe serves all reads that were waiting when it was sent. For a read on a follower, the follower requests
+such an index from the leader. The read then waits until this member has applied the index.
 
-If the follower and the leader form a quorum, the follower's request replaces the probe (DESIGN.md, "Confirming the
-leader").
+If the follower and the leader form a quorum, the follower's request itself confirms the leader's term, and no probe is
+needed (DESIGN.md, "Confirming the leader").
 """
 
 from __future__ import annotations
@@ -30,10 +30,13 @@ from coordinator.consensus.codec import (
 from coordinator.consensus.engine.core import Core
 
 _REQUESTS_MAX = 16
-"""The most requests of followers that may wait for the next probe. Each follower has one open request at a time."""
+"""The largest number of followers' requests that may wait for the next probe.
+
+A small number is enough, because each follower has only one open request at a time.
+"""
 
 _SWEEP_MIN = 64
-"""A list of waiting futures is only cleared of finished futures when it is longer than this."""
+"""The length that a list of waiting futures must exceed before its finished futures are removed."""
 
 Waiter = asyncio.Future[bool]
 _T = TypeVar("_T")
@@ -48,7 +51,7 @@ class _Probe:
     reads: list[Waiter]
     confirmations: list[asyncio.Future[int | None]]
     requests: list[tuple[int, int]]
-    """For each request of a follower, the follower's id and the round number in its request."""
+    """For each request of a follower, the follower's id and the request's round number (its serial number)."""
     answers: set[int] = field(default_factory=set)
 
 
@@ -86,7 +89,7 @@ class _Waiting(Generic[_T]):
 
 
 class Reads:
-    """Read barriers and confirmations of leadership."""
+    """Lets reads wait until they are linearizable, and lets a leader have a quorum confirm that it still leads."""
 
     def __init__(
         self, core: Core, send: Send, retry_s: float, confirming_term: Callable[[], int]
@@ -99,8 +102,9 @@ class Reads:
         self._send = send
         self._retry_s = retry_s
         self._confirming_term = confirming_term
-        # Round numbers begin at a random value, so that a reply to a previous process of this member is not mistaken
-        # for a current one. A round has 62 bits on the wire; half of the range is left for counting.
+        # Each probe or request has a round number, which its reply repeats. The numbers begin at a random value, so
+        # that a reply to a previous process of this member is not mistaken for a current one. A round number has 62
+        # bits on the wire. The first number has only 61, which leaves room to count upwards.
         self._rounds = itertools.count(secrets.randbits(61))
         self._reads: _Waiting[bool] = _Waiting()
         self._confirmations: _Waiting[int | None] = _Waiting()
@@ -152,7 +156,7 @@ class Reads:
             _resolve(heapq.heappop(self._ready)[2], True)
 
     def leadership_ends(self) -> None:
-        """Fails the confirmations. Reads wait for the next leader."""
+        """Ends the waiting confirmations with the result None. Waiting reads go on waiting, for the next leader."""
         probe, self._probe = self._probe, None
         if probe is not None:
             self._reads.add(probe.reads)
@@ -162,7 +166,7 @@ class Reads:
         self._requests = []
 
     def peer_lost(self, member: int) -> None:
-        """Called when a connection broke: a request to this member may be lost."""
+        """Called when a connection broke: a request that was sent to `member` may be lost."""
         if self._leader_request is not None and self._leader_request.leader == member:
             self._requeue_reads()
 

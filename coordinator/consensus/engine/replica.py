@@ -1,5 +1,8 @@
 """Connects the parts of the engine, and routes events and the callbacks of `SyncObj` to the part that handles them.
 
+`SyncObj` is the Raft implementation of the library PySyncObj. The journal is the Raft log on disk, and a member set is
+Raft's configuration.
+
 The engine does its work in *passes*. A pass runs after the messages and calls of one turn of the event loop have been
 handled. It runs elections, commits and applies entries, replicates new entries, and starts a sync of the journal.
 """
@@ -43,13 +46,17 @@ from coordinator.errors import MemberRemoved
 from coordinator.metrics.measures import Measures
 
 ANSWER_TURNS = 3
-"""The number of turns of the event loop that it takes after a commit until the replies to clients have been sent."""
+"""The number of event loop turns that the leader needs after a commit to send its replies to clients.
+
+Commit notices, the messages that only tell followers the new commit index, are delayed by this many turns so that the
+replies go first.
+"""
 
 _log = logging.getLogger(__name__)
 
 
 class Replica:
-    """Implements `core.CoreCallbacks`. Exists from the opening of the data folder until it is released."""
+    """Implements `core.CoreCallbacks`. A replica exists for as long as the data folder is open."""
 
     def __init__(
         self,
@@ -114,7 +121,8 @@ class Replica:
         """Creates the parts of the engine that every member needs."""
         settings, core, journal, send = self.settings, self.core, self.journal, self.transport.send
         election_s = settings.election_timeout_ms_min / 1_000
-        # `rest_s` is meant to be longer than the heartbeat period, so that only heartbeats wake an idle follower.
+        # `rest_s` is the longest time between two passes. It should exceed the heartbeat period, so that an idle
+        # follower is woken only by heartbeats, and not by its timer as well.
         rest_s = min(1.5 * settings.heartbeat_ms / 1_000, election_s / 4)
         self.scheduler = PassScheduler(
             self._run_pass,
@@ -277,7 +285,10 @@ class Replica:
 
     @property
     def busy(self) -> bool:
-        """See `interface.Consensus`. Proposals don't wait for a sync of entries that the followers have committed."""
+        """See `interface.Consensus`. A running sync does not count once all entries are committed.
+
+        That happens when enough followers have synced the entries before this leader has.
+        """
         return self.leadership_transfer.active or (
             self.durability.syncing and self.core.commit_index < self.journal.last_index
         )
@@ -292,7 +303,7 @@ class Replica:
             self.application.ready_to_propose()
 
     def _deliver(self, member: int, messages: Sequence[Message]) -> None:
-        """Handles messages that `FolderCheck` has delayed until the sender's folder id was on disk."""
+        """Handles messages that `FolderCheck` has delayed until it had stored the id of the sender's data folder."""
         try:
             for message in messages:
                 if self.ended:
@@ -304,7 +315,7 @@ class Replica:
         self.scheduler.request_pass()
 
     def cancel_waiting(self) -> None:
-        """Stops running passes, and ends all calls that wait for an outcome."""
+        """Stops the scheduling of passes, and ends all calls that wait for an outcome."""
         self.ended = True
         self.scheduler.stop()
         self.reads.stop()
@@ -484,7 +495,7 @@ class Replica:
             raise MemberRemoved
 
     async def _install(self, snapshot: Snapshot) -> None:
-        """Replaces state and log by the leader's snapshot if that is newer than the commit index."""
+        """Replaces the state and the log by the leader's snapshot, if its index is above this member's commit index."""
         if not self.ended and snapshot.index > self.core.commit_index:
             slices = self.log_compaction.measured(self.storage.snapshots.slices(snapshot))
             prepared = await self.background.run(self.application.prepare, slices)

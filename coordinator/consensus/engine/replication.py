@@ -2,8 +2,8 @@
 
 A follower whose log matches the leader's is sent new entries as soon as they are appended. Replication is pipelined:
 many messages may be in flight before their acknowledgements arrive, and entries in flight are not sent again. After an
-election, a new connection or a rejection, the leader does not know up to which entry the logs match. It then probes the
-follower with one message at a time.
+election, a new connection or a rejection, the leader does not know up to which entry the logs match. The leader then
+*probes* the follower: it sends one message at a time until it finds the last matching entry.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class Replication:
         self._progress: dict[int, Progress] = {}
 
     def set_members(self, members: Iterable[int]) -> None:
-        """Sets the other members.
+        """Sets the members to which the log is replicated.
 
         A removed member receives entries until its connection ends, so that it learns of its removal from the log.
         """
@@ -118,7 +118,10 @@ class Replication:
             progress.sent_commit_index = 0
 
     def quorum_index(self) -> int:
-        """Returns the highest index that is on the disks of a quorum. A voting leader counts up to its last sync."""
+        """Returns the highest index that is on the disks of a quorum.
+
+        If the leader is a voter, its own log counts too, but only the entries that it has synced.
+        """
         core = self._core
         indexes = core.match_indexes()
         if core.voting:
@@ -191,15 +194,15 @@ class Replication:
             progress.next_index = max(progress.next_index, match + 1)
 
     def _feed(self, member: int, progress: Progress) -> bool:
-        """Sends entries until the window is full. Returns whether anything was sent."""
+        """Sends entries until the limit on messages or bytes in flight is reached. Returns whether any were sent."""
         # A sole voter becomes leader before its term is on disk. It must send no entries until then, because after a
         # crash it could use the same term for different entries.
         if not self._connected(member) or not self._core.vote_is_synced:
             return False
         if progress.next_index <= self._journal.first_index:
             progress.probing = True
-            # Send a snapshot only to a follower that answers. A member that has dropped out (`Consensus.drop_out`)
-            # ignores chunks, and would be sent the same chunks again and again.
+            # Send a snapshot only to a follower that answers. A member that has stopped storing entries
+            # (`Consensus.drop_out`) ignores the snapshot's chunks, and would be sent the same chunks again and again.
             if self._core.answered_within(member, self._settings.silence_ms_max / 1_000):
                 self._snapshots.feed(member)
             return False
@@ -226,7 +229,7 @@ class Replication:
         )
 
     def _gather(self, index: int) -> tuple[tuple[tuple[int, bytes], ...], int]:
-        """Returns the entries from an index on that fit in one message, at least one, and their size."""
+        """Returns as many entries from `index` on as fit in one message, but at least one, and their total size."""
         entries: list[tuple[int, bytes]] = []
         size = 0
         start = index - self._journal.first_index

@@ -1,9 +1,10 @@
-"""Decides when a leader hands over to a fitter member, and when a member does not stand for election.
+"""Decides when a leader resigns in favour of a healthier member, and when a member does not stand for election.
 
-`DiskLatency` says whether this member's disk is slow; the member's health conditions use the same measure. To find out
-whether the followers' disks are faster, the leader times one entry at a time. It compares the duration of its own sync
-with the time that the followers take to commit the entry without the leader's disk. So a leader does not resign if all
-disks are slow, or if no quorum can commit without its disk.
+A leader resigns, by transferring its leadership, if its disk is slow, hangs or is nearly full. `DiskLatency` says
+whether this member's disk is slow; the health problems that the member reports are based on the same measure. To find
+out whether the followers' disks are faster, the leader times one entry at a time. It compares the duration of its own
+sync with the time that the followers take to commit the entry without the leader's disk. So a leader does not resign if
+all disks are slow, or if no quorum can commit without its disk.
 """
 
 from __future__ import annotations
@@ -33,9 +34,9 @@ from coordinator.thresholds import (
 RETRY_ELECTIONS = 5
 """The number of election timeouts between two attempts to resign. Attempts are rare because each one delays writes."""
 RELUCTANT_ELECTIONS = 1.5
-"""A member that has resigned campaigns again after this many election timeouts without a leader.
+"""The number of election timeouts without a leader after which a member that has resigned campaigns again.
 
-It may have the longest log, so that no other member can be elected.
+The member can't abstain for ever: it may have the longest log, and then perhaps no other member can be elected.
 """
 
 _log = logging.getLogger(__name__)
@@ -76,7 +77,7 @@ class Resignation:
         """See `interface.Consensus.drop_out`."""
         self._followed: _Entry | None = None
         self._newest = _Entry(0, 0.0)
-        """The newest entry, which is the next one to be judged.
+        """The newest entry, which is the next one for which the leader's disk is compared with the followers' disks.
 
         It is timed from the moment it was appended. If timing began later, the followers would seem faster than they
         are.
@@ -100,16 +101,16 @@ class Resignation:
     def may_lead(self) -> bool:
         """Whether this member is fit to campaign now.
 
-        If its disk hangs, a candidate would raise its term but could not ask for votes, as the requests wait for a
-        sync.
+        A member whose disk hangs is not fit. As a candidate it would raise its term but could not ask for votes,
+        because the requests are only sent once the new term is synced.
         """
         return not (self.drop_out_wanted or self._sync_is_overdue)
 
     def leaves_election_to_others(self, leaderless_s: float) -> bool:
         """Whether this member waits instead of campaigning, because it has resigned recently.
 
-        `leaderless_s` is the time since it last heard from a leader. It waits only while another member may still be
-        elected.
+        `leaderless_s` is the time since this member last heard from a leader. The member stops waiting once that time
+        reaches `RELUCTANT_ELECTIONS` election timeouts, because no other member seems able to win.
         """
         return (
             self._core.now() - self._resigned_at < RESIGNED_S
@@ -168,7 +169,10 @@ class Resignation:
         self._resign(cause, fitter, urgent=False)
 
     def _resign(self, cause: str, fitter: Collection[int], *, urgent: bool) -> None:
-        """Begins a transfer to the best member in `fitter`. If `urgent`, members that resigned recently qualify too."""
+        """Begins a transfer to the best member in `fitter`, the members that are better suited to lead.
+
+        Members that resigned recently are skipped, unless `urgent` is true.
+        """
         core, transfer = self._core, self._transfer
         if not core.leading or transfer.active or core.now() < self._retry_at:
             return

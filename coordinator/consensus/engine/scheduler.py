@@ -9,9 +9,16 @@ import asyncio
 from collections.abc import Callable
 
 GRAIN_S = 0.002
-"""The shortest delay of a timer. Timers may fire a little early, and must not be set again for ever shorter delays."""
+"""The shortest delay for which a timer is set.
+
+A timer that fires a little early is set again for the remaining time. Without this minimum, that could repeat many
+times, each time with a shorter delay.
+"""
 EARLY_S = 0.001
-"""How early the loop's timers may fire. Each timer is set this much later, or most deadlines would need two timers."""
+"""The time by which the event loop's timers may fire early.
+
+Each timer is set this much after its deadline. Otherwise most timers would fire early, and have to be set again.
+"""
 
 
 class PassScheduler:
@@ -33,7 +40,7 @@ class PassScheduler:
         If the deadline is still in the past after a pass, the next pass comes after `again_s`. There is a pass at least
         every `rest_s`. `stalled` is called before a pass that comes more than `stalled_s` after the previous pass.
 
-        `failed` receives the exception of a pass; no other pass follows.
+        If a pass raises an exception, `failed` is called with it, and no further passes run.
         """
         self._run_pass = run_pass
         self._wait_s = wait_s
@@ -56,7 +63,7 @@ class PassScheduler:
         self.request_pass()
 
     def stop(self) -> None:
-        """Stops running passes."""
+        """Stops the scheduler, so that no further passes run."""
         self._running = False
         if self._timer is not None:
             self._timer.cancel()
@@ -88,7 +95,11 @@ class PassScheduler:
             self._failed(error)
 
     def _set_timer(self, at: float) -> None:
-        """Sets the timer for `at`. A timer that is set slightly earlier is kept, as `_on_timer` will set it again."""
+        """Sets the timer to fire at the time `at`.
+
+        If the timer is already set to fire slightly earlier, it is left alone. When it fires, `_on_timer` sets it again
+        for the remaining time.
+        """
         if not self._running:
             return
         if self._timer is not None and 0 <= at - self._timer_at < self._rest_s / 2:

@@ -2,7 +2,8 @@
 
 The file is sent in chunks, a few at a time, each acknowledged by its offset. A follower that misses a chunk reports how
 many bytes it has. The follower uses the snapshot only after the whole file is checked and on disk. If the follower
-refuses the file, the leader checks its own copy before it sends anything again.
+refuses the file, as it does when the file is damaged, the leader checks its own copy for damage before it sends
+anything again.
 """
 
 from __future__ import annotations
@@ -27,9 +28,12 @@ from coordinator_common.sizes import size_text
 
 _log = logging.getLogger(__name__)
 AWAITED_S = 30.0
-"""For how long the entries after a snapshot are kept for a follower that is not connected any more."""
+"""For how long the leader keeps the entries after a snapshot if the follower that was receiving it disconnects."""
 REFUSED_S_MAX = 30.0
-"""The longest pause before an intact file is sent again to a follower that keeps refusing it. The pause doubles."""
+"""The longest pause before an intact file is sent again to a follower that keeps refusing it.
+
+The pause doubles with each refusal, up to this limit.
+"""
 _PAUSE_S_MAX = 0.1
 """The longest single sleep of a rate-limited sender, so that it soon notices when its transfer has ended."""
 
@@ -45,7 +49,7 @@ class _Sending:
     reading: bool = False
     """Whether the next chunk is being read from the file."""
     complete: bool = False
-    """Whether the last chunk was sent since the file was last checked."""
+    """Whether the file's final chunk has been sent since the file was last checked for damage."""
     needs_check: bool = False
     """Whether the file must be checked before the next chunk, as a read failed or the follower refused the file."""
     refused_s: float = 0.0
@@ -98,7 +102,10 @@ class SnapshotSender:
         return min(awaited, default=None)
 
     def feed(self, member: int) -> None:
-        """Sends chunks until the window is full; starts with the newest snapshot if none is being sent."""
+        """Sends chunks to a follower until the window, the limit on unacknowledged bytes, is full.
+
+        If no transfer to this follower is under way, one is started with the newest snapshot.
+        """
         sending = self._sending.get(member)
         if sending is None:
             newest = self._newest()
@@ -327,7 +334,7 @@ class SnapshotReceiver:
             self._acknowledge(leader, min(snapshot.index, self._core.commit_index))
 
     async def _on_disk(self, call: Callable[[], T]) -> T:
-        """Runs a call on the other thread. If the task is cancelled meanwhile, it still waits for the end of the call.
+        """Runs a call on the background thread, and waits for its end even if the calling task is cancelled.
 
         The call must not outlive `stop`, because another process may use the data folder afterwards.
         """
@@ -340,7 +347,7 @@ class SnapshotReceiver:
 
 
 NICENESS = 10
-"""The amount by which the thread's nice value exceeds the nice value of the process; see nice(2)."""
+"""The amount by which the nice value of a `LowPriorityThread` exceeds that of the process; see nice(2)."""
 
 
 class LowPriorityThread:

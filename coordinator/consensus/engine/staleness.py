@@ -6,7 +6,8 @@ answers it. So the measurement needs no extra messages.
 
 This reasoning only holds while messages arrive without delay. After a gap in the messages, as when this process was
 paused, the next messages may have waited in a queue for any length of time. Messages are then ignored for the
-measurement until a linearizable read has completed quickly.
+measurement until a linearizable read has completed within an election timeout, which shows that messages arrive
+promptly again.
 """
 
 from __future__ import annotations
@@ -21,7 +22,10 @@ from coordinator.consensus.settings import EngineSettings
 from coordinator.thresholds import BEHIND_ELECTIONS
 
 SAMPLES_MAX = 256
-"""The most samples of the leader's commit index that are kept. A member that lags by more looks staler than it is."""
+"""The largest number of samples that are kept. A sample is a commit index of the leader and its time of arrival.
+
+If this member lags by more samples, the oldest are dropped, and the member looks staler than it is.
+"""
 
 
 class _Sample(NamedTuple):
@@ -45,7 +49,7 @@ class Staleness:
         self._current_at: float | None = None
         self._leader_commit_index = 0
         self._lacking_since = 0.0
-        """When this member last received a commit index while it had applied all commits that it knew of before."""
+        """When this member began to lag behind the leader's commit index. The value only matters while it lags."""
         self._behind_s = BEHIND_ELECTIONS * settings.election_timeout_ms_max / 1_000
 
     @property
@@ -92,7 +96,8 @@ class Staleness:
         core, samples = self._core, self._samples
         while samples and samples[0].commit_index <= core.applied_index:
             sample = samples.popleft()
-            # Until a leader has committed an entry of its own term, it may not know of all earlier commits.
+            # A sample only counts once an entry of its term or a later term is applied. Until a leader has committed an
+            # entry of its own term, its commit index may not cover all earlier commits.
             if core.term_at(core.applied_index) >= sample.term:
                 self._current_at = sample.at
 
