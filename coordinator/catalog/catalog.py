@@ -1,9 +1,13 @@
-"""The catalog: all services and instances as this node knows them, for all interfaces of service discovery.
+"""The catalog: all services and instances as this node knows them, for all APIs of service discovery.
 
-A watch on the node's own applied state keeps the catalog current, so it is as fresh as a local read, and a query needs
-no other member. Only when the node starts does the catalog wait for a linearizable read: a node that is still catching
-up would report existing services as missing. A node that is cut off later keeps returning the last state that it has
-seen.
+A watch on the node's own applied state keeps the catalog current, so the catalog is as fresh as a local read, and a
+query needs no other member. Only when the node starts does the catalog wait for a linearizable read, because a node
+that is still catching up would report existing services as missing. A node that is cut off later keeps returning the
+last state that it has seen.
+
+The catalog is built from the keys below /services/. Each instance has a *definition* key with its address and other
+fields, and may have a *state* key with its status. A service may also publish *proxies*, such as load balancers, which
+callers use in place of its instances.
 """
 
 from __future__ import annotations
@@ -35,7 +39,7 @@ from coordinator_common.diagnosis.facts import ForeignKeys
 from coordinator_common.printing import spell_key
 
 RETRY_S = 0.1
-"""The pause after a linearizable read that found no quorum in time."""
+"""The pause before the catalog repeats its initial linearizable read, if that read found no quorum in time."""
 RECALLED_REVISIONS = 64
 """How many revisions the catalog reads from history at a time after it has loaded a snapshot."""
 FOREIGN_SERVICES_MAX = 10
@@ -45,7 +49,8 @@ FOREIGN_SERVICES_MAX = 10
 class Catalog:
     """All services with their instances. Readers see each revision of the store completely or not at all.
 
-    All methods take and return service names and instance ids in their portable form, which is the form in keys.
+    All methods take and return service names and instance ids in their *portable* form: the normalised spelling that is
+    used in keys, such as `my-app` for the service `My_App`.
     """
 
     def __init__(self, node: Node) -> None:
@@ -73,7 +78,7 @@ class Catalog:
 
     @property
     def revision(self) -> int:
-        """The revision of the last change of any service. `horizon` says when members agree on this number."""
+        """The revision of the last change of any service. Members may differ on it if it is not above `horizon`."""
         return self._revision
 
     @property
@@ -83,14 +88,14 @@ class Catalog:
         A member that starts can't tell when exactly a service changed before the horizon. If a change is after the
         horizon, all members report the same revision for it. Otherwise, each member reports a revision that is at most
         the horizon. So the maximum of the reported revision and the horizon is the same on all members, and clients can
-        use it as an index.
+        use that maximum as a version number, like the index of Consul's blocking queries.
         """
         state = self._node.state
         return min(max(state.compacted_revision, state.restored_revision), self.seen)
 
     @property
     def seen(self) -> int:
-        """The revision of the store that the catalog reflects. It never falls."""
+        """The revision of the store that the catalog reflects. It never decreases."""
         seen = None if self._follower is None or self._busy else self._follower.seen
         self._seen = max(self._seen, self._revision if seen is None else seen)
         return self._seen
@@ -110,9 +115,9 @@ class Catalog:
             ) from None
 
     def shows(self, service: str) -> bool:
-        """Returns whether this catalog shows a service, or all services if `service` is EVERY.
+        """Returns whether this catalog shows a service. If `service` is EVERY, returns whether it shows all services.
 
-        This class shows everything. Only a catalog that is filtered by a user's rights hides services.
+        This class shows everything. Only a view of the catalog that is filtered by a user's rights hides services.
         """
         return True
 
@@ -130,8 +135,9 @@ class Catalog:
     ) -> tuple[ForeignKeys, ...]:
         """Returns some of the services that have foreign keys. Services that exist come first.
 
-        A foreign key is below the prefix of a service, but is none of the catalog's keys: another program has written
-        it. `shows` returns whether `user` may read all keys of a service.
+        A *foreign* key is below the prefix of a service, but does not fit the catalog's layout of keys, so some other
+        program must have written it. Only the services for which `shows` returns True are reported; the caller uses it
+        to hide the services whose keys `user` may not read.
         """
         index, slicer = self._index, TimeSlicer(user)
         existing: list[str] = []
@@ -150,7 +156,8 @@ class Catalog:
                 example=spell_key(next(iter(keys))[:200]),
             )
             for name in (sorted(existing) + sorted(others))[:FOREIGN_SERVICES_MAX]
-            # Keys and rights may have changed during a pause.
+            # The keys and the user's rights are looked up again, because they may have changed while the loop above
+            # yielded to other tasks.
             if (keys := index.foreign.get(name)) and (shows or self.shows)(name)
         )
 
@@ -159,7 +166,7 @@ class Catalog:
         return DeadServices(self._node.state, self._index.departures, self.seen)
 
     def gone(self) -> list[str]:
-        """Returns the services that are dead or `emptied`, ascending."""
+        """Returns the services that `dead` or `emptied` reports, ascending."""
         return sorted({*self.emptied(), *self.dead().all()})
 
     def display_name(self, name: str) -> str:
@@ -168,7 +175,7 @@ class Catalog:
         That is the spelling with which the oldest instance was registered or, if no instance is left, the spelling of
         the last instance that was removed.
 
-        Returns the portable name if no other is known.
+        Returns the portable name if neither spelling is known.
         """
         return (
             self._index.registered_name(name)
@@ -185,12 +192,15 @@ class Catalog:
 
         The result is empty if there is no such service.
 
-        Returns the same tuple until something changes.
+        Repeated calls return the same tuple object until an instance of the service changes.
         """
         return self._index.service(name)
 
     def endpoints(self, name: str) -> tuple[Instance, ...]:
-        """Returns the proxies of a service, or its instances if it has no proxy. `endpoints.choose` picks from them."""
+        """Returns the proxies of a service, or its instances if it has no proxy.
+
+        The result is not filtered by health yet; `endpoints.choose` does that.
+        """
         return self._index.endpoints(name)
 
     def settings(self, name: str) -> ServiceSettings:
@@ -204,18 +214,20 @@ class Catalog:
     def result(self, name: str, id: str, check: str) -> CheckResult | None:
         """Returns the stored result of a health check, or None.
 
-        The result may be about an earlier instance with the same id; `health.is_current` tells.
+        The result may be about an earlier instance with the same id; use `health.is_current` to find out whether it
+        applies to the present instance.
         """
         return self._index.result(name, id, check)
 
     def checked(self) -> list[tuple[str, str]]:
-        """Returns service and id of every instance that declares health checks."""
+        """Returns the service name and the id of every instance that declares health checks."""
         return self._index.checked()
 
     def revision_of(self, name: str) -> int:
         """Returns a number that rises whenever the service changes; 0 if there is no such service.
 
-        The number is the revision of the last change of a key of the service. `horizon` says when members agree on it.
+        The number is the revision of the last change of a key of the service. All members report the same number if
+        that change came after `horizon`.
         """
         return self._index.revision_of(name)
 
@@ -232,11 +244,11 @@ class Catalog:
 
     @property
     def defined_at(self) -> int:
-        """Like `revision`, but counts only changes of definitions and settings, not of states and check results."""
+        """The revision of the last change of any definition or settings. States and check results don't count."""
         return max(self._index.defined_at, self._index.forgotten)
 
     def at(self, packed: bytes) -> tuple[Instance, ...]:
-        """Returns the instances at an IP address of 4 or 16 bytes."""
+        """Returns the instances at an IP address, which is given as 4 or 16 bytes."""
         return self._index.at(packed)
 
     def nodes(self) -> list[str]:
@@ -250,18 +262,18 @@ class Catalog:
     def record(self, node: str, services: Iterable[str]) -> Instance | None:
         """Returns the record of a machine, if it applies to all these services; otherwise None.
 
-        The record is an instance of the service NODES, with the machine's checks and metadata. The rights of the
-        record's author decide to which services it applies (ownership.py).
+        A machine's *record* holds its health checks and metadata, and is stored as an instance of the special service
+        NODES. The rights of the record's author decide to which services it applies (ownership.py).
         """
         record = self._index.instance(NODES, portable_id(node))
         return record if record and self.counts_for(record, services) else None
 
     def counts_for(self, record: Instance, services: Iterable[str]) -> bool:
-        """Returns whether the author of a machine's record had the rights to speak for all these services."""
+        """Returns whether a machine's record applies to all these services, judging by the rights of its author."""
         return counts_for(self._node.state, record, services)
 
     def subscribe(self, service: str) -> Subscription:
-        """Subscribes to a service, or to EVERY. The caller has to `unsubscribe`."""
+        """Subscribes to the changes of a service, or of all services with EVERY. The caller has to `unsubscribe`."""
         return self._subscriptions.subscribe(service, self._node.limits.watch_backlog_batches_max)
 
     def unsubscribe(self, subscription: Subscription) -> None:
@@ -271,21 +283,22 @@ class Catalog:
     def follow(
         self, wanted: Wanted, interface: str, peer: str
     ) -> AbstractContextManager[EndpointFollower]:
-        """Returns a context manager with a follower, which gets the wanted endpoints after each change.
+        """Returns a context manager that yields a subscription to the wanted endpoints (`EndpointFollower`).
 
-        `interface` and `peer` are ignored here. The catalog of a user takes them to list the client as a subscriber.
+        `interface` and `peer` name the client's API and address, and are ignored here. A user's view of the catalog has
+        the same method, and needs them to list the client among the subscribers of the service.
         """
         return self._followers.follow(wanted)
 
     async def run(self) -> None:
-        """Keeps the catalog current until it is cancelled."""
+        """Keeps the catalog current, and runs until the task is cancelled."""
         while not await catch_up(self._node):
             await asyncio.sleep(RETRY_S)
         with follow_prefix(self._node, Selector(ROOT, ROOT_END), snapshot=True) as self._follower:
             await self._follow(self._follower)
 
     async def _follow(self, follower: Follower) -> None:
-        """Reads a snapshot and applies all later events; begins again if events were lost."""
+        """Loads a snapshot of the keys, and applies all later events. Starts again if the watch loses events."""
         new = Index()
         while True:
             update = await follower.next()
@@ -295,7 +308,7 @@ class Catalog:
             elif isinstance(update, Snapshot):
                 await self._read(new, update)
                 if update.last:
-                    # Until the new index is complete, the catalog keeps returning the old one.
+                    # Until the new `Index` is complete, the catalog keeps answering from the old `Index`.
                     self._revision = await self._recall(new, update.revision)
                     self._index, self._seen = new, update.revision
                     self._ready.set()
@@ -319,10 +332,12 @@ class Catalog:
                 await slicer.pause()
 
     async def _recall(self, index: Index, until: int) -> int:
-        """Replays history up to the revision of a snapshot, because the snapshot does not show deletes.
+        """Replays history into `index`, up to the revision `until` of the snapshot that was loaded into it.
 
-        Returns the revision of the last change below /services/, or the revision up to which history is gone if no
-        change came later.
+        This is needed because a snapshot does not show which keys were deleted, or when.
+
+        Returns the revision of the last change below /services/. If the remaining history has no such change, returns
+        the revision up to which history is gone.
         """
         slicer, read, last = TimeSlicer(SYSTEM), 0, 0
         while read < until:

@@ -1,7 +1,7 @@
 """Conventions by which clients of Consul, Eureka and ZooKeeper keep fields of an instance in its metadata.
 
-These clients write the zone, version, weight and use of HTTPS into the metadata, and look for them there. The names of
-the entries are those that Spring Cloud uses. docs/reference/keys.md has a table of all fields in all interfaces.
+These clients write the zone, version, weight and use of HTTPS into the metadata, and look for them there. The metadata
+entries are named as in Spring Cloud. docs/reference/keys.md has a table that shows how each API represents each field.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from coordinator.catalog.instances import Instance
 from coordinator_common.service_rules import WEIGHT_MAX, is_label
 
 HTTPS = "https"
-"""The name of the port that serves HTTPS. It may be the main port, too."""
+"""The name under which an instance lists its HTTPS port. That port may have the same number as the main port."""
 
 _WEIGHT = re.compile(r"[0-9]{1,5}")
 
@@ -46,7 +46,7 @@ def https_port(instance: Instance) -> int:
 
 
 def full_metadata(instance: Instance) -> dict[str, str]:
-    """Returns the metadata of an instance, plus entries for the fields that clients look for in the metadata."""
+    """Returns the metadata of an instance, with entries added for its zone, weight, version and use of HTTPS."""
     secure = instance.port != 0 and https_port(instance) == instance.port
     fields = {
         "zone": instance.zone,

@@ -1,13 +1,13 @@
-"""Records in keys which services are dead, so that this is still known after history is compacted.
+"""Stores a record for each dead service, so that its death is still known after history is compacted.
 
 A service is dead if it has lost all its instances through failures. Every member notices a death when it applies the
 removal of the last instance (`departures.py`), and reports the death from then on. Soon afterwards, whichever member
 comes first writes a record of the death. The same transaction moves the *cursor*, a key that names the last recorded
-death. For deaths up to the cursor, only the records count. So if a user dismisses a death, which deletes its record,
-the death does not come back when a member reads history again.
+death. A death at or before the cursor is only reported if it still has a record. So if a user dismisses a death, which
+deletes its record, the death does not come back when a member reads history again.
 
-The records and the cursor need only plain keys and transactions. So members of older releases can store them, and such
-a member may even be the leader.
+The records and the cursor need only plain keys and transactions. So they also work in a cluster with members of older
+releases, even if one of those members is the leader.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ RECORDS_MAX = 1_000
 VALUE_SIZE_BYTES_MAX = 512
 """The size limit of a record. Members of every release treat a larger record as invalid, and delete it."""
 TOGETHER = 32
-"""How many deaths one transaction records, or how many obsolete records it deletes."""
+"""The largest number of deaths that one transaction records, and of obsolete records that one transaction deletes."""
 
 
 def record_key(service: str) -> bytes:
-    """Returns the key that says that a service is dead."""
+    """Returns the key of the record of a service's death."""
     return RECORDS + service.encode()
 
 
@@ -47,7 +47,8 @@ def _parse(kv: KeyValue) -> tuple[str, Death] | None:
         death = msgspec.json.decode(kv.value[:VALUE_SIZE_BYTES_MAX], type=Death)
     except ValueError:
         return None
-    # If the death is not older than its own record, the record was imported from another cluster.
+    # A record is always written after the death. If its revision is not higher than the death's, the record was
+    # imported from another cluster, and is invalid here.
     valid = SERVICE_PATTERN.fullmatch(name) and death.revision < kv.mod_revision
     return (name, death) if valid else None
 
@@ -60,7 +61,7 @@ def _encode(death: Death) -> bytes:
 
 
 def recorded_name(state: State, service: str) -> str:
-    """Returns the name with which a dead service was registered, or the portable name if no record has it."""
+    """Returns the name of a dead service as it was spelled at registration; returns `service` if no record has it."""
     kv = state.get(record_key(service))
     name = record[1].name if kv is not None and (record := _parse(kv)) else ""
     return registered_name(service, name)
@@ -69,7 +70,8 @@ def recorded_name(state: State, service: str) -> str:
 def _cursor(state: State) -> tuple[int, str]:
     """Returns the revision and the service of the last recorded death.
 
-    If somebody has deleted the cursor key or written an invalid value, all deaths before that change count as recorded.
+    If somebody has deleted the cursor key or written an invalid value, the cursor is taken to be at the revision of
+    that change, so all earlier deaths count as recorded.
     """
     kv, changed = state.get(CURSOR), (state.last_change_of(CURSOR), "")
     value = b"" if kv is None else kv.value[:VALUE_SIZE_BYTES_MAX]
@@ -83,7 +85,7 @@ class DeadServices:
     """The dead services at one moment."""
 
     def __init__(self, state: State, departures: Departures, seen: int) -> None:
-        """`seen` is the revision that `departures` reflects. It may be lower than the revision of `state`."""
+        """`seen` is the revision up to which `departures` has processed events. `state` may be at a later revision."""
         self._cursor_unchanged = as_found(CURSOR, state.get(CURSOR))
         cursor, deaths = _cursor(state), departures.deaths
         for name in list(takewhile(lambda name: (deaths[name].revision, name) <= cursor, deaths)):
@@ -129,7 +131,8 @@ class DeadServices:
 def _surplus(deaths: dict[str, Death]) -> list[str]:
     """Returns the services whose records must be dropped to stay within RECORDS_MAX.
 
-    The users with the most dead services lose their oldest records first, so that one team can't use up the limit.
+    A record belongs to the user who registered the service's last instance. The users with the most records lose their
+    oldest records first, so that one team can't use up the limit.
     """
     counts, ranked = Counter[int](), []
     for name, death in sorted(deaths.items(), key=lambda item: -item[1].revision):

@@ -1,4 +1,4 @@
-"""Validates the health checks that a registration declares, and gives them the form in which they are stored."""
+"""Validates the health checks that a registration declares, and converts them to their stored form."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ KINDS: Mapping[str, Mapping[str, Fits]] = {
     "grpc": {"host": _text, "port": _below(32), "service": _text, "tls": _flag},
     TTL: {"ttl_ms": _below(63)},
 }
-"""The fields that only one kind of check has, with their types."""
+"""For each kind of check, the fields that are specific to that kind, each with a function that tests its type."""
 
 COMMON: Mapping[str, Fits] = {
     "interval_ms": _below(63),
@@ -62,14 +62,15 @@ _TTL_FIELDS = frozenset({"kind", "ttl_ms", "deregister_critical_after_ms"})
 
 
 def _path(name: str, field: str = "") -> str:
-    """Returns the path of a check or its field within the instance, for errors."""
+    """Returns the path by which error messages name a check or one of its fields, such as `checks[web].url`."""
     return f"checks[{name}].{field}" if field else f"checks[{name}]"
 
 
 def kind_of(name: str, kind: object) -> str:
     """Returns the kind of a check. Raises FieldError for an invalid name or a missing kind."""
     if not rules.is_label(name):
-        # The name becomes part of every other error about the check, so it is checked first, and shortened here.
+        # Every other error message about the check quotes its name in full. So the name is validated first, and this
+        # message quotes only the beginning of an invalid name, which may be very long.
         raise FieldError(
             "checks", f"the name {name[:140]!r} is not 1 to 128 of A-Z, a-z, 0-9, '.', '_' and '-'"
         )
@@ -91,7 +92,7 @@ def stored_check(name: str, fields: Mapping[str, Any]) -> dict[str, Any]:
     stored: dict[str, Any] = {"kind": kind}
     for field in known:
         value = fields.get(field)
-        # `tls_verify` is the only field that is true by default, so its value False must be stored.
+        # False values are normally left out. But `tls_verify` is true by default, so its value False must be stored.
         if value or (field == "tls_verify" and value is False):
             stored[field] = value
     return stored
@@ -102,7 +103,8 @@ def validate_checks(
 ) -> None:
     """Raises FieldError if a check is invalid. `address` and `port` are the instance's address and port."""
     for name, fields in checks.items():
-        # Only Consul's clients declare alias checks. Coordinator's own APIs can't, so KINDS has no entry for them.
+        # An alias check takes its status from another instance or a machine. Only Consul's clients can declare such a
+        # check, so KINDS, which lists the kinds of Coordinator's own APIs, has no entry for it.
         kind = ALIAS if fields.get("kind") == ALIAS else kind_of(name, fields.get("kind"))
         if kind == TTL and (other := min(fields.keys() - _TTL_FIELDS, default="")):
             raise FieldError(_path(name, other), "is not for checks of the kind ttl")

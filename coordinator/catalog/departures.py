@@ -1,7 +1,8 @@
 """Decides whether a service has died or was shut down on purpose, from the way its last instances left.
 
-A *departure* is the removal of an instance, and counts either as a failure or as orderly. docs/reference/services.md
-("Dead services") has the rule. The rule depends only on the changes of keys, so all members come to the same result.
+A *departure* is the removal of an instance, and counts either as a failure or as orderly. A service has died if its
+last departure was a failure, or if most of its recent departures were. docs/reference/services.md ("Dead services") has
+the exact rule. The rule depends only on the changes of keys, so all members come to the same result.
 """
 
 from __future__ import annotations
@@ -25,9 +26,11 @@ from coordinator.state.model import Cause, Event, KeyValue, Stamp, author_and_ti
 from coordinator_common.service_rules import OPERATORS_STATUSES
 
 GAP_MS = 120_000
-"""Departures are counted together as one series while each follows the previous one within this time.
+"""The longest time between two departures from a service that still belong to the same *series*.
 
-The time is longer than the default window for which the guard (self-preservation, `guard.py`) keeps lost instances.
+The departures of a series are counted together to decide whether the service has died. When most instances of a service
+lose their sessions at once, the guard (self-preservation, `guard.py`) delays their removal. This gap is longer than the
+guard's default delay, so the delayed removals still belong to the series.
 """
 SERVICES_MAX = 10_000
 """The largest number of services whose last series of departures is remembered."""
@@ -41,22 +44,22 @@ _FAULTS: dict[Cause, Fault] = {
 
 
 class Death(Struct, frozen=True, gc=False):
-    """How a service lost its last instance. It is stored as JSON."""
+    """The facts about the death of a service. They are stored as JSON."""
 
     revision: int
     time_ms: Annotated[int, Meta(ge=0, lt=1 << 47)]
     cause: Fault
-    """The way in which the last failed instance failed."""
+    """The cause of the most recent failure among the service's instances."""
     failed: Annotated[int, Meta(ge=1, lt=1 << 47)]
-    """The number of instances that failed."""
+    """The number of instances that failed in the last series of departures."""
     owner: int = 0
-    """A hash of the user who wrote the last instance."""
+    """A hash of the name of the user who registered the last instance."""
     name: str = ""
-    """The name of the service as the last instance was registered with it; empty if unknown."""
+    """The service's name as it was spelled in the registration of the last instance; empty if unknown."""
 
 
 class _Series(NamedTuple):
-    """The departures from a service that are counted together. The revision and time are the last departure's."""
+    """A series of departures from one service. `revision` and `time_ms` describe the last departure of the series."""
 
     revision: int = 0
     time_ms: int = 0
@@ -64,7 +67,7 @@ class _Series(NamedTuple):
     orderly: int = 0
     cause: Fault | None = None
     name: str = ""
-    """The name of the service as its last instance was registered with it; empty while an instance is left."""
+    """The service's name as it was spelled in the last instance's registration; empty while an instance is left."""
 
 
 def _fault_of(cause: Cause, state: KeyValue | None) -> Fault | None:
@@ -72,8 +75,8 @@ def _fault_of(cause: Cause, state: KeyValue | None) -> Fault | None:
     status = "passing" if state is None else parse_state(state.value).status
     if status in OPERATORS_STATUSES:
         return None
-    # The status `critical` makes a removal a failure only if the session was closed. It must not do so for other
-    # causes: Eureka's clients report DOWN in every orderly stop, and then deregister.
+    # The status `critical` makes a removal a failure only if the session was closed. A deregistration with that status
+    # is still orderly, because Eureka's clients report DOWN (`critical`) in every orderly stop, and then deregister.
     if cause is Cause.SESSION_CLOSED and status == "critical":
         return "program_failed"
     return _FAULTS.get(cause)
@@ -86,19 +89,22 @@ class Departures:
         self._has_instances = has_instances
         self._series: dict[str, _Series] = {}
         self.deaths: dict[str, Death] = {}
-        """The deaths by service, ordered by revision and then by name. `DeadServices` removes the recorded deaths."""
+        """The deaths by service, ordered by revision and then by name.
+
+        `DeadServices` removes a death from here once the death is recorded in a key.
+        """
 
     def has_returned(self, name: str, revision: int) -> bool:
-        """Returns whether a service that had no instance at a revision is known to have had one since."""
+        """Returns whether a service, which had no instance at `revision`, is known to have had an instance since."""
         last = self._series.get(name)
         return self._has_instances(name) or (last is not None and last.revision > revision)
 
     def last_name(self, name: str) -> str:
-        """Returns the service name with which the last instance of a service was registered; empty if unknown."""
+        """Returns a service's name as it was spelled in the registration of its last instance; empty if unknown."""
         return self._series.get(name, _Series()).name
 
     def note(self, revision: int, stamp: Stamp | None, events: Sequence[Event]) -> None:
-        """Processes the events of one revision. The index must have applied them already."""
+        """Processes the events of one revision. The catalog's `Index` must have applied them already."""
         removed: dict[str, list[tuple[str, KeyValue, Cause]]] = {}
         states: dict[tuple[str, str], KeyValue] = {}
         for event in events:

@@ -1,4 +1,8 @@
-"""Encodes the keys and values of instances, and validates them by the same rules that readers apply."""
+"""Encodes the keys and values of instances, and validates them by the same rules as the code that reads them.
+
+An instance has a *definition* key with its address and other fields, and a *state* key with its status. Keys contain
+service names and ids in their *portable* form, a normalised spelling such as `my-app` for the service `My_App`.
+"""
 
 from __future__ import annotations
 
@@ -67,9 +71,11 @@ def encode_state(
 ) -> bytes:
     """Returns the value of a state key. Raises FieldError.
 
-    A `guarded` instance has lost its session, and the cluster keeps it for a while (`guard.py`). If `status` is
-    healthy, such an instance is stored as `critical`, and `status` only takes effect when the same run of its program
-    registers again. `by_program` marks the state as written by the program, not by an operator; see `runs.BY_PROGRAM`.
+    `guarded` means that the instance has lost its session, and that the cluster keeps it for a while
+    (self-preservation, `guard.py`). A guarded instance is never stored as healthy: if `status` is healthy, `critical`
+    is stored, and `status` only takes effect when the program registers again without having restarted.
+
+    `by_program` marks the state as written by the program, not by an operator; see `runs.BY_PROGRAM`.
     """
     fields: dict[str, object] = {"state": status}
     fields |= {"note": note} if note else {}
@@ -87,10 +93,11 @@ def encode_state(
 def state_kept(
     found: bytes | None, own: bytes, run: runs.Memory | None = None, *, uncertain: bool = False
 ) -> bytes:
-    """Returns the value of the state key for a run of a program that registers again.
+    """Returns the value to write to the state key when a program registers its instance again.
 
-    `own` is the value that the registration asks for. It is returned unless `runs.state_kept`, which explains the other
-    arguments, finds an earlier state to keep.
+    The instance keeps its earlier state if `runs.state_kept` finds one, either in `found`, the present value of the
+    key, or in `run`, the history of the program's registrations. Otherwise, the result is `own`, the value that the
+    registration asks for. `uncertain` means that the program may have restarted.
     """
     if (state := runs.state_kept(found, run, uncertain=uncertain)) is None:
         return own
@@ -136,7 +143,7 @@ def check_service_field(service: str) -> str:
 
 
 def check_prefix_field(prefix: str) -> str:
-    """Returns the portable form of a prefix of names of services. Raises RequestError if it is invalid."""
+    """Returns the portable form of a prefix of service names. Raises RequestError if the prefix is invalid."""
     if (fault := rules.prefix_fault(prefix)) is not None:
         raise invalid("prefix", fault)
     return rules.portable_prefix(prefix)

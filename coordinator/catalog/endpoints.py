@@ -1,4 +1,8 @@
-"""Chooses the endpoints that a caller should use, for all interfaces. A follower gets them after each change.
+"""Chooses the endpoints that a caller of a service should use, and delivers them again after each change.
+
+An *endpoint* is an instance of the service, or a proxy that the service publishes in place of its instances. A
+*follower* (`EndpointFollower`, unrelated to Raft's followers) is one caller's subscription to lists of endpoints. It
+follows either one service, or all services whose names begin with a prefix. An API uses a follower like this:
 
     with catalog.follow(Wanted("payments"), "xds", peer) as follower:
         while True:
@@ -31,7 +35,7 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import usable as usable
 
 HEARTBEAT_S = 1.5
-"""A stream sends a heartbeat after it has been silent for this long. Callers are promised a message every 2 s."""
+"""How long a stream may be silent before it sends a heartbeat. Callers are promised a message every 2 s."""
 
 Encoder = Callable[[Instance], bytes]
 
@@ -39,9 +43,10 @@ Encoder = Callable[[Instance], bytes]
 def choose(published: Iterable[Instance], tag: str = "", zone: str = "") -> tuple[Instance, ...]:
     """Returns the endpoints that a caller should use, out of a service's proxies or instances (`Audience.published`).
 
-    These are the healthy endpoints. If there are none, they are the *spare* instances, which have lost their sessions
-    and which the guard keeps as a last resort (`guard.py`). The filter by tag and zone is applied first: a caller who
-    needs a zone gets the spare instances of that zone even if another zone is healthy.
+    These are the healthy endpoints. If there are none, the *spare* instances are returned as a last resort. A spare
+    instance has lost its session, but the cluster keeps it for a while because it may still be alive
+    (self-preservation, `guard.py`). The filter by tag and zone is applied first: a caller who needs a zone gets the
+    spare instances of that zone even if another zone is healthy.
     """
     return usable(_within(published, tag, zone))
 
@@ -66,11 +71,11 @@ def _within(instances: Iterable[Instance], tag: str, zone: str) -> Iterable[Inst
 
 
 class Wanted(NamedTuple):
-    """The services that a caller follows, and its filters. Service names are in their portable form."""
+    """The services that a caller follows, and its filters. Service names have the normalised spelling used in keys."""
 
     service: str = ""
     prefix: str = ""
-    """If `service` is empty, the caller follows all services whose names begin with this prefix."""
+    """The prefix of the names of the services to follow. It is only used if `service` is empty."""
     tag: str = ""
     zone: str = ""
     audience: Audience = CALLERS
@@ -118,7 +123,8 @@ class EndpointList:
     async def encoded(self, encode: Encoder, user: str, separator: bytes = b"") -> bytes:
         """Returns the endpoints, each encoded by `encode`, joined by `separator`.
 
-        The first caller does the work, and yields to the event loop in between. Later callers get the cached result.
+        The first caller does the work, and regularly yields to the event loop while doing so. Later callers get the
+        cached result.
         """
         if isinstance(known := self.rendered.get(encode), bytes):
             return known
@@ -137,7 +143,7 @@ class EndpointList:
 
 
 class EndpointFollower:
-    """One caller's position in the lists that it follows."""
+    """One caller's subscription. It remembers the lists that the caller has got, and which services changed since."""
 
     def __init__(self, followers: EndpointFollowers, wanted: Wanted) -> None:
         self.wanted = wanted
@@ -145,7 +151,7 @@ class EndpointFollower:
         self._reported: dict[str, EndpointList] = {}
         self._changed: dict[str, None] = {}
         self._first: list[str] | None = followers.names(wanted)[::-1]
-        """The services that existed at the start and are not reported yet, in reverse order; None once `complete`."""
+        """The services whose initial lists are still to be reported, in reverse order; None once `complete` is true."""
         self._revoked = False
         self._wake = asyncio.Event()
 
@@ -160,8 +166,8 @@ class EndpointFollower:
             self._changed[service] = None
             self._wake.set()
         else:
-            # The service is gone, and the caller never heard of it. It is dropped, or services that come and go would
-            # pile up for a caller who does not read.
+            # The service is gone, and was never reported to the caller. Its pending change is dropped. Otherwise, the
+            # names of short-lived services would pile up for a caller who does not read.
             self._changed.pop(service, None)
 
     def note_all(self) -> None:
@@ -170,20 +176,20 @@ class EndpointFollower:
             self.note(service)
 
     def close(self) -> None:
-        """Forgets all lists."""
+        """Forgets the reported lists, so that their services no longer count towards the member's limit."""
         self._followers.count(0 if self.wanted.service else -len(self._reported))
         self._reported.clear()
 
     def revoke(self) -> None:
-        """Ends the follower, as its user may not read the services any more."""
+        """Makes `next` raise an error, because the follower's user has lost the right to read the services."""
         self._revoked = True
         self._wake.set()
 
     async def next(self, user: str, *, heartbeats: bool = True) -> EndpointList | Signal:
         """Waits for a list of endpoints that the caller has not had yet, or for a signal. Raises RequestError.
 
-        The list reflects the revision that `Services.seen` has when this method returns. Nothing is lost if the call is
-        cancelled.
+        The list is current as of the catalog's revision (`Services.seen`) at the moment when this method returns.
+        Nothing is lost if the call is cancelled.
         """
         scheduler, loop = current_scheduler(), asyncio.get_running_loop()
         silent_until = loop.time() + HEARTBEAT_S if heartbeats else None
@@ -242,7 +248,7 @@ class EndpointFollowers:
         self._by_service: dict[str, dict[EndpointFollower, None]] = {}
         self._by_prefix: dict[str, dict[EndpointFollower, None]] = {}
         self._lists = WeakValueDictionary[tuple[str, str, str, Audience], EndpointList]()
-        """The newest list for each service and filter, as long as a follower has it."""
+        """The newest list for each service and filter. An entry lasts only as long as some follower holds the list."""
 
     @contextmanager
     def follow(self, wanted: Wanted) -> Iterator[EndpointFollower]:
@@ -268,16 +274,16 @@ class EndpointFollowers:
                     follower.note(service)
 
     def reset(self, index: Index) -> None:
-        """Continues with another index."""
+        """Switches to the catalog's rebuilt `Index`, and tells all followers that any service may have changed."""
         self._index = index
         for group in (*self._by_service.values(), *self._by_prefix.values()):
             for follower in group:
                 follower.note_all()
 
     def count(self, more: int) -> None:
-        """Counts `more` further services for a follower of a prefix, or fewer if `more` is negative.
+        """Adds `more`, which may be negative, to the number of services that followers of prefixes follow.
 
-        Raises RequestError if the limit on followed services would be exceeded.
+        Raises RequestError if that number would exceed `services_max`.
         """
         if more > self._room:
             raise RequestError(
@@ -292,7 +298,7 @@ class EndpointFollowers:
         return bool(self._index.revision_of(service))
 
     def names(self, wanted: Wanted) -> list[str]:
-        """Returns the one service that is wanted, or those with the prefix that exist, ascending."""
+        """Returns the wanted service or, for a prefix, the existing services with that prefix, ascending."""
         if wanted.service:
             return [wanted.service]
         names = self._index.services()
@@ -300,7 +306,7 @@ class EndpointFollowers:
         return list(takewhile(lambda name: name.startswith(wanted.prefix), later))
 
     def list_of(self, service: str, wanted: Wanted) -> EndpointList:
-        """Returns the present list of a service: the same object, until the endpoints change."""
+        """Returns the present list of a service. Repeated calls return the same object until the endpoints change."""
         audience = wanted.audience.widened(self._index.settings(service).proxies)
         key = service, wanted.tag, wanted.zone, audience
         published = audience.published(self._index, service)

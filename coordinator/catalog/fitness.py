@@ -1,9 +1,13 @@
-"""Decides whether an instance served callers until it lost contact with the cluster.
+"""Decides whether an instance was healthy, and so served callers, until it lost contact with the cluster.
 
-The guard (self-preservation, `guard.py`) keeps an instance as a last resort for callers only if it did.
+When most instances of a service lose their sessions at once, the guard (self-preservation, `guard.py`) keeps them as a
+last resort for callers. It should only keep the instances that were working, and asks this module which those are.
 
-The fault that cuts an instance off may also make its health checks fail. So a failed check counts against the instance
-only if it failed before the last contact.
+The network fault that cuts an instance off may also make its health checks fail. So a failed check counts against the
+instance only if it failed before the instance's last contact with the cluster.
+
+The guard runs in a job that pauses after a certain amount of work. One *unit of work* is the cost of looking at one
+session.
 """
 
 from __future__ import annotations
@@ -31,9 +35,9 @@ from coordinator_common.service_reader import TTL, check_states, parse_result
 from coordinator_common.service_rules import definition_fault
 
 BYTES_PER_WORK = 1_000
-"""Parsing this many bytes of a definition is one unit of a job's work, the cost of looking at one session."""
+"""The number of bytes of an instance's definition that can be parsed in one unit of work."""
 CHECK_WORK = 3
-"""Judging one check costs as much work as looking at this many sessions."""
+"""The units of work that it takes to judge one check."""
 VERSIONS_MAX = 5
 """How many versions of a key are searched to find when a check began to fail, or when a program registered."""
 
@@ -44,9 +48,10 @@ class Fitness(enum.IntEnum):
     UNFIT = 0
     """The instance did not serve callers."""
     UNCERTAIN = 1
-    """A check failed less than a TTL before the last contact, or the time of the failure is unknown.
+    """A check failed less than one session TTL before the last contact, or the time of the failure is unknown.
 
-    The network fault may have caused this failure, because a network may fail in one direction first.
+    The network fault may have caused this failure. A network may fail in one direction first, so that probes no longer
+    reach the instance while its keep-alives still reach the cluster.
     """
     SERVED = 2
 
@@ -58,7 +63,7 @@ def status_of(state: StateMachine, service: str, id: str) -> str:
 
 
 def fitness_of(state: StateMachine, service: str, id: str, silence: Silence) -> tuple[Fitness, int]:
-    """Returns the fitness of an instance whose session is silent, and the units of a job's work that this took."""
+    """Returns the fitness of an instance whose keep-alives have stopped, and the units of work spent on judging it."""
     definition = state.get(ROOT + f"{service}/{DEFINITIONS}/{id}".encode())
     if definition is None or status_of(state, service, id) not in HEALTHY:
         return Fitness.UNFIT, 1
@@ -79,7 +84,7 @@ def _by_probes(
     check: Mapping[str, Any],
     silence: Silence,
 ) -> Fitness:
-    """Returns the fitness according to a check that the nodes run, such as an HTTP probe."""
+    """Returns the fitness according to a check that the cluster's members run, such as an HTTP probe."""
 
     def status(result: KeyValue | None) -> str:
         results = {} if result is None else {"": parse_result(result)}
@@ -90,7 +95,8 @@ def _by_probes(
         return Fitness.SERVED
     if result is None or status(result) != "critical":
         return Fitness.UNFIT
-    # A node writes a critical result again when its note changes, so the failure may be older.
+    # A member writes a critical result again whenever the result's note changes. So the check may have begun to fail
+    # before the present result was written, and the loop looks for the first critical result.
     before = None
     for earlier in _versions(state, key, VERSIONS_MAX):
         if not earlier.version or status(earlier) != "critical":
@@ -116,8 +122,8 @@ def _by_reports(
         forgotten = state.compacted_revision > definition.create_revision
         return Fitness.UNCERTAIN if forgotten else Fitness.UNFIT
     deletion, report = last
-    # When a new run of a program replaces an earlier run, the transaction that writes the new definition also deletes
-    # the earlier run's reports.
+    # When a restarted program replaces its earlier registration, the transaction that writes the new definition also
+    # deletes the results that were reported before the restart. Such a delete is not a failure of the check.
     registrations = (kv.mod_revision for kv in _versions(state, definition.key, VERSIONS_MAX))
     if deletion.mod_revision < definition.create_revision or deletion.mod_revision in registrations:
         return Fitness.UNFIT  # The reports were those of an earlier run.

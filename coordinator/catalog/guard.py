@@ -1,20 +1,26 @@
 """The guard keeps the instances of a service for a while when most of them would vanish at once.
 
-Eureka calls this self-preservation.
+Eureka calls this self-preservation. An instance consists of a *definition* key and a *state* key, which both belong to
+the session of its program, and are normally deleted when that session expires.
 
-If most instances of a service stop sending keep-alives, the likely reason is the network, or a cluster that is cut off.
-So before a leader lets sessions expire, it looks at each service in which these sessions have instances. It counts the
-instances that the service has lost within a time window because their keep-alives stopped. It adds the *overdue*
-instances, whose sessions are likely to expire soon, so that it can act before the first removal. Then it compares the
-sum with the highest number of instances that the service had within the window.
+If most instances of a service stop sending keep-alives, they have probably not all crashed. More likely, the network
+has failed, or the cluster is cut off from them. So before a leader lets sessions expire, it looks at each service in
+which these sessions have instances. It counts the instances that the service has lost within a time window because
+their keep-alives stopped. To this count, the leader adds the *overdue* instances, whose sessions are likely to expire
+soon; that lets the guard act before the first instance is removed. Then the leader compares the sum with the highest
+number of instances that the service had within the window.
 
-If the lost share is above the limit, the guard keeps the expiring instances that served callers until they lost contact
-(`fitness.py`). They move to a *successor session*, which the cluster owns and which lasts for another window, and their
-states become `critical` and `guarded`. When the successor session ends, the instances are deleted. A program that
-registers again takes its instance back.
+If the sum is more than a configured share of that number, the guard keeps the expiring instances that *served callers*,
+which means that they were healthy until they lost contact (`fitness.py`). These instances move to a *successor
+session*, which the cluster owns and which lasts for another window, and their states are set to `critical` and marked
+as `guarded`. When the successor session ends, the instances are deleted. A program that registers again takes its
+instance back.
 
 An instance does not count as lost if its session was closed on purpose, or if another registration replaced it. The
 guard keeps only instances, never other keys of a session.
+
+The guard decides in a `Job`: a generator that yields how much work it has done, so that its caller can pause it. One
+*unit of work* is the cost of looking at one session.
 """
 
 from __future__ import annotations
@@ -53,33 +59,30 @@ from coordinator.work.jobs import PART_SESSIONS, Job, parts
 from coordinator_common.service_rules import OPERATORS_STATUSES
 
 KEPT_SIZE_BYTES_MAX = 4 * 1024 * 1024
-"""The size limit for the instances that one command keeps, which is enough for about 10,000 instances.
+"""The size limit for the data about kept instances in one command that expires sessions.
 
-The command must fit into a message between members.
+The command must fit into a message between members. This limit leaves room for about 10,000 instances.
 """
 
 KEEP_OVERHEAD_BYTES = 40
-"""The largest size of the numbers in a `Keep`, besides its keys and value."""
+"""An upper bound for the encoded size of a `Keep`, not counting its keys and its value."""
 
 RECOUNT_S = 1.0
-"""The instances that the guard keeps for a service are counted again if the last count is older than this."""
+"""How long the count of a service's kept instances is reused before they are counted again."""
 
 SERVICE_WORK = 10
-"""The units of a job's work for judging a service, plus one for each lost instance.
-
-One unit is the cost of looking at one session.
-"""
+"""The units of work that it takes to judge a service. Each lost instance costs one more unit."""
 
 SAMPLE_LENGTH_MAX = 500
-"""The guard reads at most this many instances of a service, and estimates the overdue ones from this sample.
+"""The largest number of a service's instances that the guard reads to estimate how many instances are overdue.
 
 Reading all instances of a large service would delay each expiry.
 """
 
 OUTLOOK_S_PER_INSTANCE = 0.001
-"""An estimate of overdue instances (`_Outlook`) is reused for this long per instance that was read for it.
+"""How long an estimate of overdue instances (`_Outlook`) is reused, for each instance that was read to make it.
 
-Otherwise, each expiry in a series would read the whole service again.
+Without this reuse, the guard would read the service again for each of many sessions that expire in quick succession.
 """
 
 _SUCCESSOR_OF = f"{SYSTEM_PREFIX}guard"
@@ -110,7 +113,7 @@ class Rule(msgspec.Struct, frozen=True):
     window_ms: int
     """The period over which losses are counted, and for which instances are kept; 0 turns the guard off."""
     instances_min: int
-    """Services with fewer instances are not guarded."""
+    """The guard does not act for a service that had fewer instances than this."""
 
     def is_exceeded(self, lost: float, of: float) -> bool:
         """Returns whether losing `lost` out of `of` instances is more than `share_percent`."""
@@ -122,18 +125,22 @@ class _Outlook:
     """An estimate of how many further instances of a service are about to be lost."""
 
     until_s: float = -math.inf
-    """The estimate is reused until this time, because making one reads many instances."""
+    """The time until which the estimate is reused. Making a new estimate is costly, as it reads many instances."""
     lost: int = 0
     """The number of losses in the window when the estimate was made.
 
-    Instances that were lost later were overdue at that time, so `missing` includes them.
+    This number need not be updated for later losses: those instances were already overdue when the estimate was made,
+    so they are counted in `missing`.
     """
     missing: float = 0
-    """The number of instances that are overdue, or that an earlier leader has kept."""
+    """The number of instances that are overdue, or that the guard already kept under an earlier leader."""
     draining: float = 0
     """The number of overdue instances that are draining."""
     successors: float = 0
-    """The number of instances that are in contact, and were created after the first instance became overdue."""
+    """The number of instances that probably replace lost instances, as in a rolling deployment.
+
+    These instances are not overdue, and were created after the first instance became overdue.
+    """
     any_served: bool = False
     """Whether any overdue instance served callers until it lost contact."""
 
@@ -143,9 +150,9 @@ class _Service:
     """The recent losses of a service."""
 
     losses: dict[str, float] = field(default_factory=dict)
-    """The time at which the session of each lost instance expired, the oldest first."""
+    """For the id of each lost instance, the time at which its session expired; the oldest first."""
     peaks: deque[tuple[float, int]] = field(default_factory=deque)
-    """Pairs of a time and the number of instances at that time, from which the window's maximum is taken.
+    """Pairs of a time and the number of instances at that time, for finding the highest number within the window.
 
     The numbers fall from each pair to the next, so the first pair has the highest number within the window.
     """
@@ -158,10 +165,10 @@ class _Service:
     window_ms: int = 0
     outlook: _Outlook = field(default_factory=_Outlook)
     served_at: float = -math.inf
-    """When the guard last decided to keep an instance that is known to have served."""
+    """The last time at which the guard decided to keep an instance that is known to have served callers."""
 
     def recount(self, is_kept: Callable[[str], bool], now_s: float) -> Job:
-        """Rebuilds `kept` from the lost instances. Ids that are added to `kept` while this job pauses stay there."""
+        """Rebuilds `kept` by testing each lost instance. Ids that are added while this job pauses are not dropped."""
         self.kept, self.counted_at = set(), float("-inf")
         for part in parts(list(self.losses)):
             self.kept.update(filter(is_kept, part))
@@ -178,7 +185,10 @@ class _Service:
             yield len(old)
 
     def lose(self, ids: Sequence[str], present: int, now_s: float) -> tuple[int, int]:
-        """Records the loss of instances; returns how many were lost within the window, and out of how many."""
+        """Records the loss of the instances `ids`, out of the `present` instances that the service had just before.
+
+        Returns how many instances were lost within the window, and the highest number of instances within the window.
+        """
         since = now_s - self.window_ms / 1000
         peaks, losses = self.peaks, self.losses
         while peaks and peaks[-1][1] <= present:
@@ -204,17 +214,17 @@ class _Loss:
     """The session id and the instance id of each lost instance."""
     at_s: float
     lost: int
-    """How many instances the service has lost within the window, including these."""
+    """How many instances the service has lost within the window, including `instances`."""
     peak: int
     """The highest number of instances that the service had within the window."""
 
 
 @dataclass(frozen=True)
 class _Decision:
-    """The decision about sessions that expire at the same time."""
+    """The guard's decision on which instances to keep, for a group of sessions that expire at the same time."""
 
     kept: set[tuple[str, str]] = field(default_factory=set)
-    """Service and id of the instances that are kept."""
+    """The service name and the id of each instance that is to be kept."""
     open: dict[str, dict[tuple[int, str], None]] = field(default_factory=dict)
     """For each service that is not judged yet, the session id and the instance id of its expiring instances.
 
@@ -226,7 +236,7 @@ class _ExpiringSession(msgspec.Struct, frozen=True, gc=False):
     """A session that is about to expire."""
 
     registered: tuple[tuple[str, str], ...]
-    """Service and id of its instances."""
+    """The service name and the id of each instance that the session owns."""
     decision: _Decision
 
 
@@ -250,7 +260,7 @@ class Guard:
         self._cleaned_at = float("-inf")
 
     def judge(self, state: StateMachine, ids: Iterable[int], now_s: float, overdue: Overdue) -> Job:
-        """Decides which instances of these sessions are kept."""
+        """Decides which instances of the expiring sessions `ids` are to be kept. `keep` later returns the decision."""
         self._drop_old(now_s)
         decision = _Decision()
         for session_id in ids:
@@ -292,7 +302,7 @@ class Guard:
                 service.kept.add(instance)
 
     def _drop_old(self, now_s: float) -> None:
-        """Drops the records of services without recent losses."""
+        """Forgets the services that have had no recent losses."""
         if now_s - self._cleaned_at < RECOUNT_S:
             return
         self._cleaned_at = now_s
@@ -329,7 +339,8 @@ class Guard:
         if loss.at_s >= service.outlook.until_s:
             service.outlook = yield from self._look_ahead(state, loss, overdue)
         outlook = service.outlook
-        # Each newly created instance (`successors`) makes up for one loss, as in a rolling deployment.
+        # The losses to expect are the actual losses plus the overdue instances. Each newly created instance
+        # (`successors`) makes up for one loss, because in a rolling deployment it replaces an instance that stops.
         expected, of = (
             outlook.lost + outlook.missing - outlook.successors,
             peak - outlook.successors,
@@ -347,8 +358,8 @@ class Guard:
             )
         service.guarded = guarded
         if guarded:
-            # Draining instances are expected to go. So they are kept only if the share is exceeded even without
-            # counting the overdue instances that are draining.
+            # Draining instances are about to be stopped anyway. So they are kept only if the lost share exceeds the
+            # limit even when the overdue instances that are draining are not counted.
             drains = exceeded or rule.is_exceeded(expected - outlook.draining, of)
             yield from _choose(state, loss, drains, overdue, kept)
 
@@ -424,7 +435,7 @@ class Guard:
 def _choose(
     state: StateMachine, loss: _Loss, drains: bool, overdue: Overdue, kept: set[tuple[str, str]]
 ) -> Job:
-    """Adds to `kept` the lost instances that are worth keeping. `drains` says whether to keep draining ones."""
+    """Adds to `kept` the lost instances that are worth keeping. `drains` says whether to keep draining instances."""
     name, service, uncertain = loss.name, loss.service, []
     for session_id, id in loss.instances:
         work = 0
@@ -439,8 +450,9 @@ def _choose(
             elif fitness is Fitness.UNCERTAIN:
                 uncertain.append((name, id))
         yield 2 + work
-    # If no instance is known to have served, the checks of all instances failed shortly before their last contact. The
-    # fault that cut them off probably caused that too, so the uncertain instances are kept.
+    # An instance is uncertain if one of its checks failed shortly before its last contact. If no instance of the
+    # service is known to have served callers, the fault that cut the instances off has probably made their checks fail,
+    # too. In that case, the uncertain instances are kept.
     if not service.outlook.any_served and service.served_at < loss.at_s - service.window_ms / 1000:
         kept.update(uncertain)
 
@@ -452,17 +464,17 @@ def guarded_state(before: KeyValue | None, cause: Cause) -> bytes:
     status = "critical"
     if before is not None:
         state = parse_state(before.value)
-        # A state that an operator has set stays.
+        # The statuses that operators set, `draining` and `maintenance`, are not replaced by `critical`.
         if state.status in OPERATORS_STATUSES:
             status, note = state.status, state.note or note
     return encode_state(status, note, guarded=True)
 
 
 def read_rule(settings: KeyValue | None, default: Rule) -> Rule:
-    """Returns the rule of a service: its own settings, completed by the default.
+    """Returns the rule of a service. Values that the service's settings don't have are taken from `default`.
 
-    The settings are a JSON object; its `guard` may hold `share_percent` (1 to 100) and `window_ms` (0 to an hour).
-    Invalid settings are ignored.
+    The settings are a JSON object; its field `guard` may hold `share_percent` (1 to 100) and `window_ms` (0 to an
+    hour). Invalid settings are ignored.
     """
     if settings is None:
         return default
@@ -481,7 +493,7 @@ def read_rule(settings: KeyValue | None, default: Rule) -> Rule:
 
 
 def _registered(state: StateMachine, session_id: int) -> Iterator[tuple[str, str]]:
-    """Yields service and id of a session's instances.
+    """Yields the service name and the id of each instance that a session owns.
 
     Yields nothing for a session that the cluster owns, so that no instance is kept a second time.
     """
@@ -495,7 +507,7 @@ def _registered(state: StateMachine, session_id: int) -> Iterator[tuple[str, str
 
 
 def _get(state: StateMachine, name: str) -> KeyValue | None:
-    """Returns a key below the root of all services."""
+    """Returns the key /services/<name> with its value; None if the key does not exist."""
     return state.get(ROOT + name.encode())
 
 
@@ -512,13 +524,14 @@ def _definitions(service: str) -> Selector:
 def is_guards(session: Session | None) -> bool:
     """Returns whether a session is a successor session of the guard.
 
-    It is not enough that the cluster owns the session, because it also owns the sessions that a restore has made.
+    Ownership by the cluster does not prove that, because the cluster also owns the sessions that are created when a
+    backup is restored. So the session's metadata is checked, too.
     """
     return session is not None and is_system(session) and _SUCCESSOR_OF in dict(session.metadata)
 
 
 def _is_kept(state: StateMachine, service: str, id: str) -> bool:
-    """Whether the guard keeps an instance, under a session of the cluster's own."""
+    """Returns whether the guard keeps an instance, judging by whether the cluster owns the instance's session."""
     definition = _get(state, f"{service}/{DEFINITIONS}/{id}")
     session = None if definition is None else state.session(definition.session)
     return session is not None and is_system(session)

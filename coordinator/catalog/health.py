@@ -17,11 +17,15 @@ from coordinator_common.service_reader import parse_result as parse_result
 from coordinator_common.service_reader import worst as worst
 
 HOST_CHECK = "serfHealth"
-"""The name of the TTL check in a machine's record. The machine's agent keeps this check passing."""
+"""The name of the TTL check that shows whether a machine is alive.
+
+The check is in the machine's *record*, the catalog entry that holds the machine's checks and metadata. The agent that
+runs on the machine keeps the check passing with its heartbeats.
+"""
 
 
 def has_agent(record: Instance) -> bool:
-    """Returns whether an agent has written the record of a machine."""
+    """Returns whether the record of a machine was written by an agent, which is so if the record has HOST_CHECK."""
     return HOST_CHECK in record.checks
 
 
@@ -33,7 +37,10 @@ def is_lost(record: Instance) -> bool:
 def with_health(
     instance: Instance, own: InstanceState, results: Mapping[str, CheckResult]
 ) -> Instance:
-    """Returns a copy of the instance whose state combines its state key, `own`, with the results of its checks."""
+    """Returns a copy of the instance with its overall state, which combines `own` with the results of its checks.
+
+    `own` is the state that is stored in the instance's state key.
+    """
     if not instance.check_definitions:
         return msgspec.structs.replace(instance, state=own, own_state=own)
     checks = check_states(instance.check_definitions, instance, results)

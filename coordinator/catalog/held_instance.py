@@ -1,12 +1,13 @@
 """Manages the keys and the session of a held registration (docs/reference/services.md, "Held registrations").
 
 In a held registration, a program keeps a streaming call open, and its instance is registered for as long as the call
-lasts. A *run* is the life of a program from its start to its end, and may make many such calls.
+lasts. A *run* is the life of a program from its start to its end, and may make many such calls. The instance has two
+keys, its *definition* and its *state*, which belong to a session.
 
-All calls of one run share a session, on whichever member they arrive. A call recognises the session by its metadata,
-and the session's id is derived from that metadata, so no client has to remember anything. A call that merely continues
-a run writes nothing. After the session has ended, the derived id still shows which versions of the keys in history the
-run wrote.
+All calls of one run share a session, on whichever member they arrive. The session's metadata names the instance and the
+run, and the session's id is derived from that metadata. So each call can find the session, and the client need not
+remember its id. A call that merely continues a run writes nothing. Even after the session has ended, a call can derive
+the id again, and so recognise which versions of the keys in history belong to its run.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ class Listing(enum.Enum):
 
     REGISTERED = "registered"
     REPLACED = "replaced"
-    """Another program's instance has the id. This run's instance is registered again when the other one is gone."""
+    """Another program's instance has the id. This run registers again when that other instance is gone."""
     REMOVED = "removed"
     """No instance of this run is listed, because it was removed on purpose."""
 
@@ -58,7 +59,7 @@ class Standing(NamedTuple):
     listing: Listing
     session: int
     status: str = ""
-    """The status in the instance's state key, without the results of checks; empty unless it is registered."""
+    """The status in the instance's state key, without the results of checks; empty unless it is listed."""
     note: str = ""
 
 
@@ -76,9 +77,14 @@ class HeldInstance:
     ) -> None:
         """`node` acts with the caller's rights, and `system` with all rights.
 
-        `system` is only used to read, mainly sessions, because a user can't see the metadata of other users' sessions.
-        `run` is a text that tells the runs of a program apart; if it is empty, the definition is used for that.
-        `grace_ms` is the session's disconnect grace; None means the default.
+        `system` is only used for reading. It is mainly needed to read sessions, because a user can't see the metadata
+        of other users' sessions.
+
+        `run` is the name of the run, a text that differs for each start of the program. If it is empty, all calls with
+        an equal definition count as one run.
+
+        `grace_ms` is the session's disconnect grace, the time for which the session outlasts a broken call; None means
+        the default.
         """
         if len(run) > RUN_LENGTH_MAX:
             raise invalid("run", f"has {len(run)} characters, the limit is {RUN_LENGTH_MAX}")
@@ -92,17 +98,23 @@ class HeldInstance:
         self._results = checks_prefix(instance.service, instance.id)
         self._definition = definition.value
         self._state = state.value
-        """The value of the state key to register with: at first the request's, and later the instance's last state."""
+        """The value that a registration writes to the state key.
+
+        At first, it is the state in the request. Later, it is the last state that the instance was seen to have.
+        """
         self._metadata = {
             **metadata_of(instance.service, instance.id, held=True),
             "run": hashlib.sha256(run.encode() or definition.value).hexdigest()[:32],
         }
         self._run_is_named = bool(run)
         self._rank = 0
-        """The revision at which this run first registered (`runs.rank_of`); 0 if it is not known to have registered."""
+        """The run's *rank*: the revision at which it first registered; 0 if it is not known to have registered.
+
+        If several runs use the same id, the run with the highest rank is listed (`runs.rank_of`).
+        """
         self._begun = False
         self._listing: Listing | None = None
-        """The listing that `settle` found last; None if `settle` has not looked yet under this session."""
+        """The `Listing` that `settle` found last; None if `settle` has not run yet under the present session."""
 
     async def open(self) -> None:
         """Finds the session of this run, or opens it."""
@@ -113,8 +125,8 @@ class HeldInstance:
         found = node.state.get(self.keys[0])
         if found is not None and (owner := self._own(found.session)) is not None:
             if owner.author != node.user:
-                # The run now calls as another user, as after the rotation of a token. The keep-alive checks that the
-                # new user may use the session.
+                # The program now calls as another user than the one who opened the session, for example after its token
+                # was rotated. The keep-alive is sent because it fails if the new user may not use the session.
                 await node.keep_alive([owner.id], deadline)
             self.session = owner.id
             return
@@ -125,8 +137,8 @@ class HeldInstance:
             except RequestError as error:
                 if error.status is not Status.ALREADY_EXISTS:
                     raise
-        # Anybody can open a session with the derived id. If the session is not this run's, open another one under a new
-        # id.
+        # Anybody could have opened a session with the derived id. If the session with that id is not this run's, open a
+        # session with a random id instead.
         own = self._own(id)
         self.session = id if own and own.author == node.user else await self._open(0, deadline)
 
@@ -153,7 +165,7 @@ class HeldInstance:
         return found if times == (self.ttl_ms, self.grace_ms) else None
 
     async def settle(self) -> Standing | None:
-        """Registers the instance if necessary, and returns its standing. Returns None if the session has ended."""
+        """Registers the instance if necessary, and returns its status report. Returns None if the session has ended."""
         for _ in range(writes.ATTEMPTS_MAX):
             if (session := self._own(self.session)) is None:
                 return None
@@ -177,36 +189,45 @@ class HeldInstance:
         raise writes.changed_meanwhile()
 
     def _follow(self, own: KeyValue) -> Listing | None:
-        """Adopts a definition that the run's session owns. Returns None if this call has to update the definition."""
+        """Handles a stored definition, `own`, that already belongs to the run's session.
+
+        Returns REGISTERED if that definition can stay, and None if this call has to overwrite it with its own.
+        """
         self._rank, value = runs.rank_of(own), runs.without_rank(own.value)
         if not self._begun and value != self._definition:
             return None
         if author_and_time(own.stamp)[0] == self._node.user:
-            # A later call of the same run may have updated the definition.
+            # A later call of the same run may have updated the definition, so this call adopts the stored value.
             self._definition = value
         return Listing.REGISTERED
 
     def _recall(self) -> runs.Memory | None:
-        """Returns this run as history records it, or None. If it is certainly this run, also takes the rank from it."""
+        """Returns the facts about this run in the history of its keys; None if history has none.
+
+        If the facts are certainly about this run, and `_rank` is not known yet, also sets `_rank` from them.
+        """
         node = self._node
         if (run := past.run_of(node, self.keys, self._has_written)) is None:
             return None
         if self._is_certain:
             self._rank = self._rank or runs.rank_of(run.definition.kv)
             return run
-        # The run has no name, so the caller may just as well be the same program after a restart.
+        # The run has no name, so the run in history may be an earlier run of a program that has since restarted. It
+        # counts as this run only if `is_presumed_for` accepts it.
         return run if run.is_presumed_for(node.user, node.state.time.time_ms) else None
 
     @property
     def _is_certain(self) -> bool:
-        """Whether the versions that this run's sessions wrote in history are certainly this run's.
+        """Whether the versions in history that have this run's session id were certainly written by this run.
 
-        Otherwise, they may come from an earlier run of the program that had an equal definition.
+        If not, they may come from an earlier run of the program: runs without a name derive the same session id if
+        their definitions are equal.
         """
         return self._run_is_named or self._begun
 
     def _has_written(self, version: runs.Version) -> bool:
-        # The session id is also derived from the version's author, because the run may use other credentials by now.
+        # The derived session id depends on the user, and the run may have changed its credentials since it wrote the
+        # version. So the id that is derived for the version's author is accepted, too.
         ids = self.session, self._session_id(version.author)
         return version.kv.session in ids or self._is_of_this_run(version.kv.session)
 
@@ -216,7 +237,7 @@ class HeldInstance:
     def _listing_of(
         self, session: Session, found: KeyValue | None, run: runs.Memory | None
     ) -> Listing | None:
-        """Returns the listing if the definition is missing or belongs to another session.
+        """Returns this run's `Listing`, for the case that the stored definition is missing or has another session.
 
         Returns None if this run has to write its own definition.
         """
@@ -224,7 +245,8 @@ class HeldInstance:
             return Listing.REMOVED
         if found is None:
             return None if self._listing is None or self._successor_left(run) else Listing.REMOVED
-        # Only a newer run takes the id from another program. Otherwise, two programs would keep replacing each other.
+        # This run takes the id from another program only if this run is the newer one. Otherwise, two programs would
+        # keep replacing each other.
         other, guarded = runs.rank_of(found), self._is_orphan(found)
         if self._rank in (0, other) and not self._begun and other <= session.open_revision:
             return None
@@ -236,15 +258,19 @@ class HeldInstance:
             return False
         if run.removal != Cause.DELETED.name:
             return run.removal == Cause.DEREGISTERED.name
-        # A plain delete of keys has the same cause as the program's own deregistration. The deregistration is
-        # recognised by the fact that it deleted the keys of exactly this instance, and no others.
+        # History records the same cause, DELETED, for the program's own deregistration and for any plain delete of
+        # keys. A deregistration is recognised by the fact that it deleted the keys of exactly this instance, and no
+        # others.
         batches = self._system.state.batches(run.later[0].kv.mod_revision, 1)
         events = () if isinstance(batches, Failure) else batches[0].events
         others = (event.key for event in events if not event.key.startswith(self._results))
         return tuple(islice(others, 3)) == self.keys
 
     def _successor_left(self, run: runs.Memory | None) -> bool:
-        """Returns whether the instance is missing because a newer run had replaced it, and that run has ended."""
+        """Returns whether the instance is missing although this run was not removed on purpose.
+
+        That is so if a newer run had taken the id and has since left, or if the last instance ended with its session.
+        """
         deletions = self._node.state.deletions(Selector(self.keys[0]), 1)
         cause = deletions[0][1] if deletions else Cause.DELETED
         if cause in (Cause.DELETED, Cause.CHECK_FAILED, Cause.DEREGISTERED):
@@ -252,12 +278,12 @@ class HeldInstance:
         return True
 
     def _is_orphan(self, found: KeyValue) -> bool:
-        """Returns whether the cluster keeps an instance whose session has ended, as the guard does."""
+        """Returns whether an instance has lost its session and is now kept by the cluster, as in self-preservation."""
         owner = self._system.state.session(found.session)
         return owner is not None and is_system(owner)
 
     def _owns(self, found: KeyValue) -> bool:
-        """Returns whether the present definition is this run's, under this session or another."""
+        """Returns whether the stored definition, `found`, was written by this run, under any session."""
         if not self._is_orphan(found):
             return self._is_of_this_run(found.session)
         last = past.run_of(self._node, self.keys, lambda each: each.kv.session != found.session)
@@ -289,7 +315,8 @@ class HeldInstance:
             if error.status is Status.NOT_FOUND:
                 return  # The session has ended.
             if not isinstance(error, OutcomeUnknown):
-                # Close the session if it has no keys. Otherwise, a program that keeps retrying would keep it alive.
+                # The write has failed, so close the session if it has no keys. Otherwise, a program that keeps retrying
+                # would keep the unused session alive.
                 with contextlib.suppress(RequestError):
                     await close_if_unused(node, self._metadata, session, node.timing.deadline())
             raise

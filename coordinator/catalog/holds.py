@@ -3,12 +3,16 @@
 The member renews the session of each open call, and tells the program when its instance changes. It also sends the
 program a ping after each renewal, so a program that hears nothing knows that it must call another member.
 
-The calls of one run of a program may overlap: the program leaves a member that hangs, and that member notices only much
-later. The leader *attaches* a session to one call, and starts the session's disconnect grace when that call breaks
-(`node/sessions/attachments.py`). A call therefore takes the attachment only once, at its start, and its later renewals
-don't take the attachment back from a newer call. When a call ends, all members are told, and each member that has
-another call of the same run takes the attachment again. That cancels a disconnect grace which has just begun. So an
-instance is listed as long as any call of its run is open.
+The leader *attaches* a session to one call (`node/sessions/attachments.py`). When that call breaks, the leader starts
+the session's *disconnect grace*: a short time after which the session ends, unless it is renewed.
+
+All calls of a running program share one session, and they may overlap. For example, the program gives up on a member
+that hangs and calls another member, while the first member notices this only much later. The old call must not take the
+attachment back from the new call. So a call asks for the attachment when it starts, but not in its regular renewals.
+
+When a call ends, all members are told. Each member that has another call with the same session then asks for the
+attachment again, which cancels any disconnect grace that has just begun. So an instance is listed as long as any call
+of its program is open.
 """
 
 from __future__ import annotations
@@ -33,9 +37,15 @@ KeyT = TypeVar("KeyT")
 PINGS_PER_TTL = 5
 PING_S_MAX = 2.0
 RENEWAL_S = 2.5
-"""How long a renewal may wait for a leader. The call then fails before a client's read timeout of 5 s ends."""
+"""How long a renewal may wait for a leader before the call fails.
+
+It is short enough that the program gets the error before its read timeout of 5 s ends.
+"""
 ROUNDS_PER_PING = 8
-"""Each interval between two pings has this many rounds. The calls of a round are renewed together."""
+"""The number of *rounds* in each interval between two pings.
+
+Each call is assigned to one of the rounds, and the sessions of all calls in a round are renewed together.
+"""
 ROUND_LENGTH_MAX = 1_000
 WAKES_MAX = 100
 """The largest number of calls that are woken in one turn of the event loop."""
@@ -50,13 +60,13 @@ class Hold:
     def __init__(self, node: Node, rounds: Rounds, instance: HeldInstance) -> None:
         self.instance = instance
         self.ping_s = min(instance.ttl_ms / 1000 / PINGS_PER_TTL, PING_S_MAX)
-        """The time between two results of `next`, unless the cluster has no leader."""
+        """The interval between two pings to the program. Pings come later while the cluster has no leader."""
         self.sessions: list[int] = []
-        """The id of the call's session as the only item; empty until the call has a session."""
+        """A list with the id of the call's session as its only item; empty until the call has a session."""
         self.unanswered_s: Callable[[], float] | None = None
-        """A function that returns for how long the program's machine has not acknowledged the data sent to it.
+        """A function that returns how long the data sent to the program has been waiting for a TCP acknowledgement.
 
-        It is None if the connection can't tell.
+        This attribute is None if the connection can't provide that time.
         """
         self._node = node
         self._rounds = rounds
@@ -77,11 +87,18 @@ class Hold:
 
     @property
     def unacknowledged_s_max(self) -> float:
-        """The connection must count as broken when sent data has stayed unacknowledged for this long.
+        """How long sent data may stay unacknowledged before the connection must count as broken.
 
-        With this limit, the instance of a dead machine is gone within its TTL. The TTL must cover the wait for the next
-        ping, this limit, and the disconnect grace. Half a ping interval more is left for the kernel, which only starts
-        counting at the first retransmission.
+        The limit is chosen so that the instance of a dead machine is removed within its TTL. Four periods pass before
+        that removal:
+
+        1. The wait for the next ping, which takes up to one ping interval.
+        2. The wait for TCP's first retransmission, because only then does the kernel start to count towards this limit.
+           Half a ping interval is allowed for this wait.
+        3. This limit.
+        4. The disconnect grace.
+
+        So the limit is the TTL minus the other three periods, but at least one ping interval.
         """
         left_ms = self.instance.ttl_ms - self.instance.grace_ms
         return max(left_ms / 1000 - 1.5 * self.ping_s, self.ping_s)
@@ -89,8 +106,8 @@ class Hold:
     async def next(self) -> Standing | None:
         """Waits for the next message to the program. Raises RequestError.
 
-        Returns the standing of the instance at the first call, and whenever the standing changes. Returns None when a
-        ping is to be sent.
+        Returns a status report on the instance (`Standing`) the first time, and whenever that report changes. Returns
+        None when a ping is to be sent.
         """
         while True:
             if self._error is not None:
@@ -112,7 +129,8 @@ class Hold:
         if self._attachment and (standing := await self.instance.settle()) is not None:
             return standing
         await self.instance.open()
-        # Attach the session before the instance is listed, so that the end of this call removes the instance.
+        # Attach the session to this call before the instance is registered. Otherwise, the instance would not be
+        # removed promptly if this call broke.
         self._rounds.leave(self)
         self.sessions[:] = (self.instance.session,)
         self._attachment, self._attaching = 0, True
@@ -130,7 +148,7 @@ class Hold:
         return self._waiter
 
     def wake(self) -> None:
-        """Wakes `next`, so that it looks at what has happened.
+        """Wakes `next`, so that it checks for an error, a change of the instance or a ping to send.
 
         The other methods don't wake `next` themselves. Their callers do that, and yield to the event loop when they
         wake many calls.
@@ -145,18 +163,22 @@ class Hold:
     def skip_renewal(self) -> bool:
         """Returns whether to skip a renewal, because the program's machine has not acknowledged the last ping.
 
-        The session then becomes overdue at the leader, and the guard (self-preservation, `guard.py`) relies on that. If
-        the member kept renewing, the leader would learn nothing of a silent network partition until the connections
-        break, one after another.
+        Without renewals, the leader sees that the session is likely to expire soon. Self-preservation (`guard.py`)
+        counts such sessions to recognise a network partition before instances are removed. If the member kept renewing,
+        the leader would learn nothing of a silent network partition until the connections break, one after another.
         """
         if not (self._open and self.unanswered_s and self.unanswered_s() >= self.ping_s):
             return False
-        # The program still counts as served (see `_report`), because the silence is not this member's fault.
+        # The ping is left out because of the program's silence, not through a fault of this member. So the time is
+        # updated as if the ping had been sent, and `_report` will still start the disconnect grace.
         self._told_at = self._loop.time()
         return True
 
     def begin_renewal(self) -> bool:
-        """Returns whether the call is still open. If so, the caller must later call `renewed` or `fail_renewal`."""
+        """Begins a renewal if the call is still open, and returns whether it has begun one.
+
+        If the result is True, the caller must later call `renewed` or `fail_renewal`.
+        """
         self._renewals += self._open
         return self._open
 
@@ -194,8 +216,8 @@ class Hold:
         """
         if self._open or self._renewals or not self.sessions:
             return
-        # If this member left the program without pings, the program has given up on it, and may take a while to find
-        # another member. The disconnect grace must not begin in that case.
+        # If this member has failed to send pings, the program has probably ended the call for that reason. The program
+        # is then still alive, but may take a while to find another member, so the disconnect grace must not begin.
         was_served = self._loop.time() - self._told_at <= 2 * self.ping_s
         (session,) = self.sessions
         if self._attachment and self._broken and was_served and self._error is None:
@@ -206,7 +228,7 @@ class Hold:
 
 
 class Holds:
-    """The held registrations of one interface on this member. No task runs while there are no calls."""
+    """The held registrations of one API on this member. No task runs while there are no calls."""
 
     def __init__(self, node: Node) -> None:
         """`node` must have the rights to read all instances and to renew all sessions."""
@@ -221,8 +243,8 @@ class Holds:
     ) -> Iterator[Hold]:
         """Yields the `Hold` of a call, and ends the call when the block is left.
 
-        If the client ends the call, the block is cancelled or a write in it fails. The session's disconnect grace then
-        begins.
+        When the client ends the call, the block is left with a cancellation, or with a ConnectionError from writing to
+        the client. In both cases, the session's disconnect grace begins.
 
         See `HeldInstance` for the arguments. Raises RequestError.
         """
@@ -273,18 +295,18 @@ class Rounds:
         node.on_call_ended(self._take_over)
 
     def join(self, hold: Hold) -> None:
-        """Attaches a call's session to the call: now, and again when another call of that session ends."""
+        """Attaches a call's session to the call now, and again whenever another call with that session ends."""
         self._by_session.setdefault(hold.sessions[0], set()).add(hold)
         self._attach(hold)
 
     def leave(self, hold: Hold) -> None:
-        """Reverses `join`, if the call has a session."""
+        """Undoes `join`. Does nothing if the call has no session yet."""
         for session in hold.sessions:
             _discard(self._by_session, session, hold)
 
     def _take_over(self, session: int) -> None:
-        # Attaching one of the calls is enough: when that call ends, its end is reported too, and the next call takes
-        # over.
+        # Another call with this session has ended. It is enough to attach the session to one of the remaining calls:
+        # when that call ends, this method runs again and picks the next call.
         if holds := self._by_session.get(session):
             self._attach(next(iter(holds)))
 
@@ -302,7 +324,8 @@ class Rounds:
     def plan(self, hold: Hold, renewed_at: float) -> None:
         """Renews the session of a call regularly, until the call ends or a renewal fails."""
         step_s = hold.ping_s / ROUNDS_PER_PING
-        # A tenth of a step is added, because a timer may fire a little early.
+        # Rounds are `step_s` apart. A tenth of that time is added because a timer may fire a little early, and the
+        # division would then put the next renewal into the previous round.
         at = (renewed_at // step_s + ROUNDS_PER_PING) * step_s + step_s / 10
         holds = self._planned.get(at)
         if holds is None or len(holds) >= ROUND_LENGTH_MAX:

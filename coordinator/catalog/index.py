@@ -1,4 +1,8 @@
-"""An index of services and instances, built from keys and updated with each change of a key."""
+"""The in-memory tables of the catalog: services and instances, built from keys and updated with each change of a key.
+
+An instance has a *definition* key, a *state* key, and a key for the result of each health check. The *settings* key of
+a service may list *proxies*, such as load balancers, which callers use in place of the instances.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ EMPTIED_MAX = 1_000
 ABSENT_MAX = 10_000
 """The largest number of nonexistent services for which the revision of the last change is remembered."""
 _PLACE = attrgetter("create_revision", "id")
-"""Returns the same sort key as `Instance.place`, but faster, because no Python function is called."""
+"""A function that returns the same sort key as `Instance.place`, but is faster because it runs no Python code."""
 
 
 class _Service:
@@ -55,11 +59,11 @@ class _Service:
         self.results: dict[str, dict[str, CheckResult]] = {}
         """The results of checks, by the id of the instance and the name of the check."""
         self.order: list[Instance] = []
-        """The instances, sorted by `place`."""
+        """The instances in order of registration (`Instance.place`)."""
         self.listed: tuple[Instance, ...] | None = None
         """A cached copy of `order`; None if no copy was made since the last change."""
         self.spares = 0
-        """How many instances are `spare`."""
+        """The number of *spare* instances, which have lost their sessions but are kept as a last resort for callers."""
         self.healthy = 0
         self.critical = 0
         self.settings = NO_SETTINGS
@@ -80,8 +84,8 @@ class _Service:
 class Index:
     """Instances by service and by address.
 
-    The cost of a change hardly depends on the size of the service. The first listing after a change copies a list of
-    its instances.
+    The cost of applying a change hardly depends on the size of the service. Only the first request for the service's
+    instances after a change takes linear time, because it copies their list.
     """
 
     def __init__(self) -> None:
@@ -94,19 +98,22 @@ class Index:
         self._addresses: dict[bytes, dict[tuple[str, str], None]] = {}
         self._nodes: dict[str, dict[tuple[str, str], None]] = {}
         self._checked: dict[tuple[str, str], None] = {}
-        """Service and id of the instances that declare health checks."""
+        """The service name and the id of each instance that declares health checks."""
         self.absent: dict[str, int] = {}
         """For each service that does not exist, the revision of the last change of its keys; the oldest first."""
         self._evicted = 0
         """The highest revision that was dropped from `absent` to keep it within its limit."""
         self.forgotten = 0
-        """History was gone up to this revision when the index was built, so any service may have changed until then."""
+        """The revision up to which history was already gone when this index was built.
+
+        The index can't know of changes up to that revision, so it assumes that any service may have changed then.
+        """
         self.defined_at = 0
         """The revision at which a definition or settings were last written or deleted."""
         self.down: set[str] = set()
         """Services with a critical instance and no healthy one."""
         self.foreign: dict[str, dict[bytes, None]] = {}
-        """By service, the keys below its prefix that are none of the catalog's keys. The service need not exist."""
+        """For each service, existing or not, the keys below its prefix that don't fit the catalog's layout."""
         # The lambda must not refer to `self`, because that would make a reference cycle.
         services = self._services
         self.departures = Departures(lambda name: name in services and bool(services[name].order))
@@ -129,7 +136,7 @@ class Index:
         return service.listed
 
     def registered_name(self, name: str) -> str:
-        """Returns the `Instance.name` of a service's oldest instance, or else of a proxy; empty if it has neither."""
+        """Returns a service's name as its oldest instance spells it, or else a proxy; empty if it has neither."""
         service = self._services.get(name)
         present = () if service is None else service.order or service.settings.proxies
         return present[0].name if present else ""
@@ -144,7 +151,7 @@ class Index:
         return CALLERS.published(self, name)
 
     def has_spares(self, name: str) -> bool:
-        """Returns whether an instance of a service is `spare`."""
+        """Returns whether a service has an instance that is only kept as a last resort (`Instance.spare`)."""
         return name in self._services and self._services[name].spares > 0
 
     def revision_of(self, name: str) -> int:
@@ -158,7 +165,10 @@ class Index:
         )
 
     def changed_at(self, name: str) -> int:
-        """Returns a revision since which the service has not changed. It never falls, even if the service is gone."""
+        """Returns a revision since which the service has not changed.
+
+        Unlike `revision_of`, the result never decreases, even when the service ceases to exist.
+        """
         return self.revision_of(name) or max(self.absent.get(name, self._evicted), self.forgotten)
 
     def at(self, packed: bytes) -> tuple[Instance, ...]:
@@ -182,22 +192,23 @@ class Index:
     def result(self, name: str, id: str, check: str) -> CheckResult | None:
         """Returns the stored result of a health check, or None.
 
-        The result may be about an earlier instance with the same id; `health.is_current` tells.
+        The result may be about an earlier instance with the same id; use `health.is_current` to find out whether it
+        applies to the present instance.
         """
         service = self._services.get(name)
         return None if service is None else service.results.get(id, {}).get(check)
 
     def checked(self) -> list[tuple[str, str]]:
-        """Returns service and id of every instance that declares health checks."""
+        """Returns the service name and the id of every instance that declares health checks."""
         return list(self._checked)
 
     # --- changes ------------------------------------------------------------------------------------
 
     def recall(self, event: Event, revision: int) -> None:
-        """Notes an event from history whose effect the loaded snapshot already contains.
+        """Records the revision of a past event, whose effect on the keys is already in the loaded snapshot.
 
-        Call this for the events in the order of history, after all keys of the snapshot were `put`. The index then has
-        the same revisions as an index that applied the events as they happened.
+        Call this for the events in the order of history, after all keys of the snapshot were `put`. The index then
+        reports the same revision for each service as an index that applied the events as they happened.
         """
         parts = split_key(event.key)
         if (names := parts or split_check_key(event.key)) is None:
@@ -286,7 +297,7 @@ class Index:
         self._update_names(name, service)
 
     def _update_health(self, service: _Service, id: str) -> None:
-        """Derives the state of an instance again, after its state or a result has changed."""
+        """Derives the overall state of an instance again, after its state key or a check result has changed."""
         old = service.instances.get(id)
         if old is not None:
             state, results = service.states.get(id, PASSING), service.results.get(id, {})
@@ -317,7 +328,7 @@ class Index:
         service.listed = None
 
     def _update_names(self, name: str, service: _Service) -> None:
-        """Updates the lists of services after a change of this service, and drops its record if it has no key left."""
+        """Updates the lists of service names after a service has changed. Forgets the service if it has no key left."""
         if service.critical and not service.healthy and name != NODES:
             self.down.add(name)
         else:
@@ -351,7 +362,7 @@ class Index:
 
 
 def _forget(groups: dict[AnyStr, dict[tuple[str, str], None]], key: AnyStr, old: Instance) -> None:
-    """Removes an instance from its group, if it is in one."""
+    """Removes the instance `old` from `groups[key]`. An empty `key` means that the instance is in no group."""
     if key:
         del groups[key][old.service, old.id]
         if not groups[key]:

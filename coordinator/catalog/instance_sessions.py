@@ -1,6 +1,7 @@
 """Manages sessions that exist only for one instance, or for one result of a check.
 
-Such a session is opened together with the instance or the result, and is closed when that is gone.
+Such a session is opened together with the instance or the result, and is closed when the instance or the result is
+removed.
 
 The metadata of a session says what the session is for. The functions here neither renew nor close a session whose
 metadata differs from their argument `metadata`.
@@ -34,16 +35,17 @@ Metadata = Mapping[str, str]
 
 
 def default_grace_ms(ttl_ms: int) -> int:
-    """Returns the disconnect grace of a session whose request sets none."""
+    """Returns the default disconnect grace: the time for which a session outlasts its broken stream of keep-alives."""
     return min(DISCONNECT_GRACE_MS, ttl_ms)
 
 
 def metadata_of(service: str, id: str, *, held: bool = False) -> Metadata:
     """Returns the metadata of an instance's session.
 
-    `held` means that the program keeps the session alive by the session's id, and closes the session itself, as the
-    client library does. Requests that name only the instance neither renew nor close such a session, because a program
-    that loses its session would register again.
+    `held` means that the program manages the session itself, as the client library does: it renews and closes the
+    session by the session's id. Such a session gets different metadata, so that requests which name only the instance
+    neither renew nor close it. If a deregistration closed the session, the program would think that it had lost the
+    session, and would register again.
     """
     names = {"service": portable_service(service), "instance": portable_id(id)}
     return names if held else {**names, "keep_alive": "by instance"}
@@ -58,9 +60,10 @@ async def kept_alive(
     deadline: float,
     grace_ms: int | None = None,
 ) -> AsyncIterator[int]:
-    """Yields the id of a session whose TTL has just begun: `known` if `renew` can renew it, or else a new session.
+    """Yields the id of a session that has its full TTL left.
 
-    A new session is closed if the block raises or is cancelled.
+    That is the session `known` if `renew` can renew it, and otherwise a newly opened session. A newly opened session is
+    closed again if the block raises or is cancelled.
     """
     if session := await renew(node, metadata, known, ttl_ms, deadline):
         yield session
@@ -94,7 +97,8 @@ async def renew(
 ) -> int:
     """Renews a session if it has this metadata and TTL. Returns its id if it was renewed, or else 0.
 
-    `periodic` is passed on to `Node.keep_alive`. Raises RequestError.
+    `periodic` allows `Node.keep_alive` to delay the renewal for a moment, in order to batch it with others. Raises
+    RequestError.
     """
     found = session_with(node, metadata, session)
     if found is None or found.ttl_ms != ttl_ms:
@@ -111,13 +115,13 @@ async def close_if_unused(node: Node, metadata: Metadata, session: int, deadline
 
 
 def session_with(node: Node, metadata: Metadata, session: int) -> Session | None:
-    """Returns a session if it has this metadata."""
+    """Returns the session with this id if it exists and has this metadata; otherwise None."""
     found = node.state.session(session_id(session))
     return found if found is not None and dict(found.metadata) == metadata else None
 
 
 def _close_soon(node: Node, session: int, ttl_ms: int) -> None:
-    """Closes the session in the background: no client keeps it alive, and its TTL may be a day."""
+    """Closes a session that no client uses, in the background. Waiting for it to expire could take a day."""
     if len(_closings) < CLOSINGS_MAX:
         task = asyncio.create_task(_close(node, session, ttl_ms))
         _closings.add(task)

@@ -6,7 +6,11 @@
     /services/<service>/checks/<id>/<check>   the result of a health check that the definition declares (health.py)
 
 `coordinator_common.service_reader` parses the values for both the client library and the server. This module adds the
-fields that only the server needs. Nothing here raises.
+fields that only the server needs. No function in this module raises an exception.
+
+An *interface* is an API through which instances are registered: Coordinator's own, or a compatible one such as
+Consul's. The *portable* form of a service name or an id is its normalised spelling in keys, such as `my-app` for the
+service `My_App`.
 """
 
 from __future__ import annotations
@@ -78,16 +82,19 @@ CHECK_FIELDS = frozenset(
         "warning_status",
     }
 )
-"""The fields of all kinds of checks (docs/reference/keys.md). All others are ignored."""
+"""The fields of all kinds of checks (docs/reference/keys.md). Any other field of a check is ignored."""
 
 TEXT_SIZE_KEPT = 2_049
-"""Texts in a check are cut to this length.
+"""The length to which longer strings in a health check are cut.
 
-It is one character more than the longest valid text, so that a text that was too long is still invalid.
+It is one character more than the longest valid string, so that a string that was too long is still invalid.
 """
 
 ITEMS_KEPT = 33
-"""Objects in a check are cut to this many items, which is one more than a valid object may have."""
+"""The number of items to which larger JSON objects in a health check are cut.
+
+It is one item more than a valid object may have, so that an object that was too large is still invalid.
+"""
 
 
 PASSING = InstanceState()
@@ -107,7 +114,7 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
     """The main port; 0 if the instance has none."""
     metadata: Mapping[str, str]
     ports: Mapping[str, int]
-    """Further ports by name."""
+    """The instance's additional ports, by name."""
     tags: tuple[str, ...]
     weight: int | None
     """The share of the load, relative to the other instances; None means that the client decides."""
@@ -122,9 +129,9 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
     packed: bytes = b""
     """The address as 4 or 16 bytes; empty for a host name."""
     protocols: Mapping[str, str] = {}
-    """The protocols of those `ports` that are not TCP, by the name of the port."""
+    """For each of the `ports` that does not use TCP, its protocol, by the name of the port."""
     proxy: bool = False
-    """Whether this is a proxy, which clients use in place of the service's instances."""
+    """Whether this is a proxy, such as a load balancer, which clients use in place of the service's instances."""
     check_definitions: Mapping[str, Mapping[str, Any]] = _NONE
     """The health checks in the definition, by name. They are not validated yet; `parse_check` does that."""
     checks: Mapping[str, InstanceState] = _NONE
@@ -132,7 +139,7 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
     own_state: InstanceState = PASSING
     """The state in the instance's state key, without the results of the checks."""
     name: str = ""
-    """The name of the service, as this instance was registered with it."""
+    """The name of the service, spelled as in the registration of this instance."""
     full_id: str = ""
     """The id with which the instance was registered."""
     node: str = ""
@@ -157,8 +164,8 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
     def spelled(self, case: Callable[[str], str]) -> str:
         """Returns the service's registered name, converted to upper or lower case by `case`.
 
-        Outside of ASCII, changing the case could give the name of another service. The portable name is then converted
-        instead.
+        If a name has non-ASCII letters, changing its case can turn it into the name of another service. When that
+        happens, the portable name is converted and returned instead.
         """
         name = case(self.name)
         return name if portable_service(name) == self.service else case(self.service)
@@ -172,7 +179,8 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
     def spare(self) -> bool:
         """Whether clients should use the instance as a last resort, if no instance is healthy.
 
-        The session of a spare instance has ended, but the guard keeps the instance because it may still be alive.
+        The session of a spare instance has ended, but the cluster keeps the instance for a while because it may still
+        be alive (self-preservation, `guard.py`).
         """
         return self.state.guarded and self.state.status == "critical"
 
@@ -183,9 +191,10 @@ class Instance(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def claim(self) -> tuple[bool, int]:
-        """The sort key that decides which instance an id means if instances of several services have that id.
+        """The sort key for choosing among instances of different services that have the same id.
 
-        An instance whose id is the name of its service, up to any `@`, comes first. After that, the oldest comes first.
+        It is needed for requests that name only an id. An instance comes first if its id, without any suffix that
+        begins with `@`, is the name of its service. Otherwise, older instances come first.
         """
         return portable_service(
             self.full_id.partition("@")[0]
@@ -224,15 +233,16 @@ def parse_fields(
         own_state=state,
         name=name,
         full_id=full_id,
-        # The record of a machine (an instance of NODES) may only name the machine in its own key. Otherwise, the right
-        # to write one record would let a user speak for another machine.
+        # An instance of the special service NODES is the record of a machine, with the machine's checks and metadata,
+        # and its id names that machine. If its field `node` names a different machine, the field is ignored. Otherwise,
+        # a user who may write one machine's record could set the checks and metadata of another machine.
         node=id if service == NODES and portable_id(node) != id else node,
         own=_own(fields.get("own")),
     )
 
 
 def _own(value: object) -> bytes:
-    """Returns the fields of an interface as JSON, which takes less memory than objects; empty if they are too large."""
+    """Encodes the value for `Instance.own` as JSON, which takes less memory than objects; empty if it is too large."""
     try:
         encoded = b"" if value is None else msgspec.json.encode(value)
     except (RecursionError, OverflowError, ValueError):
@@ -265,8 +275,8 @@ def _checks(checks: dict[str, Any] | None) -> Mapping[str, Mapping[str, Any]]:
 def reduce_check(check: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the known fields of a check, with values cut to a bounded size.
 
-    Clients may write anything, and lists and objects take many times their encoded size in memory. A value that is too
-    large is cut so that it is still too large, and so still fails validation.
+    The bound is needed because clients may write anything, and parsed lists and objects take many times their encoded
+    size in memory. A value that is too large is cut so that it is still too large, and so still fails validation.
     """
     return {name: _bounded(value) for name, value in check.items() if name in CHECK_FIELDS}
 
@@ -280,5 +290,6 @@ def _bounded(value: object) -> object:
 def _single(value: object) -> object:
     if isinstance(value, str):
         return value[:TEXT_SIZE_KEPT]
-    # No valid field is a list, and headers only hold text.
+    # No field of a valid check is a list, and the only valid object, `headers`, holds only strings. So any list or
+    # nested object is replaced by an empty list, which is small and still invalid.
     return [] if isinstance(value, list | dict) else value

@@ -1,4 +1,7 @@
-"""The interface through which APIs and gateways read the catalog, either whole or filtered by a user's rights."""
+"""The interface through which APIs and gateways read the catalog of services.
+
+The object behind the interface is either the whole catalog, or a view of it that is filtered by a user's rights.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +17,12 @@ from coordinator.catalog.subscriptions import Subscription
 from coordinator_common.diagnosis.facts import ForeignKeys
 
 PARTIAL_VIEW = "X-Coordinator-Partial-View"
-"""In the APIs of Consul and Eureka, this header is `true` in the lists of a user who may not see every service."""
+"""The response header that marks a list as incomplete, in the APIs of Consul and Eureka.
+
+Its value is `true` if the user may not see every service.
+"""
 CLUSTER_ID = "X-Coordinator-Cluster-Id"
-"""The header with the cluster's id, for which the APIs of Consul and Eureka have no field.
+"""The response header that carries the cluster's id, because the APIs of Consul and Eureka have no field for the id.
 
 It is sent with Consul's `status/peers` and with Eureka's lists.
 """
@@ -69,7 +75,7 @@ class Services(Protocol):
 
 
 class CheckedServices(Services, Protocol):
-    """Services with their health checks."""
+    """`Services`, extended by the methods that are needed to read the health checks of instances and machines."""
 
     def instance(self, name: str, id: str) -> Instance | None: ...
 

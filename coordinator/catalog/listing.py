@@ -1,4 +1,7 @@
-"""Lists services and instances a page at a time, for every interface. Call `catch_up` first."""
+"""Lists services and instances a page at a time, for all APIs.
+
+Call `catch_up` before listing, so that the catalog is as fresh as the request demands.
+"""
 
 from __future__ import annotations
 
@@ -23,14 +26,17 @@ PAGE_LENGTH_MAX = 1_000
 """The largest number of services or instances in one reply."""
 
 SLICE_INSTANCES = 256
-"""How many instances are processed in one step. A step takes at most about a millisecond."""
+"""How many instances are processed between two chances to yield to the event loop.
+
+Processing this many instances takes at most about a millisecond.
+"""
 
 ItemT = TypeVar("ItemT")
 
 
 @dataclass(frozen=True, slots=True)
 class InstanceFilter:
-    """Selects instances; empty fields select all."""
+    """A filter for instances. A field that is empty or False does not restrict the selection."""
 
     healthy: bool = False
     """If true, selects only the instances that a caller should use, by the rule of `endpoints.choose`."""
@@ -41,17 +47,21 @@ class InstanceFilter:
     """A lower-case text that the id or the address of an instance must contain."""
     audience: Audience = BALANCERS
     last_resort: bool = False
-    """If true, `healthy` selects the spare instances, because no instance is healthy. `among` sets this field."""
+    """Whether no instance is healthy, so that the filter `healthy` selects the *spare* instances instead.
+
+    A spare instance has lost its session, but the cluster keeps it as a last resort. `among` sets this field.
+    """
 
     def source(self, catalog: Services, service: str) -> tuple[Instance, ...]:
-        """Returns the proxies or instances of a service from which this filter selects."""
+        """Returns the list from which this filter selects: a service's instances, or the proxies that replace them."""
         return self.audience.published(catalog, service)
 
     def widened(self, step: Step) -> InstanceFilter:
         """Returns a filter that selects the same changes of `step`, but is equal for as many clients as possible.
 
-        The client's address is dropped unless a proxy has it, so that clients can share the cached encoding of the
-        step.
+        `step` has the changes of one revision, and caches their encoding for each filter. A filter contains the
+        client's address, which only matters if the client is one of the service's proxies. In all other cases, the
+        returned filter has no address, so that clients share the cached encoding.
         """
         if not self.audience.address:
             return self
@@ -60,9 +70,10 @@ class InstanceFilter:
         return replace(self, audience=self.audience.widened(proxies))
 
     def among(self, instances: Sequence[Instance]) -> InstanceFilter:
-        """Returns this filter, adjusted to all instances of one service.
+        """Returns this filter with `last_resort` set as needed for `instances`, which are all instances of one service.
 
-        Whether a spare instance is selected depends on the other instances: it is selected only if none is healthy.
+        Whether a spare instance is selected depends on the other instances: it is selected only if no instance is
+        healthy.
         """
         spares = self.healthy and is_last_resort(instances, self.tag, self.zone)
         return replace(self, last_resort=True) if spares else self
@@ -80,13 +91,14 @@ class InstanceFilter:
 
 
 Seen = tuple[Change, bool, bool]
-"""A change, and whether a filter selects its instance before and after it."""
+"""A tuple of a change and two flags: whether a filter selects the instance before the change, and after it."""
 
 
 def seen_changes(step: Step, matches: InstanceFilter) -> Iterator[Seen]:
     """Yields the changes of one revision as a client with this filter sees them, grouped by service.
 
-    An instance may enter or leave the client's list although it has not changed itself, as when a proxy is added.
+    An instance may enter or leave the client's list although it has not changed itself, as when the service gets a
+    proxy, which clients then use in place of all instances.
     """
     around = dict(step.surroundings) if matches.healthy or matches.audience.proxies else {}
     for service, changes in groupby(step.changes, lambda change: change.instance.service):
@@ -124,8 +136,9 @@ def _seen_within(
     for new in after:
         former = left.get(new.id)
         listed = was(former), now(new)
-        # An instance that stays listed and has not changed is yielded as not selected, before and after. The caller
-        # ignores such an item, but gets a chance to yield to the event loop.
+        # An instance that stays listed and has not changed is of no interest to the client. It is yielded anyway, with
+        # both flags False, which makes the caller ignore it. That gives the caller a chance to yield to the event loop
+        # during a long series of such instances.
         yield (
             Change(former, new, Cause.NONE),
             *((False, False) if all(listed) and former == new else listed),
@@ -133,7 +146,7 @@ def _seen_within(
 
 
 class Summary(NamedTuple):
-    """A service, with counts of all its instances, of the healthy ones, and of those with a warning."""
+    """A service's name, with the numbers of its instances: in total, healthy, and with the status `warning`."""
 
     name: str
     instances: int
@@ -143,7 +156,7 @@ class Summary(NamedTuple):
 
 @dataclass(frozen=True)
 class Page(Generic[ItemT]):
-    """A part of a list, as it was at one revision."""
+    """One page of a list, as the list was at one revision."""
 
     revision: int
     items: list[ItemT]
@@ -185,7 +198,11 @@ async def list_services(catalog: Services, node: Node, token: str, limit: int) -
 
 
 async def display_names(catalog: Services, user: str, names: Iterable[str]) -> dict[str, str]:
-    """Returns the display names of services by their portable names, for the services where the two differ."""
+    """Returns the display names of services, by the normalised names that are used in keys.
+
+    A display name is the spelling with which the service was registered. Services for which the two names are equal are
+    left out.
+    """
     found, slicer = {}, TimeSlicer(user)
     for name in names:
         if (registered := catalog.display_name(name)) != name:
@@ -209,8 +226,7 @@ async def list_instances(
     """Returns a page of a service's instances, in order of registration.
 
     The page begins after the position `after`, which `place_of` reads from a page token. `convert` turns an instance
-    into an item in the form of the calling interface. `size_of` returns the number of bytes that an item takes in a
-    reply.
+    into an item in the form of the calling API. `size_of` returns the number of bytes that an item takes in a reply.
     """
     instances, revision = matches.source(catalog, service), catalog.seen
     matches = matches.among(instances)
@@ -244,6 +260,6 @@ def _page_length(limit: int) -> int:
 
 
 def slices(instances: Sequence[Instance], start: int = 0) -> Iterator[Sequence[Instance]]:
-    """Yields the instances from position `start` on, in slices that are small enough for one step."""
+    """Yields the instances from position `start` on, in slices of at most SLICE_INSTANCES."""
     for position in range(start, len(instances), SLICE_INSTANCES):
         yield instances[position : position + SLICE_INSTANCES]

@@ -1,7 +1,8 @@
 """Lists the instances on each machine, and drains all instances of a machine (docs/reference/machines.md).
 
-A machine is identified by its address, and this module stores nothing for it. Each instance says itself where it runs,
-so no user can move another user's instances to a different machine. A drain only writes the states of instances, with
+A machine is identified by its address, and this module stores no data about machines. Each instance's own registration
+says where the instance runs, so no user can move another user's instances to a different machine. A *drain* sets the
+status of instances to `draining`, so that clients stop using them. It writes nothing but their states, and does so with
 the rights of its caller.
 """
 
@@ -38,7 +39,7 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common import service_rules as rules
 
 INSTANCES_MAX = 10_000
-"""The largest number of instances that a machine may have in order to be shown or drained."""
+"""The largest number of instances on one machine. A request to show or drain a machine with more is refused."""
 NAMES_MAX = 8
 """The largest number of names that a reply lists for one machine."""
 REASON_LENGTH_MAX = 1_000
@@ -48,7 +49,8 @@ TOGETHER = 64
 _DRAINED = re.compile(r"machine drained(?: \(was (starting|warning|critical|unknown)\))?(?::|$)")
 """Matches the note that the drain of a machine puts into the states of its instances.
 
-When the drain is ended, the note shows which instances it had drained, and to which status each of them returns.
+When the drain is ended, the note shows which instances were drained with the machine, and which status each of them
+must get back.
 """
 
 
@@ -79,8 +81,9 @@ def place_of(instance: Instance) -> tuple[str, str]:
     except (msgspec.DecodeError, ValueError, RecursionError):
         host = _ReportedMachine()
     if name == node_name(host.node_address or address):
-        # The node's name was only derived from an address. For a Consul instance without an agent, that is merely the
-        # address from which the registration came, so it does not identify the machine.
+        # `instance.node` is only a default name that was derived from an address, so it is not used. For a Consul
+        # instance without an agent, that address is merely where the registration came from, and does not identify the
+        # machine.
         name = "" if rules.address_fault(host.host_name) else _normal(host.host_name)
     elif host.node_address and not rules.address_fault(host.node_address):
         address = host.node_address
@@ -104,7 +107,7 @@ class Machine:
 
 
 def order_of(address: str) -> tuple[int, bytes, str]:
-    """Returns the sort key of a machine: host names, then IPv4 and IPv6 addresses by their numbers."""
+    """Returns the sort key of a machine. Host names come first, then IPv4 and then IPv6 addresses, in numeric order."""
     packed = pack_address(address)
     return len(packed), packed, address
 
@@ -147,7 +150,10 @@ async def find_machine(catalog: Services, user: str, wanted: str) -> Machine:
 
 
 async def _gather(catalog: Services, user: str, wanted: str) -> tuple[Machine, set[str]]:
-    """Returns the instances that have `wanted` as an address or machine name, and their machines' addresses."""
+    """Finds the instances that have `wanted` as their address, or as the address or name of their machine.
+
+    Returns these instances as a `Machine`, and the set of the addresses of their machines.
+    """
     machine, addresses = Machine(wanted), set[str]()
     async for instance, address, name in _placed(catalog, user):
         # A container or an external service has an address of its own, which differs from its machine's address. Asking
@@ -174,7 +180,7 @@ class Result(NamedTuple):
     instance: Instance
     outcome: Outcome
     status: str
-    """The instance's status afterwards, without its health checks. If the write failed, it is the former status."""
+    """The instance's status afterwards, ignoring its health checks. If the write failed, it is the former status."""
     error: str = ""
 
 
@@ -194,8 +200,8 @@ def is_drained(state: InstanceState) -> bool:
 def _drained(reason: str, instance: Instance, state: InstanceState) -> InstanceState:
     if state.status in rules.OPERATORS_STATUSES:
         return state
-    # The former status of a guarded instance is not noted: the cluster set that status when the session ended, and it
-    # only lasts until the program returns.
+    # A guarded instance has lost its session, and the cluster keeps it for a while (`guard.py`). Its former status is
+    # not put into the note, because the cluster set that status, which only lasts until the program registers again.
     was = "" if state.status == "passing" or state.guarded else f" (was {state.status})"
     return InstanceState("draining", f"machine drained{was}{reason and ': '}{reason}")
 
@@ -207,8 +213,8 @@ def _returned(instance: Instance, state: InstanceState) -> InstanceState:
     if state.guarded:
         return InstanceState("critical", "its session has ended")
     if found[1] and instance.interface == "eureka":
-        # The drain has hidden the statuses that the Eureka client reported meanwhile. The status `unknown` makes the
-        # client report its status again.
+        # While the instance was drained, the statuses that its Eureka client reported were not stored, so the status in
+        # the note may be outdated. The status `unknown` makes the client report its status again.
         return InstanceState("unknown")
     return InstanceState(found[1] or "passing")
 
@@ -223,10 +229,11 @@ async def drain(
     reason: str = "",
     visible_only: bool = False,
 ) -> Report:
-    """Drains the instances of a machine. With `off`, returns the instances so drained to their former states.
+    """Drains the instances of a machine. With `off`, ends such a drain, and restores the instances' former statuses.
 
-    If the user may not see all services, the report normally calls the operation incomplete. With `visible_only`, it is
-    enough that the visible instances were changed. Raises RequestError.
+    If the user may not see all services, the machine may have hidden instances, so the report calls the operation
+    incomplete. With `visible_only`, the operation counts as complete once the visible instances are changed. Raises
+    RequestError.
     """
     if len(reason) > REASON_LENGTH_MAX:
         raise invalid("reason", f"is longer than {REASON_LENGTH_MAX} characters")
@@ -246,7 +253,7 @@ async def drain(
 
 
 class _NoWrite(Exception):
-    """An instance needs no change."""
+    """Raised to skip the write for an instance that needs no change, or that is gone."""
 
     def __init__(self, result: Result) -> None:
         self.result = result
@@ -268,8 +275,8 @@ async def _change(
         if definition is None:
             raise _NoWrite(gone)
         if definition.mod_revision != instance.mod_revision:
-            # The definition has changed since it was listed. Another program, on another machine, may have taken the
-            # instance's id.
+            # The instance's registration has changed since the machine's instances were listed. Another program, on
+            # another machine, may have taken the instance's id.
             new = parse_instance(service, id, definition, PASSING)
             if new is None or place_of(new) != place_of(instance):
                 raise _NoWrite(gone)

@@ -1,8 +1,13 @@
-"""Lists in the catalog the instances that other registries keep as keys, such as Curator's znodes or go-zero's keys.
+"""Copies instances from other service registries, such as Curator's or go-zero's, into the catalog.
 
-The client library reads the catalog's keys directly. So for each key of such a registry (a *source*), the leader keeps
-an ordinary instance definition below /services/ (its *copy*). The copy is derived data. The leader writes it as the
-source's author and under the source's session, in a transaction that fails if the source has changed.
+These registries store their instances in the cluster, as znodes or keys in their own formats. But Coordinator's client
+library only reads the catalog's keys. So for each key of such a registry (a *source*), the leader keeps an ordinary
+instance definition below /services/ (its *copy*). The copy is derived entirely from the source. The leader writes the
+copy in the name of the user who wrote the source (its *author*) and under the source's session, in a transaction that
+fails if the source has changed.
+
+A *run* is the life of a program from its start to its end. If a run loses its session and registers again, its instance
+gets its former state back, while a restarted program begins with a new state.
 """
 
 from __future__ import annotations
@@ -47,7 +52,8 @@ REFUSED_RETRIES_PER_S = 100
 _DEREGISTERED = b'{"state":"passing","deregistered":true}'
 """The value of the state key after an operator has deregistered an instance whose source still exists.
 
-This marker stops the source from being copied again. Unlike the delete in history, it outlasts compaction.
+This marker stops the source from being copied again. History also shows the deregistration, but only until the next
+compaction.
 """
 
 _Keys = tuple[bytes, bytes]
@@ -61,20 +67,20 @@ class Layout(NamedTuple):
 
     prefix: bytes
     read: Callable[[str, bytes], Registration | None]
-    """Parses a source, given its key without the prefix and its value.
+    """A function that parses a source. Its arguments are the source's key without the prefix, and the source's value.
 
     Returns None if the key is not meant as an instance, and raises ValueError if it is an invalid instance.
     """
     start_of: Callable[[bytes], object] | None = None
-    """Extracts from a source's value something that differs for each run of a program, such as its start time.
+    """A function that reads an identifier of the program's run, such as its start time, from a source's value.
 
-    It is None if the registry stores nothing of the kind. A restarted program then looks like a program that comes back
-    after it lost its session.
+    The field is None if the registry stores no such identifier. A restarted program then looks like a program that
+    comes back after it lost its session.
     """
 
 
 class Mirror:
-    """The leader's task that keeps the copies of one interface in step with their sources."""
+    """The leader's task that keeps copies in step with their sources, for the registries of one API, such as etcd's."""
 
     def __init__(
         self,
@@ -85,26 +91,32 @@ class Mirror:
     ) -> None:
         """`node_of` returns a node that acts with the rights of a given user.
 
-        Each copy stores the key of its source in its field `own`, without the prefix `root`.
+        Each copy stores the key of its source in the definition's field `own`. The prefix `root` is left out of that
+        key.
         """
         self._interface, self._root = interface, root
         self._node_of, self._node, self._catalog = node_of, node_of(SYSTEM), catalog
         self._layouts: Sequence[Layout] = ()
         self._last_refusal = ""
         self.skipped: dict[bytes, str] = {}
-        """The sources that could not be copied, each with the reason. It is empty while the task does not run."""
+        """The sources that could not be copied, each with the reason. Empty while the task does not run."""
         self._refused: dict[bytes, None] = {}
         """The skipped sources whose writes were refused. They are tried again regularly."""
         self._sources: dict[bytes, dict[bytes, None]] = {}
-        """For each definition key, the sources that are copied to that key, or that wait until it is free."""
+        """For each definition key, the sources that map to it. One of them is copied, and the others have to wait."""
         self._copies: dict[bytes, dict[_Keys, None]] = {}
-        """For each source, the keys of its copies. It has several until the copies of its former values are removed."""
+        """For each source, the keys of its copies.
+
+        A source normally has one copy. If a new value changes its service or id, it has several until the outdated
+        copies are removed.
+        """
         self._has_sources, self._has_refused = asyncio.Event(), asyncio.Event()
 
     async def run(self, layouts: Sequence[Layout]) -> None:
-        """Keeps copying the sources of these layouts until it is cancelled. Their prefixes must not overlap.
+        """Keeps copying the sources of these layouts until the task is cancelled.
 
-        Copies whose sources are below none of the prefixes are removed.
+        The prefixes of the layouts must not overlap. Existing copies whose sources are below none of the prefixes are
+        removed.
         """
         self._layouts = layouts
         try:
@@ -125,7 +137,10 @@ class Mirror:
     # --- which sources to look at -----------------------------------------------------------------
 
     async def _find_copies(self) -> None:
-        """Finds the copies that are already in the catalog, because their sources may have been deleted meanwhile."""
+        """Finds the copies that are already in the catalog.
+
+        Their sources may have been deleted while this task did not run, and such copies must be removed.
+        """
         catalog, slicer = self._catalog, TimeSlicer(self._node.user)
         while True:
             try:
@@ -133,7 +148,8 @@ class Mirror:
                 await catalog.reach(self._node.state.revision, self._deadline())
                 break
             except RequestError:
-                # There is no majority now. The task is cancelled if this member has lost its leadership.
+                # There is no majority now, so try again. This can't go on for ever on a deposed leader, because the
+                # task is cancelled when this member loses its leadership.
                 await asyncio.sleep(RETRY_S)
         for service in catalog.services():
             for each in catalog.service(service):
@@ -157,9 +173,9 @@ class Mirror:
                 await self._update_all(keys)
 
     async def _follow_definitions(self) -> None:
-        """Updates a source again when the definition key of its copy changes.
+        """Watches the catalog, and updates a source's copy whenever the definition key for that copy changes.
 
-        For example, another program may have had the instance's id, and has now ended.
+        For example, another program may have had the instance's id. When that program ends, the source can be copied.
         """
         await self._has_sources.wait()
         with follow_prefix(self._node, with_prefix(ROOT)) as follower:
@@ -302,12 +318,13 @@ class Mirror:
         return self._root + own.encode(errors="replace")
 
     def _has_left_behind(self, key: bytes, keys: _Keys, *, mirrored: bool) -> bool:
-        """Returns whether the source `key` has left keys of a former copy behind, which must now be deleted."""
+        """Returns whether `keys`, the keys of an outdated copy of the source `key`, still have to be deleted."""
         old, state = map(self._node.state.get, keys)
         if old is None:
             return bool(state and state.value == _DEREGISTERED) and len(self._sources[keys[0]]) == 1
-        # A copy that the guard (self-preservation, `guard.py`) keeps is not deleted here. It is deleted when the
-        # guard's session ends.
+        # If most instances of a service lose their sessions at once, the guard (self-preservation, `guard.py`) keeps
+        # them for a while, under a session of its own. Such a copy is not deleted here, but when the guard's session
+        # ends.
         kept = mirrored and is_guards(self._node.state.session(old.session))
         return not kept and self._source_of(old.value) == key
 
@@ -320,8 +337,8 @@ class Mirror:
         old, state = map(self._node.state.get, keys)
         if old is not None and not is_guards(self._node.state.session(old.session)):
             if (holder := self._source_of(old.value)) != source.key:
-                # If two sources have the same id, the newer source is listed. An instance that was registered through
-                # another interface is never replaced.
+                # If two sources have the same id, the newer source is listed. An instance that this mirror did not make
+                # is never replaced.
                 other = self._node.state.get(holder) if holder else None
                 if other is None or other.create_revision >= source.create_revision:
                     return ()
@@ -333,8 +350,9 @@ class Mirror:
             return ()
         run = past.run_of(self._node, keys, lambda v: self._source_of(v.kv.value) == source.key)
         if run is None and layout.start_of is None:
-            # In a registry that does not tell runs apart, a program may come back under another key, as go-zero does
-            # with each new lease. So a copy of any source may be this run's.
+            # The source has no copy in history. But in a registry that does not tell runs apart, a program may come
+            # back under another key, as go-zero does with each new lease. So an earlier copy with this id may belong to
+            # the same run, whichever source it was made from.
             run = past.run_of(self._node, keys, lambda v: self._source_of(v.kv.value) is not None)
         removal = run.later[0] if run and run.removal == Cause.DEREGISTERED.name else None
         if removal is not None and removal.kv.mod_revision > source.mod_revision:
@@ -345,12 +363,13 @@ class Mirror:
         same = False
         if run and then and (certain or self._is_presumed(run, layout, then, source, user)):
             same = _is_unchanged(layout, then, wanted, run)
-        # A deregistered run does not get its former state back. After the deregistration, history has no state for it,
-        # only the marker `_DEREGISTERED`.
+        # A run that an operator has deregistered does not get its former state back. Its last state in history would
+        # only be the marker `_DEREGISTERED`, which is not a real state.
         kept = run if same and removal is None else None
         value = state_kept(None, own.value, kept, uncertain=not (certain or layout.start_of))
-        # A run that was listed before keeps its rank (`runs.rank_of`), so that a program that started later can take
-        # the id back.
+        # A run's rank is the revision at which it first registered, and among runs with the same id the highest rank
+        # wins (`runs.rank_of`). A run that was listed before keeps its old rank, so that a program that started later
+        # can take the id back from it.
         listed_before = run and (same or run.definition.kv.mod_revision > source.create_revision)
         rank = runs.rank_of(run.definition.kv) if run and listed_before else 0
         ranked = runs.with_rank(definition.value, rank)
@@ -364,14 +383,15 @@ class Mirror:
     def _is_presumed(
         self, run: runs.Memory, layout: Layout, then: KeyValue, source: KeyValue, user: str
     ) -> bool:
-        """Returns whether a source that was created again, or has a new session, counts as the same run as `run`.
+        """Returns whether `source` is presumed to belong to `run`, although it was created again or has a new session.
 
         `then` is the version of the source from which the last definition of `run` was made.
         """
         now_ms = self._node.state.time.time_ms
         if layout.start_of is None:
             return run.is_presumed_for(user, now_ms)
-        # After each reconnect, Curator deletes its znode and creates it again.
+        # After each reconnect, Curator deletes its znode and creates it again. So a delete need not mean that the run
+        # has ended.
         presumed = run.is_presumed_for(user, now_ms, deletes=True)
         return presumed and layout.start_of(then.value) == layout.start_of(source.value)
 
@@ -381,7 +401,7 @@ def _keys_of(service: str, id: str) -> _Keys:
 
 
 def _life_of(source: KeyValue) -> tuple[bytes, int, int]:
-    """Returns the identity of a source, which stays the same until it is deleted or gets another session."""
+    """Returns a value that identifies a source until the source is deleted or moves to another session."""
     return source.key, source.create_revision, source.session
 
 

@@ -1,12 +1,15 @@
-"""Decides whose writes count for a service or a machine.
+"""Decides whose writes may affect a service or a machine.
 
-Rights protect the keys of a service. But two things in the catalog have effects beyond their own keys. One is the
-further names of an instance, such as Eureka's VIP addresses. The other is the *record* of a machine: an instance of the
-service NODES with the machine's checks and metadata, which concern every instance on that machine.
+Access rights protect the keys of a service. But two kinds of data in the catalog have effects beyond their own keys.
+One kind is the additional service names under which an instance is found, such as Eureka's VIP addresses. The other
+kind is the *record* of a machine, whose health checks and metadata affect every instance on that machine. A record is
+stored like an instance of the special service NODES: it has a *definition* key, and other keys for its state and its
+check results.
 
-Whether these two take effect depends on the rights of the user who wrote them (their *author*), through whichever
-interface. All rights count that the author has had at any time since the write. So taking rights away, or deleting a
-user, does not change the effect of anything that is stored. Without authentication, everybody has all rights.
+Whether such data takes effect depends on the rights of the user who wrote it (its *author*), whichever API the author
+used. The decision uses all rights that the author has had at any time since the write. So taking rights away, or
+deleting a user, does not change the effect of anything that is stored. Without authentication, everybody has all
+rights.
 """
 
 from __future__ import annotations
@@ -39,18 +42,18 @@ def _write(key: bytes) -> Need:
 def author_of(state: State, instance: Instance) -> str:
     """Returns the user who wrote an instance's definition.
 
-    Returns SYSTEM if the definition was written without authentication, and DELETED if the author is unknown or was
-    deleted.
+    Returns the placeholder SYSTEM if the definition was written without authentication, and the placeholder DELETED if
+    the author is unknown or was deleted.
     """
     if instance.proxy:
-        # The author of a proxy is unknown. Proxies are stored in the service's settings key, so whoever changes any
-        # other setting writes them again.
+        # The author of a proxy is unknown. Proxies are stored in the service's settings key, and the last writer of
+        # that key may only have changed another setting.
         return DELETED
     return author_at(state, _definition(instance.service, instance.id), instance.mod_revision)
 
 
 def author_at(state: State, key: bytes, revision: int) -> str:
-    """Like `author_of`, for a version of any key that only users write."""
+    """Like `author_of`, but returns the author of `key` as of `revision`. It must be a key that only users write."""
     author, revision = _last_write(state, key, revision)
     return author if author == SYSTEM or state.accounts.owns(author, revision) else DELETED
 
@@ -85,27 +88,32 @@ def _last_write(state: State, key: bytes, revision: int) -> tuple[str, int]:
 
 
 def _only_moved(kv: KeyValue, before: KeyValue) -> bool:
-    """Returns whether a version may be a mere side effect, which kept the value that `before` had.
+    """Returns whether the version `kv` of a key may be a mere side effect, and not a user's write of its value.
 
-    The end of a Consul session makes such a version, and so does a new ACL of a znode.
+    Such a version has the same value as its predecessor, `before`. It is created when the end of a Consul session
+    releases the key, or when a znode gets a new ACL.
     """
     acls = [each.znode.aversion if each.znode else 0 for each in (kv, before)]
     return kv.value == before.value and (kv.session == 0 != before.session or acls[0] != acls[1])
 
 
 def registering(service: str) -> Need:
-    """Returns the access that a user needs to register instances of a service. `service` is the portable name."""
+    """Returns the access that a user needs to register instances of a service. `service` is spelled as in keys."""
     prefix = _definition(service, "")
     return Need(Access.WRITE, prefix, prefix_end(prefix))
 
 
 def may_change(rights: Rights, instance: Instance) -> bool:
-    """Returns whether these rights allow writing a definition."""
+    """Returns whether these rights allow writing the definition of an instance."""
     return rights.allow(_write(_definition(instance.service, instance.id)))
 
 
 def owns(rights: Rights, machine: str) -> bool:
-    """Returns whether these rights make a user an owner of a machine. `machine` is the machine's portable id."""
+    """Returns whether these rights make a user an owner of a machine.
+
+    An owner may write the machine's key below /system/machines/. A record that an owner has written applies to all
+    services on the machine. `machine` is the machine's name as it is spelled in keys.
+    """
     # A user who may write all services owns every machine, because there is no other team whose services the user could
     # harm.
     everything = Need(Access.WRITE, ROOT, ROOT_END)
@@ -113,7 +121,7 @@ def owns(rights: Rights, machine: str) -> bool:
 
 
 def is_owned(state: State, record: Instance) -> bool:
-    """Returns whether a machine's record was written by an owner."""
+    """Returns whether a machine's record was written by an owner of that machine."""
     return owns(authority_of(state, record), record.id)
 
 
@@ -130,8 +138,9 @@ def counts_for(state: State, record: Instance, services: Iterable[str]) -> bool:
 def includes(rights: Rights, others: Rights, machine: str) -> bool:
     """Returns whether `rights` cover every service on a machine that `others` cover.
 
-    The rights of the machine's owner cover all services on it. Other rights cover the service keys that they may write.
-    `machine` is the machine's portable id.
+    Rights *cover* a service if a record that is written with these rights applies to the service. The rights of a
+    machine's owner cover all services on the machine. Any other rights cover only the services whose keys they allow
+    writing. `machine` is the machine's name as it is spelled in keys.
     """
     if owns(rights, machine) or owns(others, machine):
         return owns(rights, machine)
@@ -140,11 +149,12 @@ def includes(rights: Rights, others: Rights, machine: str) -> bool:
 
 
 def must_restate(state: State, user: str, record: KeyValue, machine: str) -> bool:
-    """Returns whether a user must write its own record of a machine again before changing the record's other keys.
+    """Returns whether the author of a machine's record must rewrite its definition before changing its other keys.
 
-    That is so if the record still counts with rights that the user has lost since, unless those were the rights of the
-    machine's owner. The user may write the record's definition again, which then counts only with the present rights.
-    Only after that may the user change the record's other keys.
+    That is so if `user` is the author and has lost rights since writing the record, unless the user owned the machine.
+    The record still takes effect with the lost rights, so a change of its state or check results would affect services
+    that the user may no longer write. Once the user has written the definition again, only the present rights count,
+    and the user may change the other keys.
     """
     if author_at(state, record.key, record.mod_revision) != user:
         return False
@@ -161,8 +171,9 @@ def missing_ownership(
 
     The records in question are those that `op` would change, or that would be deleted if `sessions` ended.
 
-    This is checked for every write of every interface. Judging a record by its author would be no protection if a user
-    with fewer rights could delete or replace the record.
+    To change a record, a user needs rights that cover at least the services that the rights of its author cover. This
+    is checked for every write through every API. Without the check, a user with fewer rights could delete or replace a
+    record, and so affect the services of others.
     """
     rights = state.accounts.rights(user)
     if rights.root or not rights.within(Access.WRITE, Selector(_RECORDS, _RECORDS_END)):

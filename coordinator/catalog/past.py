@@ -1,4 +1,9 @@
-"""Reads from history the removals and changes of instances, and the earlier registrations of a program."""
+"""Reads from history the removals and changes of instances, and the earlier registrations of a program.
+
+An instance has a *definition* key with its address and other fields, a *state* key with its status, and a key for the
+result of each health check. A *run* is the life of a program from its start to its end, in which the program may
+register several times.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +39,8 @@ from coordinator_common import runs
 VERSIONS_MAX = 1_000
 """How many versions of an instance's keys `changes_of` searches at most.
 
-The limit on the number of changes is not enough, because a write may have changed nothing.
+The caller's limit on the number of changes does not bound the search, because any number of versions may be writes that
+changed nothing.
 """
 
 _FIELDS = {
@@ -49,7 +55,7 @@ _FIELDS = {
     "check_definitions": "checks",
     "session": "session",
 }
-"""The attributes of `Instance` that a registration may change, with the names that users know."""
+"""The attributes of `Instance` that a registration may change, each with the name that is shown to users."""
 
 Kind = Literal["registered", "changed", "state", "check", "removed"]
 
@@ -70,7 +76,7 @@ class InstanceChange(NamedTuple):
 
 
 def _versions(node: Node, key: bytes, before: int = 0) -> Iterator[Change]:
-    """Yields the versions of a key, the newest first. The caller must consume them before the state changes."""
+    """Yields the versions of a key, the newest first. The caller must consume them before the store changes."""
     found = node.state.changes(Selector(key), before)
     assert not isinstance(found, Failure), "that is only for many keys"
     return found
@@ -84,10 +90,10 @@ def version_before(node: Node, key: bytes, revision: int) -> KeyValue | None:
 def run_of(
     node: Node, keys: tuple[bytes, bytes], is_own: Callable[[runs.Version], bool]
 ) -> runs.Memory | None:
-    """Finds a run of a program in history, by `runs.recall`; returns None if history has no trace of the run.
+    """Finds a run of a program in history, using `runs.recall`; returns None if history has no trace of the run.
 
-    `keys` are the keys of the instance's definition and state. `is_own` returns whether the run wrote a version of the
-    definition.
+    `keys` are the keys of the instance's definition and state. `is_own` is called with versions of the definition, and
+    returns whether the wanted run wrote that version.
     """
     definitions, states = (
         [
@@ -100,10 +106,11 @@ def run_of(
 
 
 def presumed_run(node: Node, keys: tuple[bytes, bytes], definition: bytes) -> runs.Memory | None:
-    """Like `run_of`, for a program that does not name its run.
+    """Like `run_of`, but guesses the run, for a program whose requests don't say which run they belong to.
 
-    Returns the last run in history if it had the address, port and version that `definition` has, and if
-    `Memory.is_presumed_for` accepts it for this user.
+    Returns the last run in history if that run had the same address, port and version as `definition`. In addition, the
+    run must still be registered, or must have been this user's and have lost its session only recently
+    (`Memory.is_presumed_for`). Otherwise, returns None.
     """
     run = run_of(node, keys, lambda _: True)
     if run is None or is_successor(run.definition.kv.value, definition):
@@ -138,7 +145,8 @@ async def changes_of(node: Node, instance: Instance, limit: int, user: str) -> l
     names = instance.service, instance.id
     checks = {checks_prefix(*names) + name.encode(): name for name in instance.check_definitions}
     definition = definition_key(*names)
-    # The definition's key is listed last, so that its change comes last among the changes of one revision.
+    # The definition's key is listed last, so that the merge puts a change of the definition after the other changes of
+    # the same revision.
     steps = (
         _with_previous(_versions(node, key)) for key in (*checks, state_key(*names), definition)
     )

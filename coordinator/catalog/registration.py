@@ -1,10 +1,14 @@
-"""Registers instances, changes their states and removes them, for clients that let a node write the keys.
+"""Registers instances, changes their states and removes them, for clients that let the server write the keys.
 
-This is not the only code that writes instances. The Python client writes the keys itself, and held registrations,
-Eureka's API and `mirror.py` build their own transactions. DESIGN.md in this folder lists all writers.
+An instance has a *definition* key with its address and other fields, and a *state* key with its status.
 
-The functions take a node that acts for the caller, and so checks the caller's rights. They raise RequestError. The
-argument `request` gives a write a number, so that it is applied only once even if it is sent again.
+This is not the only code that writes instances. The Python client writes the keys itself. Held registrations (streaming
+calls that keep an instance registered), Eureka's API and `mirror.py` build their own transactions. DESIGN.md in this
+folder lists all writers.
+
+The argument `node` of the functions acts for the caller, and so checks the caller's rights. The functions raise
+RequestError. The argument `request` gives a write a unique id, so that the write is applied only once even if it is
+sent again.
 """
 
 from __future__ import annotations
@@ -43,7 +47,7 @@ from coordinator_common.sizes import over_limit
 
 
 class Port(NamedTuple):
-    """A further port of an instance."""
+    """An additional port of an instance, besides its main port."""
 
     number: int
     protocol: str = ""
@@ -68,12 +72,12 @@ class Registration(msgspec.Struct, frozen=True, kw_only=True):
     status: str = "passing"
     note: str = ""
     interface: str = ""
-    """The interface that registers the instance, such as `consul`; empty for Coordinator's own interfaces.
+    """The API through which the instance is registered, such as `consul`; empty for Coordinator's own APIs.
 
     The port may be 0 only if this field is set.
     """
     own: object = None
-    """Data that the registering interface stores in `Instance.own`, to give its clients back what they sent."""
+    """Data that the registering API stores for itself (`Instance.own`), so that its clients get back what they sent."""
     node: str = ""
 
     def definition(self) -> bytes:
@@ -134,9 +138,9 @@ async def register(
 ) -> Written:
     """Writes the definition and the state of an instance.
 
-    `session` will own the instance; with 0, the instance stays until it is removed. `keep_state` says that the request
-    comes from the same run of the program as the last registration with this id, so the instance keeps its state. If
-    the address, port or version differ, the request counts as a new run all the same.
+    `session` will own the instance; with 0, the instance stays until it is removed. `keep_state` says that the program
+    has not restarted since the last registration with this id, so the instance keeps its state. But if the address,
+    port or version differ from that registration, the program counts as restarted, and the state is not kept.
     """
     _check_session(session)
     return await _write(
@@ -157,8 +161,8 @@ async def register_with_ttl(
 ) -> Written:
     """Like `register`, but opens a new session for the instance. The caller has to keep that session alive.
 
-    `may_be_new` says that the program sends the same request when it starts, so the request may come from a new run
-    despite `keep_state`. `held` says that the program renews and closes the session by its id; see `metadata_of`.
+    `may_be_new` says that the program sends the same request when it starts, so the program may have restarted although
+    `keep_state` is set. `held` says that the program renews and closes the session by its id; see `metadata_of`.
     """
     both = puts(node, instance)
     metadata = metadata_of(instance.service, instance.id, held=held)
@@ -202,7 +206,8 @@ async def _write(
         if run is not None and not may_be_new:
             previous = run.definition.kv
         elif old is not None and keep_state:
-            # A program that sends an equal definition under a new session may have restarted.
+            # If the program may have restarted, and the definition is equal to the stored one, assume a restart,
+            # because an update would have changed something. The check results then begin anew.
             previous = None if may_be_new and (run or old.value == definition.value) else old
         else:
             previous = old if old is not None and old.session == session else None

@@ -1,4 +1,8 @@
-"""Moves or deletes the stored results of an instance's health checks when a node registers the instance."""
+"""Moves or deletes the stored results of an instance's health checks when the instance is registered again.
+
+A result that still applies is *moved*: it is written again under the session of the new registration. A result that no
+longer applies is deleted. `runs.result_changes` decides which is which.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +21,10 @@ from coordinator_common.service_reader import StoredValue
 
 
 class Results:
-    """The comparisons and operations on check results in a registration's transaction (`runs.result_changes`)."""
+    """The comparisons and operations that a registration adds to its transaction to move or delete check results."""
 
     def __init__(self, node: Node, definition: Put, previous: StoredValue | None) -> None:
-        """`previous` is the last definition with this id if the same run of the program wrote it, or else None."""
+        """`previous` is the instance's last definition if the program has not restarted since then; otherwise None."""
         self._node = node
         checks = runs.checks_of(definition.value)
         found = _stored(node, definition.key, list(checks))
@@ -34,7 +38,7 @@ class Results:
         """The session of each deleted result, with the TTL of its check."""
 
     async def close_sessions(self, deadline: float) -> None:
-        """After the transaction, closes the sessions that only existed for the deleted results.
+        """Closes the sessions that only existed for the deleted results. Call this after the transaction.
 
         A program may repeat its report for a TTL check just by renewing the result's session. When that session is
         closed, the program learns that it must write its result again.
@@ -49,19 +53,26 @@ class Results:
 
 
 def may(node: Node, access: Access, keys: Collection[bytes]) -> bool:
-    """Returns whether the user has this access to all keys. Unlike a refused request, this is not audit-logged."""
+    """Returns whether the node's user has this access to all `keys`.
+
+    Asking first avoids a refused request, which would be recorded in the audit log.
+    """
     rights = node.state.accounts.rights(node.user)
     kinds = (Access.READ, Access.WRITE) if access is Access.READ_WRITE else (access,)
     return all(rights.allow(Need(kind, key, key + b"\0")) for kind in kinds for key in keys)
 
 
 def _stored(node: Node, definition: bytes, checks: list[str]) -> dict[str, KeyValue]:
-    """Returns the results that were written for earlier registrations with the key `definition`, by check."""
+    """Returns the stored results of `checks`, by the name of the check, as far as earlier registrations left them.
+
+    `definition` is the key of the instance's definition.
+    """
     names = split_key(definition)
     assert names is not None
     prefix = ROOT + f"{names[0]}/{CHECKS}/{names[2]}/".encode()
     keys = {name: prefix + name.encode() for name in checks}
-    # A user may register without any right to the results. They are then left as they are.
+    # A user may register an instance without having any right to the keys of its results. The results are then left as
+    # they are.
     if not (keys and may(node, Access.READ_WRITE, keys.values())):
         return {}
     state = node.state

@@ -1,4 +1,4 @@
-"""Parses the settings of a service, by the rules of docs/reference/keys.md. Nothing here raises."""
+"""Parses the settings of a service, by the rules of docs/reference/keys.md. Parsing never raises an exception."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from coordinator_common.service_reader import parse_object, read_proxies
 
 
 class ServiceSettings(msgspec.Struct, frozen=True, gc=False):
-    """The settings of a whole service, except for the setting `guard`, which guard.py parses itself."""
+    """The settings of a whole service. The setting `guard` (self-preservation) is not here: guard.py parses it."""
 
     proxies: tuple[Instance, ...] = ()
     """The endpoints that clients use in place of the instances, sorted by id; empty if there are none."""

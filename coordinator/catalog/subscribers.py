@@ -2,6 +2,10 @@
 
 Watches of keys need no bookkeeping here, because each report looks through the node's watches. For all other requests,
 the interfaces call `Subscribers.begin` or `Subscribers.note`.
+
+A client *follows* a service, and is then one of its *subscribers*, if it watches the service's keys, has a request for
+the service open, or has recently made a *lookup*: a single request for the service, such as a DNS query. A *report*
+lists the subscribers on one member, as rows that each name a client and a service.
 """
 
 from __future__ import annotations
@@ -34,9 +38,9 @@ RECENT_S = 600
 RECENT_MAX = 50_000
 """The largest number of lookups that are remembered. Repeated lookups of a service by one client count once."""
 REPORT_SIZE_BYTES_MAX = 2 << 20
-"""The size limit of a report. It is small, because a report shares the connection with Raft's messages."""
+"""The size limit of a report. It is small so that a report does not delay Raft's messages on its connection."""
 PART_ROWS = 256
-"""How many rows of a report are encoded, and later decoded, in one step."""
+"""How many rows of a report are encoded, and later decoded, without yielding to the event loop."""
 SESSIONS_MAX = 16
 """The largest number of sessions that a report lists for one connection."""
 QUESTIONS_MAX = 8
@@ -62,15 +66,15 @@ def followed(selector: Selector, wanted: str = EVERY) -> str | None:
     """Returns the service that a client follows by watching the keys of `selector`.
 
     Returns EVERY if the range spans several services, and None if it follows no service. A range follows a service only
-    if it has all its definitions, so a watch of a single instance follows none. If `wanted` names a service, returns
-    None unless the range follows that service.
+    if it includes the keys of all instances of that service, so a watch of a single instance follows no service. If
+    `wanted` names a service, returns None unless the range follows that service.
     """
     low, high = bounds(selector)
     if low >= ROOT_END or (high is not None and high <= ROOT):
         return None
     name = low[len(ROOT) :].partition(b"/")[0] if low.startswith(ROOT) else b""
     # A prefix without the last slash, such as `/services/pay`, also covers the services whose names begin with that
-    # name. It still counts as following the one service.
+    # name. Such a watch still counts as following only the service `pay`.
     narrow = name and high is not None and high <= (prefix_end(ROOT + name) or b"")
     service = name.decode("latin-1") if narrow else EVERY
     if needed := wanted or service:
@@ -91,12 +95,15 @@ class Subscribers:
         self._now = asyncio.get_running_loop().time
         self._open = Counter[Use]()
         self._recent = OrderedDict[Use, int]()
-        """The index of each lookup in `_lookups` and `_seen_at`. The least recently seen lookup comes first."""
+        """For each lookup, its position in `_lookups` and `_seen_at`. The least recently seen lookup comes first."""
         self._lookups: list[Use] = []
-        """The remembered lookups. Each keeps its index until it is replaced, so a report can read the list in steps."""
+        """The remembered lookups.
+
+        A lookup keeps its position until it is replaced, so a report can yield to other tasks while it reads the list.
+        """
         self._seen_at: list[float] = []
         self._complete_at = 0.0
-        """Reports are incomplete until this time, because a recent lookup was dropped for lack of room."""
+        """The time until which reports count as incomplete, because a recent lookup was dropped for lack of room."""
         self._sessions: dict[str, dict[object, Collection[int]]] = {}
         """The ids of the sessions that each connection keeps alive, by the peer's address and then by stream."""
         self._asking = Counter[str]()
@@ -104,7 +111,7 @@ class Subscribers:
 
     @property
     def state(self) -> State:
-        """The state, in which the sessions of subscribers are looked up."""
+        """The member's replicated state, in which callers look up the sessions of subscribers."""
         return self._node.state
 
     async def ask(self, service: str, user: str) -> Mapping[int, SubscriberReport | None]:
@@ -131,7 +138,10 @@ class Subscribers:
             del self._open[use]
 
     def note(self, use: Use) -> None:
-        """Notes a lookup. Unknown services are ignored, or clients could fill the table with arbitrary names."""
+        """Notes a lookup, unless the service does not exist.
+
+        If unknown services were noted, clients could fill the table of lookups with arbitrary names.
+        """
         if use.service != EVERY and not self._catalog.revision_of(use.service):
             return
         recent, now = self._recent, self._now()
@@ -153,7 +163,8 @@ class Subscribers:
     def renewing(self, peer: str, sessions: Collection[int]) -> Iterator[None]:
         """Records, while the block runs, the sessions that a client renews on one stream of keep-alives.
 
-        `sessions` may change meanwhile. The sessions show which instances the client has registered itself.
+        The caller may change `sessions` while the block runs. Reports list these sessions, because they show which
+        instances the client has registered itself.
         """
         stream = object()
         streams = self._sessions.setdefault(peer, {})
@@ -170,8 +181,8 @@ class Subscribers:
         room = min(REPORT_SIZE_BYTES_MAX, self._node.limits.peer_frame_size_bytes_max // 2)
         rows = self._rows(question.service)
         await slicer.pause()
-        # `_rows` yields None for a step that finds no row. Those steps count, too, so that the loop still yields to the
-        # event loop regularly.
+        # `_rows` yields None for each entry that it looks at without finding a row. These items count towards
+        # PART_ROWS, too, so that this loop yields to the event loop regularly even if few entries match.
         while steps := list(islice(rows, PART_ROWS)):
             if found := list(filter(None, steps)):
                 part = msgspec.msgpack.encode(found)
@@ -182,9 +193,10 @@ class Subscribers:
         return SubscriberReport(tuple(parts), more=self._now() < self._complete_at)
 
     def _rows(self, wanted: str) -> Iterator[SubscriberRow | None]:
-        """Yields a row for each use of the service `wanted`, which may be EVERY, and None for each step without a row.
+        """Yields a row for each subscriber of the service `wanted`, which may be EVERY.
 
-        The tables may change between two steps.
+        Yields None for each entry that gives no row, so that the caller can pause. The watches, open requests and
+        lookups may change during such a pause.
         """
         for filter_, watchers in self._node.watch_groups():
             service = followed(filter_.selector, wanted)

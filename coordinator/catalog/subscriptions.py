@@ -1,4 +1,4 @@
-"""Subscriptions to changes of instances: every change, in order, one revision at a time.
+"""Subscriptions to the changes of instances. A subscriber gets every change, in order, one revision at a time.
 
 Each subscription has a queue of its own. A subscription that falls too far behind loses its queue and starts again from
 the present instances, so a slow subscriber takes a bounded amount of memory, and does not affect others.
@@ -21,7 +21,7 @@ from coordinator.state.model import Cause, Event
 from coordinator_common.purposes import READ, Keys
 
 EVERY = ""
-"""Stands for all services where the name of a service is expected."""
+"""The value that stands for all services where the name of a service is expected."""
 
 
 def revoked(service: str, prefix: str = "") -> RequestError:
@@ -45,7 +45,10 @@ class Change(msgspec.Struct, frozen=True, gc=False):
     before: Instance | None
     after: Instance | None
     cause: Cause
-    """Why the definition was deleted; NONE if it was not deleted, or was only overwritten with an invalid value."""
+    """Why the instance's key was deleted.
+
+    It is NONE if the key was not deleted, even if the instance vanished because its key got an invalid value.
+    """
 
     @property
     def instance(self) -> Instance:
@@ -56,10 +59,12 @@ class Change(msgspec.Struct, frozen=True, gc=False):
 
 
 class Surroundings(NamedTuple):
-    """All instances and proxies of a service, for a revision in which the changed instances alone are not enough.
+    """All instances and proxies of a service at one revision, including the unchanged ones.
 
-    If a service has proxies, or spare instances that callers use as a last resort, then a change of one instance can
-    decide whether callers use other endpoints that have not changed.
+    Usually, a subscriber can tell from the changed instances alone which endpoints callers should now use. That is not
+    so if the service has proxies, which callers use in place of the instances, or *spare* instances, which callers use
+    only if no instance is healthy. One change can then make callers start or stop using endpoints that have not
+    changed.
     """
 
     instances: tuple[Instance, ...]
@@ -69,7 +74,7 @@ class Surroundings(NamedTuple):
 
 
 class Step:
-    """All changes of one revision that concern a subscription, by service and in order of registration."""
+    """All changes of one revision that concern a subscription, sorted by service and then by order of registration."""
 
     __slots__ = ("changes", "rendered", "revision", "surroundings")
 
@@ -80,7 +85,7 @@ class Step:
         self.changes = changes
         self.surroundings = surroundings
         self.rendered: dict[Hashable, object] = {}
-        """A cache for subscribers: encoded changes, by filter, shared by all subscribers with the same filter."""
+        """A cache of the encoded changes for each filter. Subscribers with the same filter share an encoding."""
 
 
 class Subscription:
@@ -106,7 +111,7 @@ class Subscription:
             self._wake.set()
 
     def revoke(self) -> None:
-        """Ends the subscription, as its user may not read the service any more."""
+        """Makes `take` raise an error, because the subscription's user has lost the right to read the service."""
         self._revoked = True
         self._wake.set()
 
@@ -123,7 +128,8 @@ class Subscription:
     def take(self) -> Step | None:
         """Returns the next step, or None if the subscriber has to start from the present instances.
 
-        After None, the subscriber must read the present instances before it awaits anything.
+        After None, the subscriber must read the present instances before it awaits anything. Otherwise, changes could
+        be queued that those instances already include.
 
         May only be called after `wait`. Raises RequestError if the subscription was revoked.
         """
@@ -140,7 +146,7 @@ class Subscription:
 
 
 class InstancesBefore:
-    """The instances that a revision may change, as they were before it, and why definitions were deleted."""
+    """The instances that a revision may change, as they were before it, and the cause of each removal."""
 
     __slots__ = ("causes", "instances", "proxies")
 
@@ -174,13 +180,13 @@ class Subscriptions:
             del self._subscriptions[subscription.service]
 
     def reset(self) -> None:
-        """Makes all subscribers start again, because the index was replaced."""
+        """Makes all subscribers start again from the present instances, because the catalog has rebuilt its data."""
         for subscriptions in self._subscriptions.values():
             for subscription in subscriptions:
                 subscription.reset()
 
     def begin(self, events: Iterable[Event], index: Index) -> InstancesBefore | None:
-        """Records the instances that a revision may change. To be called before the index applies its events."""
+        """Records the instances that a revision may change. Call this before applying its events to `index`."""
         if not self._subscriptions:
             return None
         before = InstancesBefore()
@@ -199,7 +205,7 @@ class Subscriptions:
         return before
 
     def end(self, recorded: InstancesBefore | None, revision: int, index: Index) -> None:
-        """Queues the changes of the revision. To be called after the index has applied its events."""
+        """Queues the changes of the revision. Call this after applying its events to `index`."""
         if recorded is None:
             return
         changes: dict[str, list[Change]] = {}
@@ -235,7 +241,7 @@ class Subscriptions:
 
 
 def services_of(events: Iterable[Event]) -> Iterable[str]:
-    """Returns the services to which the keys of some events may belong, each once."""
+    """Returns the service names that appear in the keys of `events`, each once. The names are not validated."""
     names = (event.key[len(ROOT) :].partition(b"/")[0] for event in events)
     return [name.decode("latin-1") for name in dict.fromkeys(names) if len(name) < 64]
 

@@ -1,6 +1,8 @@
 """Builds and runs the transactions that change instances.
 
 Some of these writes are optimistic: they read keys first, and are repeated if the keys have changed meanwhile.
+
+An instance has a *definition* key with its address and other fields, and a *state* key with its status.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ from coordinator.state.results import Failure, RangeResult, TxnResult
 from coordinator_common.service_rules import OPERATORS_STATUSES
 
 ATTEMPTS_MAX = 10
-"""How often an optimistic write is tried before it fails."""
+"""How many times an optimistic write is tried before it fails."""
 
 Found = tuple[KeyValue | None, ...]
 
@@ -49,7 +51,11 @@ class OptimisticWrite:
     needed: bool
     """Whether the first of `keys` must exist for the write to succeed."""
     exact: bool = False
-    """Whether the first read must be linearizable, as when `make` may refuse the write because of the values read."""
+    """Whether the first read must be linearizable.
+
+    That is needed if `make` may refuse the write because of the values read, since stale values could cause a wrong
+    refusal.
+    """
 
 
 @dataclass(frozen=True)
@@ -61,7 +67,7 @@ class Committed:
 
     @property
     def found(self) -> Found:
-        """The keys that the failure branch has read."""
+        """The key-value pairs that the transaction's failure branch has read, with None for each missing key."""
         ranges = [range for range in self.result.responses if isinstance(range, RangeResult)]
         return tuple(range.kvs[0] if range.kvs else None for range in ranges)
 
@@ -79,11 +85,13 @@ async def run(node: Node, txn: Txn, request_id: RequestId | None, deadline: floa
 async def run_optimistic(
     node: Node, write: OptimisticWrite, request_id: RequestId | None, deadline: float
 ) -> Committed | None:
-    """Runs a write, and repeats it if its keys have changed. Returns None if a key that is `needed` does not exist.
+    """Runs a write, and repeats it if its keys have changed.
 
-    A write with a `request_id` is tried only once, because the cluster stores only one result for each request id.
+    Returns None if `write.needed` is set and the write's first key does not exist. A write with a `request_id` is tried
+    only once, because the cluster stores only one result for each request id.
     """
-    # A stale read is good enough where another attempt can follow.
+    # A local read, which may be stale, is good enough if the write can be repeated: stale values only make the first
+    # attempt fail.
     local = request_id is None and not write.exact
     await node.read(local=local, min_revision=0, deadline=deadline)
     found = tuple(map(node.state.get, write.keys))
@@ -91,7 +99,7 @@ async def run_optimistic(
         written = await run(node, write.make(found), request_id, deadline)
         if written.result.succeeded:
             return written
-        # The transaction itself has read these values, so they are as new as they can be.
+        # The failure branch of the transaction has read the current values, so the next attempt needs no separate read.
         found = written.found
         if write.needed and found[0] is None:
             return None
@@ -113,8 +121,9 @@ def change_of_state(
 ) -> OptimisticWrite:
     """Returns the write of an existing instance's state, under the session that owns its definition.
 
-    If the guard keeps the instance after its session expired (`guard.py`), the new state is marked `guarded`, too. If
-    `owner` is not 0, the write fails unless that session owns the instance.
+    If the instance has lost its session and is kept by the cluster (self-preservation, `guard.py`), its state is marked
+    `guarded`, and the new state keeps that mark. If `owner` is not 0, the write fails unless that session owns the
+    instance.
     """
 
     def make(found: Found) -> Txn:
@@ -151,7 +160,10 @@ def session_mismatch(found: int, wanted: int) -> RequestError:
 
 
 def removal(definition: bytes, others: tuple[Selector, ...], session: int) -> Txn:
-    """Returns the transaction that deletes an instance if it exists and, unless `session` is 0, has that session."""
+    """Returns the transaction that deletes an instance, if the instance exists.
+
+    If `session` is not 0, the transaction also requires that this session owns the instance.
+    """
     cause = Cause.DELETED if session else Cause.DEREGISTERED
     compares = [_equal(definition, Target.EXISTS, 1)]
     if session:
