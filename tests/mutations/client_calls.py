@@ -164,28 +164,28 @@ MUTATIONS = [
         COPIES,
     ),
     of_client(
-        "only-an-old-stream-ends-the-doubt",
+        "only-an-old-stream-confirms-sessions",
         "_async/keepalive",
         "        if unconfirmed:",
         "        if False:",
         COPIES,
     ),
     of_client(
-        "only-a-new-keep-alive-ends-the-doubt",
+        "only-a-new-keep-alive-confirms-sessions",
         "_async/keepalive",
         "if self._schedule.confirmed_since(self._asked_s):",
         "if True:",
         COPIES,
     ),
     of_client(
-        "sessions-in-doubt-wait-for-a-slow-node",
+        "unconfirmed-sessions-wait-for-a-slow-node",
         "_async/keepalive",
         "if late and self.unconfirmed():",
         "if False:",
         COPIES,
     ),
     of_client(
-        "no-guarded-write-while-in-doubt", "_async/writes", "elif needed:", "elif False:", COPIES
+        "no-guarded-write-while-unconfirmed", "_async/writes", "elif needed:", "elif False:", COPIES
     ),
     of_client(
         "a-handlers-exception-is-passed-on",

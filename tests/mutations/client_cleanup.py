@@ -49,7 +49,7 @@ MUTATIONS = [
         COPIES,
     ),
     of_client(
-        "a-doubt-may-last-for-the-ttl",
+        "a-session-may-be-unconfirmed-for-the-ttl",
         "_async/lock",
         "(session, session.ttl_s)",
         "(session, 2)",

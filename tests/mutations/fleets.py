@@ -38,7 +38,7 @@ MUTATIONS = [
         "client/coordinator_client/_async/keepalive.py",
         " and self._resumption is None",
         "",
-        f"{PAUSED}::test_a_straggler_of_a_crowd_sends_the_keep_alive_that_waited",
+        f"{PAUSED}::test_a_straggler_of_a_reconnect_storm_sends_the_keep_alive_that_waited",
     ),
     Mutation(
         "fleet-watches-stay-on-a-node-that-sends",

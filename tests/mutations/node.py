@@ -184,7 +184,7 @@ SESSIONS = [
         "many_sessions",
     ),
     of_node(
-        "sessions-are-reported-before-a-roll-call-is-answered",
+        "sessions-are-reported-before-an-overload-poll-is-answered",
         "member",
         "if message.overloads:",
         "if False:",

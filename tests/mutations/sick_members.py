@@ -25,7 +25,7 @@ SLOW_DISKS = "tests/simulation/test_slow_disks.py"
 
 MUTATIONS = [
     Mutation(
-        "a-stale-member-doubts-refusals",
+        "a-stale-member-detects-stale-refusals",
         "coordinator/access/stale_refusals.py",
         "and freshness.may_have_missed_changes()",
         "and False",
@@ -39,7 +39,7 @@ MUTATIONS = [
         STALE_REFUSALS,
     ),
     Mutation(
-        "unary-calls-doubt-refusals",
+        "unary-calls-handle-stale-refusals",
         "coordinator/access/user_services.py",
         "not self._freshness.known_current",
         "False",
@@ -53,14 +53,14 @@ MUTATIONS = [
         STALE_REFUSALS,
     ),
     Mutation(
-        "pipelines-doubt-refusals",
+        "pipelines-handle-stale-refusals",
         "coordinator/api/pipeline.py",
         "error if final else",
         "error if True else",
         STALE_REFUSALS,
     ),
     Mutation(
-        "http-doubts-refusals",
+        "http-handles-stale-refusals",
         "coordinator/server/sites.py",
         "and not client.accepts_stale",
         "and False",
@@ -81,21 +81,21 @@ MUTATIONS = [
         STALE_REFUSALS,
     ),
     Mutation(
-        "watches-of-etcd-doubt-refusals",
+        "watches-of-etcd-handle-stale-refusals",
         "coordinator/gateways/etcd/watch.py",
         "if not node.freshness.may_have_missed_changes():",
         "if True:",
         STALE_REFUSALS,
     ),
     Mutation(
-        "zookeeper-doubts-refusals",
+        "zookeeper-handles-stale-refusals",
         "coordinator/gateways/zookeeper/connection.py",
         "retryable_if_stale(error, self._service.node.freshness)",
         "error",
         STALE_REFUSALS,
     ),
     Mutation(
-        "redis-doubts-refusals",
+        "redis-handles-stale-refusals",
         "coordinator/gateways/redis/connection.py",
         "retryable_if_stale(error, self._freshness) is not error",
         "False",
@@ -200,7 +200,7 @@ MUTATIONS = [
         "one_write_is_enough_to_find_a_disk_that_hangs",
     ),
     simulated(
-        "slow-followers-excuse-a-disk-only-for-a-while",
+        "slow-followers-delay-a-resignation-only-for-a-while",
         RESIGNATION,
         "overtaken_s > DISK_HANGS_ELECTIONS * self._election_s",
         "False",
@@ -249,7 +249,7 @@ MUTATIONS = [
         "messages_that_waited_during_a_pause_do_not_make_a_member_current",
     ),
     simulated(
-        "stalls-excuse-silence-only-for-a-while",
+        "stalls-extend-the-allowed-silence-only-for-a-while",
         "consensus/engine/core",
         "= extensions + 1",
         "= 0",

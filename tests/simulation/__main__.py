@@ -70,7 +70,7 @@ def run_all(reports: Iterable[Report], seeds: range) -> int:
     rate = len(seeds) / (time.monotonic() - begun)
     print(
         f"seeds {seeds[0]}..{seeds[-1]}: {passed} passed, {failed} failed, {rate:.1f} seeds/s; {entries} entries, "
-        f"{acknowledged} writes acknowledged, {reads} reads, {reported} batches watched, {successors} heirs"
+        f"{acknowledged} writes acknowledged, {reads} reads, {reported} batches watched, {successors} successors"
     )
     return failed
 

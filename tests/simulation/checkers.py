@@ -265,16 +265,16 @@ def check_successors(
     for id, ttl_s in successors.items():
         story = truth.sessions[id]
         if story.earlier:
-            violations.append(f"the heir {id} was opened twice")
+            violations.append(f"successor session {id} was opened twice")
         if drift is not None and story.ended_at is not None:
             due = story.opened_at + ttl_s * (1 - stretch)
             if story.ended_at < due:
                 violations.append(
-                    f"the heir {id} ended at {story.ended_at - 1_000:.6f}, but was due at {due - 1_000:.6f}"
+                    f"successor session {id} ended at {story.ended_at - 1_000:.6f}, but was due at {due - 1_000:.6f}"
                 )
         latest = max(calm_since, story.opened_at) + ttl_s * (1 + stretch) + slack_s
         if story.ended_at is None and now > latest:
-            violations.append(f"the heir {id} should have ended at {latest - 1_000:.6f}")
+            violations.append(f"successor session {id} should have ended at {latest - 1_000:.6f}")
     return violations
 
 

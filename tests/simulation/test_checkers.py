@@ -254,7 +254,7 @@ def test_a_broken_stream_shortens_a_session_to_its_grace() -> None:
     assert violations(back_again, SessionStory(1.0, 11.1, True))
 
 
-def test_an_heir_that_ends_too_early_or_too_late() -> None:
+def test_a_successor_session_that_ends_too_early_or_too_late() -> None:
     def violations(story: SessionStory, now: float = 20.0, drift: float | None = 0.0) -> list[str]:
         return check_successors(
             {7: 2.0}, truth(s7=story), now=now, calm_since=12.0, slack_s=1.0, drift=drift

@@ -218,7 +218,7 @@ def test_a_starved_program_leaves_the_node_on_which_it_lost_its_session(run) -> 
 
 
 @pytest.mark.parametrize("first_node", ["broken", "slow"])
-def test_a_crowded_node_has_longer_to_answer_only_a_new_client(run, first_node) -> None:
+def test_a_node_with_many_clients_has_longer_to_answer_only_a_new_client(run, first_node) -> None:
     async def scenario(world: World) -> None:
         await asyncio.sleep(1)
         world.advice.spread_s = 3.0
@@ -257,7 +257,7 @@ async def starve_while_reconnecting(world: World) -> None:
 
 
 @pytest.mark.parametrize("then", ["resumes", "gives up"])
-def test_a_straggler_of_a_crowd_sends_the_keep_alive_that_waited(run, then) -> None:
+def test_a_straggler_of_a_reconnect_storm_sends_the_keep_alive_that_waited(run, then) -> None:
     async def scenario(world: World) -> None:
         await starve_while_reconnecting(world)
         world.wires[-1].connect()

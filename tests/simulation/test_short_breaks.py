@@ -65,7 +65,7 @@ async def ending(client: Awaitable[None]) -> str:
 @pytest.mark.ci
 @pytest.mark.parametrize("survive", [True, False], ids=["stalled", "reset"])
 @pytest.mark.parametrize(("members", "break_s"), [(3, 3.7), (3, 5.0), (5, 6.0)])
-def test_no_patient_client_notices_a_total_break(
+def test_no_client_with_a_stale_wait_notices_a_total_break(
     members: int, break_s: float, survive: bool
 ) -> None:
     @in_ward(members)
@@ -111,7 +111,7 @@ def test_a_member_that_is_cut_off_alone_ends_its_waits_in_time(role: str, ttl_s:
             await lone.life.spawn(wait(lone))
 
 
-def test_a_member_that_learns_that_it_is_behind_has_no_patience() -> None:
+def test_a_member_that_learns_that_it_is_behind_has_no_stale_wait() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:
         lone = ward.followers[0]

@@ -63,9 +63,9 @@ class Watch:
         while clock.now < until and not life.over:
             # Data in flight is lost when a stream breaks.
             getting = clock.create_task(pipe.get())
-            patience = min(until - clock.now, 1.0)
+            wait_s = min(until - clock.now, 1.0)
             await asyncio.wait(
-                {getting, life.ended, serving}, timeout=patience, return_when="FIRST_COMPLETED"
+                {getting, life.ended, serving}, timeout=wait_s, return_when="FIRST_COMPLETED"
             )
             if not getting.done():
                 getting.cancel()

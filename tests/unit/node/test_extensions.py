@@ -40,7 +40,7 @@ def behind(bus: Bus, node: int) -> None:
     bus.nodes[node].load.backlog = lambda: 1_000
 
 
-def crowded(bus: Bus, node: int) -> None:
+def many_arrive(bus: Bus, node: int) -> None:
     bus.nodes[node].load.connections = itertools.count(0, 200).__next__
 
 
@@ -60,9 +60,9 @@ async def lifetime_s(bus: Bus, session: int = 7) -> float:
         (behind, 0, POSTPONED),
         (behind, 1, POSTPONED),
         (behind, 2, ON_TIME),
-        (crowded, 0, ON_TIME),
-        (crowded, 1, POSTPONED),
-        (crowded, 2, ON_TIME),
+        (many_arrive, 0, ON_TIME),
+        (many_arrive, 1, POSTPONED),
+        (many_arrive, 2, ON_TIME),
     ],
 )
 async def test_a_session_depends_on_its_member_and_the_leader(bus: Bus, trouble, node, expected):
@@ -82,12 +82,12 @@ async def test_every_session_depends_on_a_majority(bus: Bus, failed: bool) -> No
     assert await lifetime_s(bus) == POSTPONED
 
 
-@pytest.mark.parametrize("how", ["failed", "reconnected", "stops", "lost a crowd", "roams"])
+@pytest.mark.parametrize("how", ["failed", "reconnected", "stops", "lost many clients", "roams"])
 async def test_a_client_that_may_be_moving_depends_on_all_members(bus: Bus, how: str) -> None:
     if how == "roams":
         await renew(bus, 0)
     bus.nodes[1].load.connections = lambda: 500
-    await asyncio.sleep(0 if how != "lost a crowd" else 1.1)
+    await asyncio.sleep(0 if how != "lost many clients" else 1.1)
     await renew(bus, 1)
     bus.nodes[1].load._arriving_until = 0
     if how == "failed":
@@ -97,9 +97,9 @@ async def test_a_client_that_may_be_moving_depends_on_all_members(bus: Bus, how:
         bus.nodes[0].peer_changed(2, False)
     elif how == "stops":
         bus.nodes[1].drain()
-    elif how == "lost a crowd":
+    elif how == "lost many clients":
         bus.nodes[1].load.connections = lambda: 0
-    crowded(bus, 2)
+    many_arrive(bus, 2)
     assert await lifetime_s(bus) == POSTPONED
 
 
@@ -112,7 +112,7 @@ async def test_a_stream_that_has_moved_depends_on_its_new_member_only(bus: Bus) 
 
 @pytest.mark.parametrize(
     ("trouble", "node", "expected"),
-    [(behind, 1, POSTPONED), (behind, 2, UNSURE), (crowded, 2, ON_TIME)],
+    [(behind, 1, POSTPONED), (behind, 2, UNSURE), (many_arrive, 2, ON_TIME)],
 )
 async def test_the_first_keep_alive_may_wait_at_another_member(bus: Bus, trouble, node, expected):
     trouble(bus, node)
@@ -121,7 +121,7 @@ async def test_the_first_keep_alive_may_wait_at_another_member(bus: Bus, trouble
 
 @pytest.mark.parametrize(
     ("trouble", "count", "delay_s"),
-    [(crowded, 1, 0), (behind, 1, UNSURE_S_MAX), (crowded, 40, WINDOW_S)],
+    [(many_arrive, 1, 0), (behind, 1, UNSURE_S_MAX), (many_arrive, 40, WINDOW_S)],
 )
 async def test_a_client_whose_stream_broke_may_try_another_member(
     bus: Bus, trouble, count, delay_s
@@ -140,7 +140,7 @@ async def test_a_client_whose_stream_broke_may_try_another_member(
 async def test_a_new_leader_learns_on_which_member_a_session_depends(bus: Bus, node, expected):
     await renew(bus, 1)
     bus.elect(3)
-    crowded(bus, node)
+    many_arrive(bus, node)
     assert await lifetime_s(bus) == expected
 
 
@@ -148,7 +148,7 @@ async def test_the_sessions_of_a_failed_leader_depend_on_all_members(bus: Bus) -
     await renew(bus, 0)
     bus.cut |= {(1, 3), (3, 1)}
     bus.elect(3)
-    crowded(bus, 1)
+    many_arrive(bus, 1)
     assert await lifetime_s(bus) == POSTPONED
 
 
@@ -174,7 +174,7 @@ async def test_the_overloads_of_an_earlier_release_count(bus: Bus) -> None:
 
     bus.tap = downgrade
     await renew(bus, 1)
-    crowded(bus, 1)
+    many_arrive(bus, 1)
     assert await lifetime_s(bus) == POSTPONED
 
 
@@ -186,7 +186,7 @@ async def findings(bus: Bus) -> list[tuple[str, str, str]]:
 async def test_the_doctor_names_the_overloaded_member_while_a_session_is_overdue(bus: Bus) -> None:
     await renew(bus, 1)
     behind(bus, 1)
-    crowded(bus, 2)
+    many_arrive(bus, 2)
     assert await findings(bus) == []
     await asyncio.sleep(TTL_S + 3)
     problem = (
@@ -220,16 +220,16 @@ async def test_a_session_that_two_members_report_to_a_new_leader_depends_on_both
     await renew(bus, 0)
     await renew(bus, 1)
     bus.elect(3)
-    crowded(bus, node)
+    many_arrive(bus, node)
     assert await lifetime_s(bus) == POSTPONED
 
 
 @pytest.mark.parametrize(
     ("node", "expected"), [(1, [POSTPONED, ON_TIME]), (2, [ON_TIME, POSTPONED])]
 )
-async def test_sessions_that_are_due_together_have_their_own_excuses(bus: Bus, node, expected):
+async def test_sessions_that_are_due_together_have_their_own_extensions(bus: Bus, node, expected):
     await bus.nodes[2].propose(SessionOpen(8, int(1000 * TTL_S)), soon())
     await renew(bus, 1)
     await bus.nodes[2].keep_alive([8], soon())
-    crowded(bus, node)
+    many_arrive(bus, node)
     assert await asyncio.gather(lifetime_s(bus, 7), lifetime_s(bus, 8)) == expected

@@ -79,7 +79,7 @@ async def test_a_member_that_refuses_clients_because_it_lags_is_overloaded_throu
 
 
 @pytest.mark.parametrize(("each_tick", "overloads"), [(10, []), (100, [(0.0, 6.5)])])
-async def test_the_arrival_of_a_crowd_is_an_overload(each_tick: int, overloads: list) -> None:
+async def test_the_arrival_of_many_clients_is_an_overload(each_tick: int, overloads: list) -> None:
     measured = Load(timer := Lateness())
     for tick in range(40):
         measured.connections = lambda tick=tick: each_tick * min(tick, 5)

@@ -186,7 +186,7 @@ async def test_a_keep_alive_that_waits_for_its_turn_comes_before_an_expiry(bus: 
 
 
 @pytest.mark.ci
-async def test_keep_alives_that_wait_too_long_are_refused_and_their_wait_is_excused(
+async def test_keep_alives_that_wait_too_long_are_refused_and_their_wait_extends_the_ttl(
     bus: Bus,
 ) -> None:
     expirer, began, wait_s = bus.nodes[0]._sessions._expirer, now(), TTL_S / 2

@@ -59,7 +59,7 @@ def test_a_few_clients_neither_wait_nor_move() -> None:
     assert not any(one.settle_due(now_s, "a:1") for now_s in range(100))
 
 
-def test_a_crowded_node_may_be_silent_for_the_spread() -> None:
+def test_a_node_with_many_clients_may_be_silent_for_the_spread() -> None:
     one = ReconnectAdvice()
     one.advised(1_000, 0.0)
     assert [one.tolerates_silence(now_s) for now_s in (0.0, 0.5, 1.1, 9.0)] == [
@@ -80,7 +80,7 @@ def test_the_first_clients_of_a_restarted_node_keep_their_spread() -> None:
     assert one.spread_s == 0.0
 
 
-def test_a_larger_crowd_takes_longer_to_go_back(monkeypatch) -> None:
+def test_more_clients_take_longer_to_go_back(monkeypatch) -> None:
     monkeypatch.setattr(random, "uniform", max)
     one = ReconnectAdvice()
     one.advised(3_000, 0.0)
@@ -93,7 +93,7 @@ def test_a_larger_crowd_takes_longer_to_go_back(monkeypatch) -> None:
     ("count", "spread_s", "answers", "replaced"),
     [(3, 1.0, True, False), (3, 1.0, False, True), (3, 0.0, True, True), (1, 1.0, True, True)],
 )
-async def test_nodes_of_a_crowd_that_answer_in_between_get_no_new_connections(
+async def test_nodes_in_a_reconnect_storm_that_answer_in_between_get_no_new_connections(
     stage: Stage, monkeypatch, count: int, spread_s: float, answers: bool, replaced: bool
 ) -> None:
     reconnects = []
@@ -110,7 +110,7 @@ async def test_nodes_of_a_crowd_that_answer_in_between_get_no_new_connections(
 
 
 @pytest.mark.parametrize("then", ["answered", "closed", "no session"])
-async def test_in_a_crowd_watches_return_after_the_keep_alives(
+async def test_in_a_reconnect_storm_watches_return_after_the_keep_alives(
     stage: Stage, monkeypatch, then: str
 ) -> None:
     renew, answers = SessionService._renew, asyncio.Event()
@@ -252,7 +252,7 @@ def test_keep_alives_wait_unless_a_grace_may_be_running(tied, broke, wait_s, due
 
 
 @pytest.mark.parametrize(("spread_s", "late_after_s"), [(0.0, 2.0), (0.5, 2.5), (5.0, 3.0)])
-def test_a_crowded_node_has_longer_to_answer(spread_s, late_after_s) -> None:
+def test_a_node_with_many_clients_has_longer_to_answer(spread_s, late_after_s) -> None:
     schedule = KeepAliveSchedule()
     schedule.add(7, Lifetime(10.0, 0.0), 0.0)
     schedule.due(4.0, spread_s)
@@ -348,11 +348,11 @@ async def test_a_watch_that_is_told_to_retry_stays_on_its_node(stage: Stage, mon
 
 
 @pytest.mark.parametrize(
-    ("crowd_s", "resumes", "count", "node"),
+    ("spread_s", "resumes", "count", "node"),
     [(0.01, True, 2, 0), (0.01, True, 3, 1), (0.01, False, 1, 1), (0.0, True, 4, 1)],
 )
-async def test_a_watch_that_resumes_in_a_crowd_stays_on_an_overloaded_node_for_a_while(
-    monkeypatch, crowd_s: float, resumes: bool, count: int, node: int
+async def test_a_watch_that_resumes_in_a_reconnect_storm_stays_on_an_overloaded_node_for_a_while(
+    monkeypatch, spread_s: float, resumes: bool, count: int, node: int
 ) -> None:
     start_call, refusals, reconnects = FrontConnection._start_call, [OVERLOADED] * count, []
 
@@ -371,7 +371,7 @@ async def test_a_watch_that_resumes_in_a_crowd_stays_on_an_overloaded_node_for_a
         Stage() as stage,
         aio.connect(stage.addresses, shuffle=False, timeout_s=WAIT_S) as client,
     ):
-        client._connection.advice.spread_s = crowd_s
+        client._connection.advice.spread_s = spread_s
         watch = client.watch("/a")
         watch.lost_at_s = 0.0 if resumes else None
         async with watch:

@@ -65,9 +65,9 @@ def test_sessions_soon_share_messages() -> None:
 
 
 @pytest.mark.parametrize(
-    ("crowded", "due_s"), [(True, [2.975, 3.025, 3.025]), (False, [2.975, 3.075, 3.175])]
+    ("many_clients", "due_s"), [(True, [2.975, 3.025, 3.025]), (False, [2.975, 3.075, 3.175])]
 )
-def test_clients_that_a_crowded_node_answers_together_send_together(many_clients, due_s) -> None:
+def test_many_clients_that_a_node_answers_together_send_together(many_clients, due_s) -> None:
     found = []
     for sent_s in (-0.025, 0.075, 0.175):
         schedule = KeepAliveSchedule()

@@ -180,7 +180,7 @@ def test_only_repeatable_calls_leave_a_silent_node_early() -> None:
 LOST = Failure(Code.UNAVAILABLE, "Socket closed")
 UNKNOWN = Failure(Code.UNKNOWN, "", "OUTCOME_UNKNOWN")
 FORGOTTEN = Failure(Code.UNKNOWN, "", "OUTCOME_UNKNOWN", {"session": "7"})
-CROWDED = Failure(Code.RESOURCE_EXHAUSTED, "", "REQUEST_WINDOW")
+WINDOW_FULL = Failure(Code.RESOURCE_EXHAUSTED, "", "REQUEST_WINDOW")
 NO_LEADER = Failure(Code.UNAVAILABLE, "", "NO_LEADER", {"applied": "no"})
 LIMIT = Failure(Code.RESOURCE_EXHAUSTED, "", "LIMIT_EXCEEDED", {"applied": "no"})
 OVERTAKEN = Failure(Code.ABORTED, "", "INSTANCE_CHANGED", {"applied": "no"})
@@ -191,7 +191,7 @@ DEFECT = Failure(Code.INTERNAL)
 
 def test_only_the_end_of_the_session_needs_a_new_one() -> None:
     assert is_forgotten(FORGOTTEN)
-    assert not any(is_forgotten(failure) for failure in (UNKNOWN, VERDICT, LOST, CROWDED))
+    assert not any(is_forgotten(failure) for failure in (UNKNOWN, VERDICT, LOST, WINDOW_FULL))
 
 
 @pytest.mark.parametrize(
@@ -202,7 +202,7 @@ def test_only_the_end_of_the_session_needs_a_new_one() -> None:
         (DEFECT, None, "RETRY"),
         (NO_LEADER, "RETRY", "RETRY"),
         (FORGOTTEN, "NUMBER_AGAIN", "RAISE"),
-        (CROWDED, "NUMBER_AGAIN", "RETRY"),
+        (WINDOW_FULL, "NUMBER_AGAIN", "RETRY"),
         (OVERTAKEN, "NUMBER_AGAIN", "NUMBER_AGAIN"),
         (LIMIT, "RAISE", "RAISE"),
         (VERDICT, "RAISE", "RAISE"),
@@ -230,7 +230,7 @@ def test_internal_errors_are_not_retried_for_ever() -> None:
     [
         (NO_LEADER, errors.Unavailable, errors.OutcomeUnknown),
         (LIMIT, errors.LimitExceeded, errors.OutcomeUnknown),
-        (CROWDED, errors.LimitExceeded, errors.OutcomeUnknown),
+        (WINDOW_FULL, errors.LimitExceeded, errors.OutcomeUnknown),
         (VERDICT, errors.SessionNotFound, errors.SessionNotFound),
         (TOO_LARGE, errors.ReplyTooLarge, errors.ReplyTooLarge),
         (LOST, errors.OutcomeUnknown, errors.OutcomeUnknown),
