@@ -72,7 +72,7 @@ class Oracle:
         return len(self._indexes)
 
     def begin_with(self, machine: StateMachine) -> None:
-        """Takes the first state of a restored cluster. Its sessions are heirs, whose TTLs have not begun."""
+        """Takes the first state of a restored cluster. It has only successor sessions, whose TTLs have not begun."""
         self.machine, self._revisions = machine, [machine.revision]
         for session in machine.sessions():
             self.sessions[session.id] = SessionStory(self._loop.now)

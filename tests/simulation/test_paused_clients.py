@@ -244,7 +244,7 @@ def test_a_session_that_ends_before_its_first_keep_alive_leaves_no_stream(run) -
 
 
 async def starve_while_reconnecting(world: World) -> None:
-    """The stream of a program in a crowd breaks. Its TTL passes before it has a new connection."""
+    """The stream of a program in a reconnect storm breaks. Its TTL passes before it has a new connection."""
     await asyncio.sleep(1)
     world.advice.spread_s, world.connected = 3.0, False
     world.bus.nodes[1].load.backlog = lambda: 1_000

@@ -1,4 +1,4 @@
-"""A member that only lacks news keeps its patient clients, but never beyond what their sessions allow."""
+"""A stale member that is not behind holds requests with a stale wait, but no longer than their sessions allow."""
 
 from __future__ import annotations
 

@@ -84,7 +84,7 @@ async def test_a_leader_asks_the_policy_before_it_ends_sessions(bus: Bus) -> Non
     assert mark is not None and mark.value == b"kept"
     assert get(bus, b"/b") is None
     assert sorted(policy.settled_ids) == [7, 8]
-    # No client can keep the heir alive, so it expires as well, by the same policy.
+    # No client can keep the successor session alive, so it expires as well, by the same policy.
     renewals = await bus.nodes[2].keep_alive([SUCCESSOR.id], soon())
     assert [renewal.ttl_ms for renewal in renewals] == [0]
     await ended(bus, SUCCESSOR.id)

@@ -316,7 +316,7 @@ async def test_after_a_step_only_the_answer_to_a_later_keep_alive_counts(step_cl
         keep_alive.wake()
         await until(lambda: answers)
         step_clock(12)
-        # The answer is overdue, too, but another node could not end the doubt.
+        # The answer is overdue, too, but another node could not confirm the session.
         keep_alive._schedule._requests[0].timeout = clock.PauseAwareTimeout(0, 0)
         assert not lock.held
         await until(lambda: not keep_alive._woken)
