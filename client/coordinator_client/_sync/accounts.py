@@ -20,9 +20,9 @@ from coordinator_common import validation
 class Accounts(io.LoopBound):
     """Users and roles; a part of `Client`.
 
-    All methods but `auth_status`, and `get_user` and `get_role` for the client's own, need the role `root` while
-    authentication is on; else they raise PermissionDenied. The key of a permission is one key, all keys that start with
-    it (`prefix`), or those in [key, range_end).
+    While authentication is on, these methods need the role `root`, and raise PermissionDenied without it. The
+    exceptions are `auth_status`, and `get_user` and `get_role` for the client's own user and roles. A permission covers
+    one key, all keys that start with `key` (`prefix`), or the keys in [key, range_end).
     """
 
     _connection: Connection
@@ -33,7 +33,7 @@ class Accounts(io.LoopBound):
         return model.AuthStatus(reply.enabled, reply.user, tuple(reply.roles), reply.auth_revision)
 
     def issue_token(self, user: str, password: str) -> model.Token:
-        """Returns a token for calls without this library, such as the header `Authorization: Bearer …` over HTTP.
+        """Returns a login token for use outside this library, such as in the HTTP header `Authorization: Bearer …`.
 
         Raises LoginFailed, or RequestRefused with the reason AUTHENTICATION_OFF.
         """
@@ -44,7 +44,10 @@ class Accounts(io.LoopBound):
         return model.Token(reply.token, reply.ttl_ms / 1000)
 
     def enable_auth(self) -> None:
-        """Turns authentication on: from then on, every call needs a user. Needs a user `root` with the role `root`."""
+        """Turns authentication on: from then on, every call must come from an authenticated user.
+
+        A user `root` with the role `root` must already exist.
+        """
         self._change(calls.AUTH_ENABLE, auth_pb2.AuthEnableRequest())
 
     def disable_auth(self) -> None:
@@ -57,7 +60,7 @@ class Accounts(io.LoopBound):
     # --- users ----------------------------------------------------------------------------------
 
     def add_user(self, name: str, password: str | None = None) -> None:
-        """Adds a user. Without a password, it needs a client certificate with this common name.
+        """Adds a user. A user without a password needs a client certificate whose common name is the user's name.
 
         Raises AlreadyExists.
         """
@@ -114,7 +117,7 @@ class Accounts(io.LoopBound):
         self._change(calls.GRANT_ROLE, request)
 
     def revoke_role(self, user: str, role: str) -> None:
-        """Takes a role from a user."""
+        """Revokes a role from a user."""
         request = auth_pb2.RevokeRoleRequest(
             user=validation.text(user, "user"), role=validation.text(role, "role")
         )
@@ -127,7 +130,8 @@ class Accounts(io.LoopBound):
     ) -> model.ApiToken:
         """Creates a long-lived token for programs that can't log in. Raises NotFound or AlreadyExists.
 
-        `secret`: one that programs have already; by default a random one.
+        `secret`: the secret to give the token, for programs that already send this secret. By default, a random secret
+        is generated.
         """
         request = auth_pb2.CreateTokenRequest(
             user=validation.text(user, "user"),
@@ -160,7 +164,7 @@ class Accounts(io.LoopBound):
         self._change(calls.ADD_ROLE, request)
 
     def delete_role(self, name: str) -> None:
-        """Deletes a role, and takes it from all users. Raises NotFound."""
+        """Deletes a role, and revokes it from all users. Raises NotFound."""
         request = auth_pb2.DeleteRoleRequest(name=validation.text(name, "name"))
         self._change(calls.DELETE_ROLE, request)
 
@@ -185,7 +189,7 @@ class Accounts(io.LoopBound):
     ) -> None:
         """Lets a role access keys. `access`: `read`, `write` or `read-write`.
 
-        It replaces an earlier permission for exactly the same keys.
+        The permission replaces an earlier permission of the role for exactly the same keys.
         """
         request = auth_pb2.GrantPermissionRequest(
             role=validation.text(role, "role"),
@@ -203,7 +207,7 @@ class Accounts(io.LoopBound):
         prefix: bool = False,
         range_end: str | bytes | None = None,
     ) -> None:
-        """Takes the permission for exactly these keys from a role. Raises NotFound."""
+        """Revokes a role's permission for exactly these keys. Raises NotFound."""
         request = auth_pb2.RevokePermissionRequest(
             role=validation.text(role, "role"),
             selector=selector(key, prefix=prefix, range_end=range_end),
@@ -231,7 +235,7 @@ class Accounts(io.LoopBound):
 
 
 def _password(password: str) -> str:
-    # The message must not contain it.
+    # The error message must not contain the password.
     if not isinstance(password, str) or not password:
         raise errors.InvalidArgument("the password is not text, or empty")
     return password

@@ -1,7 +1,8 @@
 # Generated from coordinator_client/_async/balanced_http.py by scripts/unasync.py; edit that file instead.
 """Sends HTTP requests to the instances of a service, and tries another instance when one fails.
 
-Each instance has its own httpx transport, so that its connections can be closed when it is gone.
+Each instance has its own httpx transport, so that the connections to an instance can be closed when the instance is
+gone.
 """
 
 from __future__ import annotations
@@ -27,13 +28,16 @@ from coordinator_common import validation
 __all__ = ["BalancedTransport", "Connections"]
 
 PAUSE_S = 1.0
-"""How long an instance that failed gets no requests, unless there is no other."""
+"""How long an instance gets no requests after a failure, unless there is no other instance."""
 PAUSE_S_MAX = 60.0
-"""The same, if the instance demands a time with `Retry-After`."""
+"""The longest time without requests that an instance can demand with the header `Retry-After`."""
 BODY_SIZE_BYTES_MAX = 1024 * 1024
-"""Responses up to this size are read completely first, so that a request can be repeated if its response breaks off."""
+"""The size of the largest response body that is read completely before the response is returned to the caller.
+
+Reading the body first allows the request to be repeated if the response breaks off.
+"""
 LIMITS = httpx.Limits(max_connections=100, max_keepalive_connections=20)
-"""The defaults of httpx."""
+"""The default connection limits of httpx."""
 JOIN_S = 5.0
 
 
@@ -47,7 +51,7 @@ class Connections:
         http2: bool = False,
         limits: httpx.Limits | None = None,
     ) -> None:
-        # Created once, because it reads the certificates of all authorities.
+        # The SSL context is created only once, because creating it reads the certificates of all CAs.
         self._verify = httpx.create_ssl_context(verify=verify)
         self._http1 = http1
         self._http2 = http2
@@ -61,7 +65,7 @@ class Connections:
 
 
 class _Target(NamedTuple):
-    """One run of an instance: after a restart it is another target."""
+    """An instance as a destination of requests. After a restart, the same instance is a different target."""
 
     id: str
     create_revision: int
@@ -77,7 +81,10 @@ class _Pool:
 
 
 class BalancedTransport(httpx.BaseTransport, forks.Checked):
-    """See `http_transport`."""
+    """An httpx transport that balances requests over the instances of a service.
+
+    `view` is the up-to-date local list of those instances. The function `http_transport` describes the options.
+    """
 
     def __init__(
         self,
@@ -109,7 +116,7 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
         """The targets that can get requests."""
         self._pools: dict[_Target, _Pool] = {}
         self._paused: dict[_Target, float] = {}
-        """Targets that failed, and until when they get no requests unless there is no other."""
+        """Maps each target that has failed to the end of its pause. Until then, other targets are preferred."""
         self._mutex = io.Mutex()
         self._closed = io.Flag()
         self._changes = view.changes()
@@ -117,7 +124,7 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: the connections belong to the parent."""
+        """Drops the parent's connections in a forked child, and restarts the worker; see `forks`."""
         self._pools = {}
         if not self._closed.is_set():
             self._worker = io.resume_in_child(
@@ -125,7 +132,7 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
             )
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
-        """Sends a request; see httpx."""
+        """Sends a request to an instance, and retries it if necessary. httpx calls this method."""
         if request.url.host != self._host:
             raise httpx.ConnectError(
                 f"this transport calls {self._host} alone, not {request.url.host or 'no host'}: for others, give the "
@@ -175,7 +182,8 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
     ) -> tuple[httpx.Response, float | None]:
         """Sends a request to one instance.
 
-        Also returns for how many seconds the instance wants no requests, if it refused this one for that reason.
+        Returns the response and a pause. If the instance answered that it accepts no requests now, the pause is the
+        number of seconds for which it wants to be left alone. Otherwise the pause is None.
         """
         exchange = self._begin(request, tried)
         try:
@@ -198,7 +206,9 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
             raise
         pause_s = retry_after_s(response)
         if response.status_code == httpx.codes.SERVICE_UNAVAILABLE and pause_s is None:
-            # An instance that drains may only have reported that to the cluster.
+            # An instance that is shutting down (draining) might announce that only to the cluster, and send no
+            # `Retry-After`. So a 503 without that header also counts as a refusal if the view no longer lists the
+            # instance as usable.
             pause_s = None if exchange.target in self._present() else 0.0
         if pause_s is not None:
             self._pause(exchange.target, max(PAUSE_S, min(pause_s, PAUSE_S_MAX)))
@@ -227,7 +237,10 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
         return _Exchange(self, call, target, pool)
 
     def _avoided(self, tried: set[_Target]) -> Callable[[Instance], bool] | None:
-        """Returns a function: whether an instance gets the request only if there is no other."""
+        """Returns a function that tells whether to avoid an instance; None if no instance has to be avoided.
+
+        An avoided instance only gets the request if there is no other instance.
+        """
         if not (tried or self._paused):
             return None
         now = io.now_s()
@@ -252,7 +265,7 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
     # --- instances ------------------------------------------------------------------------------
 
     def _list(self) -> tuple[Instance, ...]:
-        """Returns the matching instances of the view: the same object as long as nothing changes."""
+        """Returns the view's instances that match the filters. The result is the same object until the view changes."""
         with self._mutex:
             present = self._view.instances()
             if present is not self._seen:
@@ -288,7 +301,7 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
             pool.transport.close()
 
     def end(self, target: _Target, pool: _Pool, error: BaseException | None) -> None:
-        """Called when a request has ended."""
+        """Called when a request has ended. Pauses a target that has failed, and closes obsolete connections."""
         with self._mutex:
             pool.outstanding -= 1
         if isinstance(error, httpx.TransportError) and blames_instance(error):
@@ -298,7 +311,7 @@ class BalancedTransport(httpx.BaseTransport, forks.Checked):
 
 
 class _Exchange:
-    """A request to an instance, until its response was read."""
+    """One request to an instance, from its start until its response has been read."""
 
     def __init__(
         self, transport: BalancedTransport, call: Call, target: _Target, pool: _Pool
@@ -310,7 +323,7 @@ class _Exchange:
         self._ended = False
 
     def end(self, error: BaseException | None = None) -> None:
-        """Ends it, with an error if there was one. Only the first call counts."""
+        """Ends the request; `error` is the exception if the request failed. Only the first call has an effect."""
         if self._ended:
             return
         self._ended = True
@@ -343,7 +356,7 @@ class _Body(httpx.SyncByteStream):
 
 
 def _addressed(request: httpx.Request, target: _Target, host: str) -> httpx.Request:
-    """Returns the request with the address of an instance, and still with the `Host` and TLS name of the service."""
+    """Returns a copy of the request that goes to an instance's address, but keeps the service's `Host` and TLS name."""
     address, _, port = target.endpoint.rpartition(":")
     return httpx.Request(
         request.method,

@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/barrier.py by scripts/unasync.py; edit that file instead.
-"""Barriers: programs wait at one until it is opened, or until all participants have arrived."""
+"""Barriers: programs wait at a barrier until it is opened, or until all participants have arrived."""
 
 from __future__ import annotations
 
@@ -47,8 +47,8 @@ class Barrier(io.LoopBound):
     def create(self, *, session: Session | None = None) -> bool:
         """Closes the barrier; returns False if it was closed already.
 
-        With `session`, the barrier also opens when that session ends, so that it does not stay closed after its program
-        died.
+        With `session`, the barrier also opens when that session ends. So the barrier does not stay closed after the
+        program that closed it has died.
         """
         txn = self._keys.txn().when(Key(self.key).missing())
         return (txn.then(Put(self.key, session=session)).commit()).succeeded
@@ -58,10 +58,11 @@ class Barrier(io.LoopBound):
         return (self._keys.delete(self.key)).deleted > 0
 
     def wait(self, timeout_s: float | None = None) -> bool:
-        """Waits until the barrier is open, at most `timeout_s` seconds; 0 checks once. Raises DeadlineExceeded.
+        """Waits until the barrier is open; raises DeadlineExceeded after `timeout_s` seconds.
 
-        Always returns True, so that it can be used as a condition. Programs that wait when the barrier is opened get
-        through even if it is closed again at once. The wait continues when nodes fail.
+        With a timeout of 0, the barrier is checked once. The method always returns True, so that the call can be used
+        as a condition. Programs that are waiting when the barrier is opened get through even if it is closed again at
+        once. The wait continues when nodes fail.
         """
         deadline = Deadline(timeout_s)
         closed_at = 0
@@ -87,7 +88,7 @@ class DoubleBarrier(io.LoopBound):
     """A barrier that a number of programs enter together and leave together; made by `Client.double_barrier`.
 
     Use it as a context manager, or call `enter` and `leave`. Each participant needs its own object, which has a session
-    from `enter` to `leave`.
+    from `enter` to `leave`. A round begins when `count` participants have entered, and ends when all of them have left.
     """
 
     def __init__(
@@ -99,7 +100,7 @@ class DoubleBarrier(io.LoopBound):
         self._make_session = make_session
         self._session: Session | None = None
         self._round = 0
-        """The revision at which the round of this participant started; 0 while it is not inside."""
+        """The revision at which this participant's round started; 0 while the participant is not inside the barrier."""
 
     def __repr__(self) -> str:
         state = "inside" if self._round else "outside"
@@ -117,7 +118,7 @@ class DoubleBarrier(io.LoopBound):
 
     @property
     def prefix(self) -> str:
-        """What its keys start with."""
+        """The prefix of all keys of the barrier."""
         return f"/double-barriers/{self._name}/"
 
     def __enter__(self) -> Self:
@@ -133,15 +134,15 @@ class DoubleBarrier(io.LoopBound):
         if kind is None:
             self.leave()
         else:
-            # After a failure, this participant does not wait for the others, nor they for it.
+            # After a failure, this participant does not wait for the others, and they don't wait for it.
             self._close_session()
 
     def enter(self, timeout_s: float | None = None) -> None:
         """Waits until `count` participants have entered, at most `timeout_s` seconds, by default without limit.
 
-        A participant whose session ends while it waits no longer counts. One that enters during a round waits until the
-        round is over. Raises DeadlineExceeded, after which this participant does not count, and SessionLost if its
-        session ended.
+        A participant whose session ends while it waits no longer counts. A participant that arrives during a round
+        waits until that round is over. Raises DeadlineExceeded after `timeout_s`; this participant then no longer
+        counts. Raises SessionLost if this participant's session ended.
         """
         deadline = Deadline(timeout_s)
         if self._session is not None:
@@ -159,7 +160,8 @@ class DoubleBarrier(io.LoopBound):
         """Leaves, and waits until all participants of the round have left, at most `timeout_s` seconds.
 
         By default it waits without limit. A participant whose session has ended counts as having left. Raises
-        DeadlineExceeded; this participant has left nevertheless, and may call `leave` again to continue waiting.
+        DeadlineExceeded after `timeout_s`. Even then this participant has left, and it may call `leave` again to
+        continue waiting.
         """
         deadline = Deadline(timeout_s)
         if not self._round:
@@ -199,7 +201,8 @@ class DoubleBarrier(io.LoopBound):
         mine = Put(self._key_of(session), session=session)
         while True:
             session.check_alive()
-            # If all participants died inside, nobody ended the round: delete its key.
+            # If all participants died inside the barrier, nobody ended their round. So delete the key `open`, which
+            # marks a round in progress.
             fresh = self._keys.txn().when(Prefix(self._members).missing())
             fresh.then(Delete(self._open_key), mine)
             fresh.otherwise(Nested((Key(self._open_key).missing(),), (mine,)))
@@ -226,8 +229,8 @@ class DoubleBarrier(io.LoopBound):
             session.check_alive()
             txn = self._keys.txn()
             if late:
-                # One transaction, as the round may start at this moment: either this participant leaves, or it is
-                # inside.
+                # The deadline has passed, but the round may start at this very moment. A single transaction decides
+                # whether this participant withdraws or is inside.
                 txn.when(Key(self._open_key).missing()).then(Delete(mine)).otherwise(*look)
             else:
                 txn.then(*look)
@@ -248,7 +251,10 @@ class DoubleBarrier(io.LoopBound):
             late = not self._await_change(result, deadline, _any_event)
 
     def _end_round(self, session: Session | None) -> TxnResult:
-        """Removes this participant, ends the round if it was the last one, and reads the round's key."""
+        """Removes this participant, and ends the round if no participant is left.
+
+        The result has one response: the key `open`, which exists while a round is in progress.
+        """
         over = Nested((Prefix(self._members).missing(),), (Delete(self._open_key),))
         steps = [] if session is None else [Delete(self._key_of(session))]
         txn = self._keys.txn().when(Key(self._open_key).create_revision == self._round)
@@ -261,7 +267,7 @@ class DoubleBarrier(io.LoopBound):
     def _await_change(
         self, seen: TxnResult, deadline: Deadline, wanted: Callable[[EventBatch], bool]
     ) -> bool:
-        """Waits for a change after the result `seen`; returns False at the deadline."""
+        """Waits for a `wanted` change of the barrier's keys after the result `seen`; returns False at the deadline."""
         return await_change(
             self._keys,
             self.prefix,

@@ -24,19 +24,19 @@ FILL_TIMEOUT_S = 60.0
 class CacheChanges(Reader[CacheChange]):
     """An iterator over the changes of a cache; made by `Cache.changes`.
 
-    It starts with one change for every existing key. A reader that falls behind gets the changes that it missed
-    combined into one for each key.
+    The iterator starts with one change for every existing key. If a reader falls behind, the changes that it missed are
+    merged into one change for each key.
     """
 
 
 class Cache(LiveView[CacheChange]):
     """A copy of all keys with a prefix, updated in the background; made by `Client.cache`.
 
-    Use it as a context manager: when the block is entered, the copy is complete and not older than that moment. It
-    always shows the keys as of a single revision, and never an older one than before. While no node can be reached it
-    shows the last known keys, and `stale` is True. Reads only use memory, and are never awaited.
+    Use it as a context manager: when the block is entered, the copy is complete and not older than that moment. The
+    cache always shows the keys as of a single revision, and never goes back to an older revision. While no node can be
+    reached, it shows the last known keys, and `stale` is True. Reads only use memory, and never wait for the network.
 
-    If the cluster is recreated or restored from a backup, the cache continues with the keys that it has then, and
+    If the cluster is recreated or restored from a backup, the cache continues with the keys of the new cluster, and
     reports the differences as changes.
     """
 
@@ -52,13 +52,16 @@ class Cache(LiveView[CacheChange]):
         self._keys = SortedKeys(prefix)
         self._on_change = on_change
         self._waiting: dict[io.Flag, int] = {}
-        """The calls of `wait_for_revision`: what wakes each, and the revision that it waits for."""
+        """The waiting calls of `wait_for_revision`. Maps the flag that wakes a call to the revision that it needs."""
         self._origin = (0, 0)
-        """The cluster that the keys are from, and how often it went back to an earlier state."""
+        """The id of the cluster that the keys are from, and the number of times that the revision went backwards.
+
+        A change of either number shows that the cluster was replaced, for example by a restore from a backup.
+        """
         self._progress_request = SingleFlight()
 
     def restart_in_child(self) -> None:
-        """See `LiveView`."""
+        """Restarts the cache in a forked child; see `LiveView.restart_in_child`."""
         self._waiting = {}
         self._keys.restart_in_child()
         super().restart_in_child()
@@ -72,17 +75,17 @@ class Cache(LiveView[CacheChange]):
 
     @property
     def prefix(self) -> bytes:
-        """What all keys of the cache start with."""
+        """The prefix of all keys of the cache."""
         return self._keys.prefix
 
     @property
     def revision(self) -> int:
-        """The cache contains all changes up to this revision; 0 before it was opened."""
+        """The revision up to which the cache contains all changes; 0 before the cache was opened."""
         return self._keys.revision
 
     @property
     def stale(self) -> bool:
-        """Whether no node sends changes now: before `open`, after the end, and while it looks for another node."""
+        """Whether the cache gets no updates now. True before `open`, after `close`, and while it looks for a node."""
         return self._worker is None or self._ended or not self._following
 
     # --- reads ----------------------------------------------------------------------------------
@@ -103,8 +106,8 @@ class Cache(LiveView[CacheChange]):
     ) -> tuple[KeyValue, ...]:
         """Returns all keys, those that start with `key` (`prefix`), or those in [key, range_end), in ascending order.
 
-        All are as of one revision. `limit`: return at most so many; 0: no limit. Raises InvalidArgument for a range
-        that is not completely in the cache.
+        All keys are as of one revision. `limit`: the largest number of keys to return; 0 means no limit. Raises
+        InvalidArgument for a range that is not completely in the cache.
         """
         self._warn_unless_opened()
         limit = validation.whole(limit, "limit")
@@ -134,9 +137,10 @@ class Cache(LiveView[CacheChange]):
     # --- updates --------------------------------------------------------------------------------
 
     def open(self, *, timeout_s: float = FILL_TIMEOUT_S) -> Self:
-        """Waits until the cache contains all keys, at most `timeout_s` seconds, and returns it.
+        """Waits until the cache contains all keys, at most `timeout_s` seconds, and returns the cache.
 
-        Raises Unavailable if no node answers, DeadlineExceeded, and the error for a refusal by the cluster.
+        Raises Unavailable if no node answers, and DeadlineExceeded after `timeout_s`. If the cluster refuses the watch,
+        the call raises the cluster's error, such as PermissionDenied.
         """
         if self._worker is not None or self._closed.is_set():
             raise errors.Closed(
@@ -159,11 +163,11 @@ class Cache(LiveView[CacheChange]):
             return reader
 
     def wait_for_revision(self, revision: int, timeout_s: float | None = None) -> bool:
-        """Waits until the cache contains all changes up to `revision`, by default without limit. Returns True.
+        """Waits until the cache contains all changes up to `revision`, and then returns True.
 
-        Use it with the revision that a write returned to make sure that the cache contains this write. Raises
-        DeadlineExceeded after `timeout_s` seconds, ClusterMismatch when another cluster replaces the one that was
-        written to, and Closed after `close`.
+        By default the wait has no time limit. Pass the revision that a write returned to make sure that the cache
+        contains that write. Raises DeadlineExceeded after `timeout_s` seconds, ClusterMismatch if another cluster
+        replaces the cluster that was written to, and Closed after `close`.
         """
         validation.whole(revision, "revision")
         deadline = Deadline(timeout_s)
@@ -181,7 +185,9 @@ class Cache(LiveView[CacheChange]):
                         f"revision {revision} belongs to the cluster before this one",
                         "CLUSTER_MISMATCH",
                     )
-                # If the client's calls have reached a new cluster already, the cache will follow soon.
+                # Revisions of different clusters can't be compared, so the cache must be watching the cluster that was
+                # written to. If the write went to a new cluster that has replaced the old one, keep waiting: the cache
+                # will switch to the new cluster soon.
                 if self.revision >= revision and written_to in (0, origin[0]):
                     return True
                 self.check_open()
@@ -190,8 +196,9 @@ class Cache(LiveView[CacheChange]):
                         f"the cache is at revision {self.revision} after {timeout_s} s, "
                         f"not at {revision}"
                     )
-                # A watch reports changes of other keys only if it is asked for its progress. If the node had not
-                # applied the revision yet, it is asked again after a pause.
+                # If the revision changed only keys outside the prefix, the watch gets no event for it. So ask the node
+                # which revision the watch has reached. If the node has not applied the revision yet, the loop asks
+                # again after a pause.
                 self.request_progress()
                 reached.wait(deadline.limit_s(pauses.next_s()))
         finally:
@@ -200,7 +207,7 @@ class Cache(LiveView[CacheChange]):
 
     @io.shielded
     def request_progress(self) -> None:
-        """Asks the node which revision it has reached; `revision` follows when the answer arrives."""
+        """Asks the node which revision it has reached. The property `revision` advances when the answer arrives."""
         if self._progress_request.begin():
             try:
                 self._watch.request_progress()

@@ -1,5 +1,8 @@
 # Generated from coordinator_client/_async/callbacks.py by scripts/unasync.py; edit that file instead.
-"""Calls the functions that a program has passed in. A coroutine is run or refused, but never dropped."""
+"""Calls the callbacks that a program has passed to the client.
+
+If a callback returns a coroutine, the client either runs that coroutine or reports an error. It never ignores it.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,10 @@ def check(**named: object) -> None:
 
 
 def notify(title: str, callback: Callable[[Any], object] | None, news: object) -> None:
-    """Calls a function from the background, and logs its failure. A coroutine that it returns runs on its own."""
+    """Calls a callback from a background worker, and logs the exception if the callback fails.
+
+    If the callback returns a coroutine, the coroutine runs independently of the caller.
+    """
 
     def log(error: BaseException) -> None:
         _log.error("%s failed", title, exc_info=error)
@@ -45,7 +51,10 @@ def notify(title: str, callback: Callable[[Any], object] | None, news: object) -
 
 
 def call(name: str, callback: Callable[..., Any] | None, *arguments: object) -> Any:
-    """Calls a function as a step of the program's own call, and waits for a coroutine that it returns."""
+    """Calls a callback from a client method that the program has called, and returns the callback's result.
+
+    If the callback returns a coroutine, the non-blocking client waits for it, and the blocking client raises an error.
+    """
     result: Any = None if callback is None else callback(*arguments)
     if _BLOCKING or not _needs_running(result):
         return validation.no_coroutine(result, name)
@@ -53,5 +62,5 @@ def call(name: str, callback: Callable[..., Any] | None, *arguments: object) -> 
 
 
 def _needs_running(result: object) -> bool:
-    # A task or a future runs already.
+    # A task or a future is already running.
     return inspect.isawaitable(result) and not hasattr(result, "add_done_callback")

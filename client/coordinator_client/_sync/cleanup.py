@@ -1,9 +1,12 @@
 # Generated from coordinator_client/_async/cleanup.py by scripts/unasync.py; edit that file instead.
-"""The rule for everything that the client holds: a live object owns it, or it is being given back.
+"""Makes sure that an interrupted call leaks no resource, such as a session, a lock or a stream.
 
-A program can interrupt the client wherever it waits: it cancels a task, perhaps again at every later wait, or a signal
-handler raises an exception. So code that opens something runs in `OnFailure`, and code that gives something back runs
-in `Cleanup.run`. client/DESIGN.md has the reasons.
+The rule is that every resource is either owned by a live object or being released.
+
+A program can interrupt the client wherever the client waits. A signal handler may raise an exception, or the program
+may cancel the task. A cancelled task may be cancelled again each time it waits, even while it cleans up. So code that
+opens a resource runs in an `OnFailure` block, and code that releases a resource runs in `Cleanup.run`. client/DESIGN.md
+has the reasons.
 """
 
 from __future__ import annotations
@@ -24,17 +27,24 @@ Result = TypeVar("Result")
 Step = Callable[[], object]
 
 AGAIN = object()
-"""A step in the background returns this to be repeated after a pause."""
+"""The value that a step (a cleanup function that runs in the background) returns to be called again after a pause."""
 CLOSE_TIMEOUT_S = 1.0
-"""How long a client that is closed waits for interrupted work."""
+"""How long closing a client waits for interrupted cleanup work to finish."""
 
 _worker = ContextVar[object]("_worker", default=None)
-"""The task that runs steps in the background. Not a flag, as the tasks that it starts inherit the value."""
+"""The task that runs cleanup steps in the background.
+
+The variable holds the task rather than a boolean, because any task that the worker starts inherits the variable's
+value, and must not be mistaken for the worker.
+"""
 _FINAL = (errors.RequestRefused, errors.SessionLost, errors.Closed, errors.NotUsableHere)
 
 
 class OnFailure:
-    """A block that opens something. After any exception it calls `undo`, which may only wait in `Cleanup.run`."""
+    """A context manager for code that opens a resource. It calls `undo` if any exception ends the block.
+
+    `undo` can be interrupted too. So it must do all its waiting inside `Cleanup.run`, which finishes interrupted work.
+    """
 
     def __init__(self, undo: Step) -> None:
         self._undo = undo
@@ -48,7 +58,7 @@ class OnFailure:
 
 
 class Cleanup:
-    """Continues in the background what a caller could not finish."""
+    """Finishes releasing resources in the background when the caller was interrupted or has failed."""
 
     def __init__(self) -> None:
         self._mutex = io.Mutex()
@@ -57,17 +67,22 @@ class Cleanup:
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: the parent gives back what it held."""
+        """Drops all pending steps in a forked child (see `forks`), because the parent releases its own resources."""
         self._interrupted: set[io.Flag] = set()
-        """For each step that continues interrupted work, a flag that is set when it ends."""
+        """One flag for each step that continues interrupted work. The flag is set when the step ends."""
         self._failed: deque[Step] = deque()
-        """The steps to repeat. One worker runs while there are any, so an outage does not start a thread for each."""
+        """The steps that failed and must be retried.
+
+        A single worker retries all of them, so that an outage does not start a thread for each step.
+        """
 
     def run(self, work: Callable[[], Result], rest: Step | None = None) -> Result:
-        """Calls `work`. If that is interrupted or fails for now, it raises, and `rest` runs in the background.
+        """Calls `work` and returns its result.
 
-        `rest` is `work` by default. It must be right however far `work` got. It is repeated until it returns, the
-        cluster refuses it, or the client is closed.
+        If `work` is interrupted or fails with a temporary error, the exception is raised, and `rest` runs in the
+        background. `rest` is the step that finishes the work; by default it is `work` itself. `rest` must be correct no
+        matter how far `work` got. `rest` is repeated until it succeeds, the cluster refuses it, or the client is
+        closed.
         """
         try:
             return work()
@@ -76,13 +91,14 @@ class Cleanup:
                 self._repeat(rest or work)
             raise
         except BaseException:
-            # A worker that is interrupted starts again by itself, unless the event loop ends.
+            # If the interrupted caller is the background worker itself, don't start a second worker. An interrupted
+            # worker restarts by itself, unless the event loop ends.
             if _worker.get() is None or _worker.get() != io.current_task():
                 self._continue(rest or work)
             raise
 
     def close(self) -> None:
-        """Waits a moment for interrupted work, and repeats nothing any more."""
+        """Waits briefly for interrupted work to finish, and then stops all retries."""
         deadline = Deadline(CLOSE_TIMEOUT_S)
         for ended in self._interrupted.copy():
             ended.wait(deadline.left_s())

@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/client.py by scripts/unasync.py; edit that file instead.
-"""The client, which all programs start with."""
+"""`Client` and `connect`, the entry points of the library."""
 
 from __future__ import annotations
 
@@ -63,18 +63,23 @@ else:
 class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webhooks, io.Awaited):
     """A client of one cluster; made by `connect`.
 
-    Use it as a context manager, or call `close`. It uses one endpoint as long as that works, and then the next one;
-    while it makes many calls, these go to the leader if that is one of the endpoints. Each call takes at most
-    `timeout_s` seconds, by default those given to `connect`.
+    Use it as a context manager, or call `close`. The client uses one endpoint as long as that endpoint works, and then
+    moves to the next one. While the client makes many calls, it sends them to the leader, if the leader is one of its
+    endpoints. Each call takes at most `timeout_s` seconds; the default is the `timeout_s` given to `connect`.
 
-    Writes are numbered under a session that the first write opens. So they are sent again when an answer is lost, and
-    are still applied only once; `connect` can turn this off.
+    The client gives each write a sequence number, which the cluster records in a session that the first write opens. So
+    it can send a write again when the answer is lost, and the cluster still applies the write only once. `connect` can
+    turn this off.
 
-    Every call may raise Unavailable and InvalidArgument; every read DeadlineExceeded; every write OutcomeUnknown.
+    Every call may raise Unavailable and InvalidArgument. Every read may also raise DeadlineExceeded, and every write
+    may raise OutcomeUnknown.
     """
 
     _generation: int | None = None
-    """That of the process which made it; None if that failed."""
+    """The value of `forks.generation()`, which changes in a forked child, when the client was created.
+
+    It is None if the constructor failed.
+    """
 
     def __init__(
         self,
@@ -90,10 +95,15 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         super().__init__(connection, make_writes(connection))
         self._generation = forks.generation()
         self._generated = weakref.WeakValueDictionary[str, "api.Registration"]()
-        """The registrations whose ids this client has generated. An update names such an id, but has not chosen it."""
+        """The registrations whose ids this client has generated, by id.
+
+        To update such a registration, a program calls `register` again and passes the id explicitly. This table lets
+        `register` recognise the id, so that the instance keeps its field `generated_id`.
+        """
 
     def __del__(self, exiting: Callable[[], bool] = sys.is_finalizing) -> None:
-        # A client may last as long as its program, and a child need not close that of its parent.
+        # Don't warn at exit or after a fork: a client may last as long as its program, and a child need not close its
+        # parent's client.
         if exiting() or forks.unnoticed() or self._generation != forks.generation():
             return
         if not self._connection.closed:
@@ -117,7 +127,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
 
         The session that numbers the client's writes is closed too, if a node answers within a second.
         """
-        # Not the connection's own, which would wait for itself.
+        # Use a new `Cleanup` rather than the connection's. `_close` waits for all work of the connection's `Cleanup`,
+        # so if it ran there, it would wait for itself.
         Cleanup().run(self._close, self._close_anyway)
 
     def _close(self) -> None:
@@ -127,7 +138,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         self._connection.close()
 
     def _close_anyway(self) -> None:
-        """Closes the connections even if the event loop ends first."""
+        """Finishes an interrupted `close`. Closes the connections even if the event loop ends in the meantime."""
         with OnFailure(self._connection.close):
             self._close()
 
@@ -157,12 +168,12 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> Session:
         """Returns a session: a context manager that opens it, keeps it alive and closes it.
 
-        `ttl_s`: how many seconds it lives without a keep-alive. `id`: a number of your choice. `disconnect_grace_s`:
-        how many seconds it lives after its connection broke. `on_lost`: called once, in the background, if it ends
-        without `close`.
+        `ttl_s`: how many seconds the session lives without a keep-alive. `id`: a session id of your choice.
+        `disconnect_grace_s`: how many seconds the session lives after its connection broke. `on_lost`: called once, in
+        the background, if the session ends without `close`.
 
-        Don't use one `id` in two clients: if the session ends and the other client opens that id before the next
-        keep-alive, this one does not notice.
+        Don't use the same `id` in two clients. If the session ends, and the other client opens a session with that id
+        before the next keep-alive, this client does not notice the loss.
         """
         request = open_request(ttl_s, disconnect_grace_s, metadata, owner_id(id, "id"))
         callbacks.check(on_lost=on_lost)
@@ -190,7 +201,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         return calls.session_record(reply.session, reply.keys)
 
     def close_session(self, id: int) -> int:
-        """Closes any session, by its id; returns how many keys that deleted. Raises SessionNotFound."""
+        """Closes any session, given its id; returns how many keys were deleted with it. Raises SessionNotFound."""
         request = session_pb2.SessionCloseRequest(id=owner_id(id, "id", LEASE_ID_MIN))
         reply = self._writes.call(calls.SESSION_CLOSE, request)
         return reply.deleted
@@ -224,15 +235,18 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.Registration:
         """Returns a registration: a context manager that registers an instance of a service and keeps it registered.
 
-        Without `id`, a random one is used. The instance is removed at the end of the block, `disconnect_grace_s`
-        seconds after its connection broke because the program died (None: only after the TTL), or `ttl_s` seconds after
-        its last keep-alive. `drain_s`: how many seconds it is `draining` before it is deregistered. `protocols`: the
-        protocols of those `ports` that are not TCP, by the same names. `checks`: health checks by name
+        Without `id`, a random id is used. The instance is removed at the end of the block. It is also removed `ttl_s`
+        seconds after its last keep-alive, or `disconnect_grace_s` seconds after its connection broke because the
+        program died. If `disconnect_grace_s` is None, only the TTL applies.
+
+        `drain_s`: how many seconds the instance is `draining` before it is deregistered. `protocols`: the protocol of
+        each entry of `ports` that is not TCP, by the name of the port. `checks`: health checks by name
         (docs/guides/health.md). docs/reference/keys.md describes the other arguments.
 
-        `wait_s`: for a program that may start while no node can be reached, or the cluster has no room for it: how many
-        seconds to wait. After that, the block is entered, and the instance is registered in the background as soon as
-        possible. With None, entering the block raises Unavailable or LimitExceeded instead.
+        `wait_s` lets a program start while no node can be reached, or while a lack of space or a quota keeps the
+        cluster from accepting the instance. After `wait_s` seconds, the block is entered anyway, and the instance is
+        registered in the background as soon as possible. If `wait_s` is None, entering the block raises Unavailable or
+        LimitExceeded instead.
         """
         instance = layout.validate_for_callers(
             api.Instance(
@@ -274,7 +288,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
             registration, f"register({service!r})", "the instance is not registered"
         )
         if (reminder := registration._reminder) is not None:
-            # A server never reads its registration, so nothing else would tell it before it ends.
+            # The warning about a forgotten `open` is normally logged when the object is used. But most programs never
+            # use their registration object, so without this timer they would only get the warning when they exit.
             reminder.cancel_timer = io.call_later(reminders.UNOPENED_S_MAX, reminder.give)
         return registration
 
@@ -293,16 +308,18 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.ServiceView:
         """Returns a view of a service's instances: a context manager that is updated in the background.
 
-        `healthy`: only instances that are passing or warning; if there are none, those that the cluster keeps because
-        too many were lost at once. `tag`, `zone`: only instances with these. `proxies` False: the instances themselves,
-        even if the service publishes proxies in their place. `on_error`: called in the background with the reason when
-        the view can't follow changes; see its `error`.
+        `healthy`: show only instances whose status is `passing` or `warning`. If there are none, the view shows the
+        instances that the cluster still lists although their sessions were lost, which it does when too many are lost
+        at once (self-preservation). `tag`, `zone`: show only instances with this tag, or in this zone. `proxies`: if
+        False, show the instances themselves, even if the service publishes proxies in their place. `on_error`: called
+        in the background with the error when the view can't be kept up to date; see the view's `error`.
 
-        `keep_in`: a file in which the view stores the instances. If no node can be reached within `keep_wait_s` seconds
-        at the next start of this program or another one, the view opens with the instances in the file, and is `stale`.
+        `keep_in`: a file in which the view stores the instances. When a program later opens a view with this file and
+        reaches no node within `keep_wait_s` seconds, the view opens with the instances in the file, and is `stale`.
 
-        `allow_stale`: the view may also open with the last instances of a node that is cut off from the majority, if it
-        finds no current node within `keep_wait_s` seconds more. It is `stale` until it finds one.
+        `allow_stale`: the view may also open with the last instances known to a node that is cut off from the majority.
+        Before it opens with those instances, the view spends `keep_wait_s` more seconds looking for an up-to-date node.
+        The view is `stale` until it finds such a node.
         """
         callbacks.check(on_error=on_error)
         watch = self._watch_services(layout.service_prefix(service), allow_stale)
@@ -328,10 +345,10 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         on_error: Callable[[errors.CoordinatorError], object] | None = None,
         allow_stale: bool = False,
     ) -> api.ServicesView:
-        """Returns a view of all services whose names begin with `prefix`, also of later ones. It takes one watch.
+        """Returns a view of all services whose names begin with `prefix`, including services that appear later.
 
-        The other parameters are those of `discover`, and apply to each service. It needs the right to discover every
-        possible service with this prefix.
+        The view uses a single watch. The other parameters are the same as for `discover`, and apply to each service.
+        The user needs the right to discover every possible service with this prefix.
         """
         callbacks.check(on_error=on_error)
         prefix = layout.validate_prefix(prefix)
@@ -355,7 +372,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def instances(
         self, service: str, *, proxies: bool = True, local: bool = False
     ) -> tuple[api.Instance, ...]:
-        """Returns the current instances of a service in order of registration; `proxies` as for `discover`."""
+        """Returns the current instances of a service in order of registration. See `discover` for `proxies`."""
         prefix = layout.service_prefix(service)
         kvs = []
         for kv in self.range_all(prefix, prefix=True, local=local):
@@ -363,7 +380,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         return service_table.read_instances(service, kvs, validation.flag(proxies, "proxies"))
 
     def set_instance_state(self, service: str, id: str, status: str, note: str = "") -> None:
-        """Sets the state of another program's instance: `draining`, `maintenance`, or `passing` again.
+        """Sets the state of another program's instance to `draining` or `maintenance`, or back to `passing`.
 
         Raises NotFound if there is no such instance.
         """
@@ -372,9 +389,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def deregister(self, service: str, id: str) -> None:
         """Removes another program's instance. Views report the removal with `Cause.DEREGISTERED`.
 
-        Its program keeps its session; with this library it logs a warning, and `registered` becomes false. It
-        registers again when it is restarted.
-        Raises NotFound if there is no such instance.
+        The instance's program keeps its session. If that program uses this library, it logs a warning, and its
+        `Registration.registered` becomes false. The program registers again when it is restarted. Raises NotFound if
+        there is no such instance.
         """
         request = registry_pb2.DeregisterRequest(
             service=layout.validate_service(service), id=layout.validate_id(id)
@@ -382,9 +399,10 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         self._writes.call(calls.DEREGISTER, request)
 
     def set_service_proxies(self, service: str, proxies: Sequence[str | api.Instance]) -> None:
-        """Publishes proxies, which callers get in place of the service's instances. An empty sequence removes them.
+        """Publishes proxies, which discovery then returns in place of the service's instances.
 
-        Each is host:port, or an `Instance` of the service to also give it an id, tags, a weight and so on.
+        An empty sequence removes the proxies. Each proxy is either host:port, or an `Instance` of the service, which
+        can also have an id, tags, a weight and so on.
         """
         published = service_settings.make_proxies(layout.validate_service(service), proxies)
         stored_proxies.write_proxies(self._connection, self._writes, service, published)
@@ -396,9 +414,10 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         )
 
     def services(self, *, local: bool = False) -> tuple[str, ...]:
-        """Returns the names of all services that have keys, in ascending order.
+        """Returns the names of all services for which the cluster stores any key, in ascending order.
 
-        A user who may only discover some services gets those of them that have an instance or a proxy.
+        If the user may only discover some services, the result has the permitted services that have an instance or a
+        proxy.
         """
         try:
             found = self.children(layout.ROOT, local=local)
@@ -427,14 +446,14 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.Flags:
         """Returns all feature flags: a context manager that evaluates them, and is updated in the background.
 
-        A user who may only read some flags gets those.
+        A user who may only read some flags gets only those flags.
 
         `on_change`: called in the background with the names of the flags that have changed. `on_stale`: called with
-        True when no node sends changes any more, and with False when one does again. `on_error`: called with the
-        reason when they can't follow changes; see their `error`.
+        True when no node sends changes any more, and with False when a node sends them again. `on_error`: called with
+        the error when the flags can't be kept up to date; see `Flags.error`.
 
-        `keep_in`, `keep_wait_s`: a file in which the flags are stored, so that the next start needs no node, as for
-        `discover`.
+        `keep_in`: a file in which the flags are stored, so that the program can start without a node next time.
+        `keep_in` and `keep_wait_s` work as for `discover`.
         """
         with lazy.importing():
             from coordinator_client._sync.flags import STORED_AS
@@ -443,16 +462,19 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         watch = self.watch(FLAGS, prefix=True, snapshot=True, readable_only=True)
         saver = saver_for(keep_in, STORED_AS, (FLAGS,))
         wait_s = validation.wait(keep_wait_s, "keep_wait_s")
-        # To report their use, numbered writes would need a session for each program.
+        # The client records in the cluster when each flag was last evaluated. Those writes get no sequence numbers for
+        # deduplication, because numbering them would make every program open a session.
         keys = KeySpace(self._connection, Writes(self._connection))
         flags = api.Flags(keys, watch, on_change, on_stale, saver, wait_s, on_error)
         return self._connection.reminders.add(flags, "flags()", "every flag gives its default")
 
     def put_flag(self, name: str, definition: Mapping[str, Any]) -> model.PutResult:
-        """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument if it is wrong.
+        """Creates or replaces a feature flag (docs/guides/flags.md); raises InvalidArgument for a wrong definition.
 
-        If it lowers a rollout and keeps earlier steps, the nodes remove the steps. A flag that is switched off stays
-        so. In both cases, this call logs a warning.
+        A rollout gives a variant to a percentage of users, and scheduled steps can raise that percentage later. If the
+        new definition lowers the percentage but still contains the steps that were scheduled before, the cluster
+        removes those steps. A flag that was switched off with `switch_flag` stays off, whatever the new definition
+        says. In both cases, this call logs a warning.
         """
         with lazy.importing():
             from coordinator_client._sync.flag_edits import put_flag
@@ -461,10 +483,12 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def switch_flag(self, name: str, on: bool, *, variant: str | None = None) -> model.PutResult:
         """Switches a feature flag on or off (docs/guides/switch-a-feature.md); raises NotFound or InvalidArgument.
 
-        Off, everybody gets the off variant, whatever the defaults of the programs are, and scheduled steps are removed.
-        On, the flag's rule and rollout apply again; without these, everybody gets the on variant.
+        A variant is one of a flag's named values. While the flag is off, everybody gets its off variant, whatever
+        defaults the programs have. Switching off also removes the scheduled steps of a rollout. When the flag is
+        switched on, its rule and rollout apply again. If it has neither, everybody gets the on variant.
 
-        `variant`: what everybody gets while it is off; by default the one named `off`, or else the one that is False.
+        `variant`: the variant that everybody gets while the flag is off. The default is the variant named `off`, or
+        else the variant whose value is False.
         """
         with lazy.importing():
             from coordinator_client._sync.flag_edits import switch_flag
@@ -477,9 +501,10 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def publish(
         self, channel: str | bytes, message: str | bytes, *, timeout_s: float | None = None
     ) -> int:
-        """Sends a message to everyone who has subscribed to a channel now; returns how often it was delivered.
+        """Sends a message to the current subscribers of a channel; returns the number of deliveries.
 
-        Nothing is stored, and nobody gets the message twice. Raises OutcomeUnknown if it may have been delivered.
+        Nothing is stored, and nobody gets the message twice. Raises OutcomeUnknown if the call failed but the message
+        may have been delivered.
         """
         request = channel_pb2.PublishRequest(
             channel=validation.to_bytes(channel, "channel"),
@@ -493,7 +518,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     ) -> api.Subscription:
         """Returns a subscription: a context manager, and an iterator over the messages of these channels.
 
-        `patterns`: subscribe to all channels that match one of them, such as `news.*`.
+        `patterns`: also subscribe to all channels that match one of these patterns, such as `news.*`.
         """
         names = channel_messages.names(channels, "channels")
         matching = channel_messages.names(patterns, "patterns")
@@ -502,7 +527,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         return api.Subscription(self._connection, names, matching)
 
     def channels(self, pattern: str | bytes | None = None) -> tuple[api.ChannelInfo, ...]:
-        """Returns the channels that are in use, or those that match a pattern, in ascending order."""
+        """Returns the channels that are in use, in ascending order. With `pattern`, returns only matching channels."""
         wanted = None if pattern is None else validation.to_bytes(pattern, "pattern")
         request = channel_pb2.ChannelListRequest(pattern=wanted)
         reply = self._connection.call(calls.CHANNEL_LIST, request, safe=True)
@@ -513,10 +538,11 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def topic(
         self, name: str, *, keep: int | None = None, keep_s: float | None = None
     ) -> api.Topic:
-        """Returns a topic, whose messages are kept, so that readers can continue where they were.
+        """Returns a topic, whose messages are stored, so that readers can continue where they left off.
 
-        `keep`: delete old messages when there are more than this; `keep_s`: when they are older than this many seconds.
-        Both are approximate, and apply to messages that are published with them.
+        `keep`: delete old messages when there are more than this many. `keep_s`: delete messages that are older than
+        this many seconds. Both limits are approximate, and take effect when messages are published through the returned
+        object.
         """
         return api.Topic(self, self._connection, name, keep, keep_s)
 
@@ -525,7 +551,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def status(
         self, endpoint: str | None = None, *, digest: bool = False, timeout_s: float | None = None
     ) -> model.MemberStatus:
-        """Returns the status of the member at `endpoint`, by default at the one in use."""
+        """Returns the status of the member at `endpoint`; by default, of the member that the client is using."""
         request = cluster_pb2.StatusRequest(digest=validation.flag(digest, "digest"))
         if endpoint is None:
             endpoint = self.endpoint
@@ -543,7 +569,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
     def double_barrier(
         self, name: str, count: int, *, ttl_s: float = 10.0, ttl: float = FORMER
     ) -> api.DoubleBarrier:
-        """Returns one participant of a barrier that `count` programs enter together and leave together.
+        """Returns one participant's handle for a barrier that `count` programs enter together and leave together.
 
         `ttl_s`: how many seconds a participant still counts after its program has died.
         """
@@ -575,7 +601,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         """Returns a copy of all keys that start with `prefix`: a context manager that is updated in the background.
 
         `on_change`: called in the background with every change after the cache was first filled. `on_error`: called
-        with the reason when the cache can't follow changes; see its `error`.
+        with the error when the cache can't be kept up to date; see `Cache.error`.
         """
         callbacks.check(on_change=on_change, on_error=on_error)
         watch = self.watch(prefix, prefix=True, snapshot=True, progress=True)
@@ -596,30 +622,34 @@ def connect(
     password: str | None = None,
     transport: str | None = None,
 ) -> Client:
-    """Returns a client of the cluster at `endpoints`: host:port, several separated by commas, or a sequence.
+    """Returns a client of the cluster at `endpoints`.
 
-    An endpoint may begin with `http://`, which changes nothing, or with `https://`, which makes `Tls()` the default of
-    `tls` for all of them.
+    `endpoints` is one host:port, several separated by commas, or a sequence of them. An endpoint may begin with
+    `http://`, which changes nothing. If an endpoint begins with `https://`, `tls` defaults to `Tls()` for all
+    endpoints.
 
-    Without `endpoints`, it uses what `coordctl` would: the context in $COORDINATOR_CONTEXT, else
-    $COORDINATOR_ENDPOINTS, else the current context, else 127.0.0.1:2379. `tls` and `user` then default to those of the
-    context and the environment.
+    Without `endpoints`, the client finds the cluster as `coordctl` does. A context is a named set of endpoints,
+    certificates and user that `coordctl context` has saved. The client uses the first of these that is set: the context
+    that $COORDINATOR_CONTEXT names; the endpoints in $COORDINATOR_ENDPOINTS; the current context of `coordctl`;
+    127.0.0.1:2379. The defaults of `tls` and `user` then come from the context and the environment.
 
-    It connects when a connection is needed. `timeout_s`: how long a call may take, including retries. `shuffle`: start
-    with a random endpoint, so that the clients are spread over the nodes, and prefer learners; False: start with the
-    first one, and keep to the given order.
+    The client only connects when it needs a connection. `timeout_s`: how long a call may take, including retries.
+    `shuffle`: start with a random endpoint, so that clients are spread over the nodes, and prefer learners. With False,
+    the client starts with the first endpoint, and keeps to the given order.
 
-    `numbered_writes`: number the writes under a session, so that they can be sent again when an answer is lost, and are
-    still applied only once; False: a write whose answer is lost raises OutcomeUnknown. `request_window`: how many
-    writes may be under way at once, 1 to 1024; others wait. `request_ttl_s`: the TTL of the session, in seconds.
+    `numbered_writes`: give each write a sequence number within a session, so that a write can be sent again when its
+    answer is lost, and is still applied only once. With False, a write whose answer is lost raises OutcomeUnknown.
+    `request_window`: how many writes may be in flight at once, from 1 to 1024; further writes wait. `request_ttl_s`:
+    the TTL of the session that numbers the writes, in seconds.
 
-    `tls`: how connections are encrypted, for nodes that require it; None: no encryption.
+    `tls`: how connections are encrypted, for nodes that require TLS. None means no encryption.
 
-    `user`, `password`: for clusters with authentication; by default $COORDINATOR_USER and $COORDINATOR_PASSWORD, or
-    what `coordctl login` has stored. The client logs in when it first needs that.
+    `user`, `password`: the credentials for a cluster with authentication. The defaults are $COORDINATOR_USER and
+    $COORDINATOR_PASSWORD, or the login that `coordctl login` has stored. The client logs in when a call first requires
+    a login.
 
-    `transport`: "http2", the client's own, which takes less processor time, or "grpcio", that of Google's library; by
-    default $COORDINATOR_TRANSPORT, or http2.
+    `transport`: "http2" is the client's own implementation, which takes less CPU time, and "grpcio" is Google's
+    library. The default is $COORDINATOR_TRANSPORT, or else "http2".
 
     Raises InvalidArgument if an endpoint is malformed, a number is out of range, a file of `tls` can't be used, or a
     user has no password.
@@ -633,7 +663,8 @@ def connect(
         return NumberedWrites(connection, ttl_s, window)
 
     numbered = validation.flag(numbered_writes, "numbered_writes")
-    # Not None, which an unset variable of the environment gives: that must not lead to another cluster.
+    # The default is `...`, not None. A program that passes `os.environ.get(…)` passes None if the variable is unset,
+    # and that mistake must not silently connect the program to the default cluster.
     if endpoints is ...:
         with lazy.importing():
             from coordinator_common.contexts import find_target

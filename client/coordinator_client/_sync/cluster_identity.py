@@ -18,14 +18,14 @@ FOREIGN_S = 5.0
 
 
 class Endpoints(Protocol):
-    """What this module needs of a Connection."""
+    """The part of `Connection` that this module uses."""
 
     @property
     def endpoints(self) -> Sequence[str]:
         """All endpoints."""
 
     def find_cluster(self, endpoint: str, *, reconnect: bool = False) -> int:
-        """Returns the id of the cluster that the endpoint serves now; 0: it serves none, or does not answer."""
+        """Returns the id of the cluster that the endpoint serves now; 0 if it serves none or does not answer."""
 
     def find_connected(self, endpoint: str) -> Sequence[str]:
         """Returns the client addresses of the members that an endpoint is connected to."""
@@ -35,27 +35,30 @@ class ClusterIdentity:
     """The cluster that a client belongs to: the one that answered first, until another one replaces it.
 
     When a node has another cluster id, either the cluster was recreated or restored from a backup, or the endpoints
-    belong to different clusters by mistake. In the second case, the client's own cluster is still served by others.
+    belong to different clusters by mistake. In the second case, the client's own cluster is still served by other
+    endpoints.
 
-    So that a mistake does not wait for a failover to show, the endpoints are compared once, after the first answer.
+    The client compares its endpoints once, after the first answer, so that such a mistake shows before a failover.
     """
 
     def __init__(self, connection: Endpoints) -> None:
         self._connection = connection
         self._mutex = io.Mutex()
         self.id = 0
-        """0: no node has answered yet."""
+        """The id of the client's cluster; 0 until a node has answered."""
         self.foreign: dict[str, float] = {}
-        """Endpoints that belong to another cluster, and until when they are not checked again."""
+        """The endpoints that belong to another cluster, each with the time until which it is not checked again."""
         self.compared = False
         """Whether the endpoints were compared, or are being compared."""
         self._check = SingleFlight()
 
     @io.shielded
     def accept(self, endpoint: str, cluster_id: int) -> bool:
-        """Returns whether the client belongs to the cluster that an endpoint serves, or does from now on.
+        """Returns whether the cluster that an endpoint serves is the client's cluster.
 
-        False: ignore what the endpoint answered, because the client's own cluster is still served.
+        If no endpoint serves the client's previous cluster any more, the client adopts the new cluster, and the result
+        is True. After False, the caller must ignore the endpoint's answer, because the client's own cluster is still
+        served.
         """
         while True:
             with self._mutex:
@@ -89,7 +92,10 @@ class ClusterIdentity:
         return True
 
     def _compare(self, first: str, own_id: int) -> None:
-        """Looks for endpoints of other clusters in the background. It connects to none that `first` vouches for."""
+        """Looks for endpoints of other clusters in the background.
+
+        It skips the members that the endpoint `first` is connected to, because these belong to the same cluster.
+        """
         connection = self._connection
 
         def compare() -> None:
@@ -109,7 +115,8 @@ class ClusterIdentity:
     def _find_own(self, foreign: str) -> str | None:
         """Returns another endpoint that serves the client's cluster; None if there is none.
 
-        All are asked at the same time, because calls wait for the result and some of the nodes may not answer.
+        All endpoints are asked at the same time, because calls wait for the result and some of the nodes may not
+        answer.
         """
         others = [endpoint for endpoint in self._connection.endpoints if endpoint != foreign]
         answers = io.Mailbox[tuple[str, int | None]]()
@@ -124,7 +131,10 @@ class ClusterIdentity:
         return None
 
     def _ask(self, endpoint: str, answers: io.Mailbox[tuple[str, int | None]]) -> None:
-        """Puts the endpoint and its cluster into `answers`; None for the cluster: the client was closed."""
+        """Asks an endpoint for its cluster id in the background, and puts both into `answers`.
+
+        The id is None if the client was closed.
+        """
 
         def ask() -> None:
             cluster_id = None
@@ -138,7 +148,10 @@ class ClusterIdentity:
         io.Worker(ask, "coordinator-find-cluster")
 
     def _decide(self, endpoint: str, cluster_id: int, own: str | None) -> None:
-        """`own`: an endpoint that still serves the client's cluster."""
+        """Marks `endpoint` as foreign, or adopts its cluster if `own` is None.
+
+        `own` is an endpoint that still serves the client's cluster.
+        """
         with self._mutex:
             known, self.foreign[endpoint] = endpoint in self.foreign, io.now_s() + FOREIGN_S
             before = self.id

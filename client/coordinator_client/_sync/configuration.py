@@ -24,11 +24,14 @@ else:
 SettingsT = TypeVar("SettingsT")
 
 REPORT_TTL_S = 10.0
-"""How long the report of a program outlives it at most."""
+"""The TTL of a program's configuration reports: they disappear at most this long after the program has died."""
 
 
 class Configuration(KeySpace):
-    """Configuration of programs; a part of `Client`. docs/guides/app-settings.md describes the documents."""
+    """Configuration of programs; a part of `Client`.
+
+    The settings are stored in keys that are called documents; docs/guides/app-settings.md describes them.
+    """
 
     @overload
     def config(
@@ -83,22 +86,25 @@ class Configuration(KeySpace):
     ) -> api.LiveConfig[Any]:
         """Returns the configuration of an application: a context manager that is updated in the background.
 
-        `profile`: one, or several as a list or with commas; the last one wins. `into`: the type of the settings, a
-        dataclass, msgspec Struct or pydantic model; by default a dictionary. `on_change`: called in the background
-        with the new settings. `on_error`: called with the reason if a change does not fit (InvalidConfig), or if
-        changes can't be followed, as after the loss of a right. In both cases the program keeps its settings.
+        `profile`: the name of a set of additional settings, such as `production`. Several profiles can be given as a
+        list or separated by commas; later profiles override earlier ones. `into`: the type of the settings, which is a
+        dataclass, msgspec Struct or pydantic model; by default a dictionary. `on_change`: called in the background with
+        the new settings. `on_error`: called with the error if changed settings do not fit the type `into`
+        (InvalidConfig), or if the client can't watch for changes, for example after the user has lost a permission. In
+        both cases the program keeps its settings.
 
-        `keep_in`: a file in which the last settings are stored that fit. If no node can be reached within `keep_wait_s`
-        seconds at the next start, the program starts with them.
+        `keep_in`: a file that stores the last valid settings. If no node can be reached within `keep_wait_s` seconds at
+        the next start, the program starts with the stored settings.
 
-        `instance`: the name of this program, by default that of its host, and `instance_labels`: what describes it.
-        They decide whether it gets a change early.
+        `instance`: the name of this program; by default its host name. `instance_labels`: labels that describe this
+        program. During a gradual rollout of a change, the name and the labels decide whether this program gets the
+        change early.
 
-        `strict`: refuse settings with a placeholder that has no value, such as `${DB_PASSWORD}`. Otherwise it stays as
-        it is, and is reported in the log and by `coordctl config faults`.
+        `strict`: refuse settings with a placeholder that has no value, such as `${DB_PASSWORD}`. Without `strict`, the
+        placeholder stays in the text, and is reported in the log and by `coordctl config faults`.
 
-        `report_version`: let the dashboard show which version this program uses. That takes a session, and a write
-        after each change.
+        `report_version`: let the dashboard show which version of the configuration this program uses. That costs a
+        session, and one write after each change.
         """
         with lazy.importing():
             from coordinator_common.configuration import keys
@@ -154,7 +160,8 @@ def _name(value: str, name: str) -> str:
 
 
 def _one_name(value: str, name: str) -> str:
-    # Below /spring, this would be a list. Taken as one name, it would silently have no documents.
+    # The server's Spring Cloud Config API reads a name with commas as a list of names, so users may expect the same
+    # here. But this client would treat the text as one name, which would silently match no documents.
     if "," in _name(value, name):
         raise errors.InvalidArgument(f"{name} has a comma, but a program has only one")
     return value

@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/connection.py by scripts/unasync.py; edit that file instead.
-"""Chooses the nodes that a client uses, and tries another one when a node fails."""
+"""Sends a client's calls and opens its streams, and tries another node when one fails."""
 
 from __future__ import annotations
 
@@ -68,13 +68,17 @@ FIND_CLUSTER_TIMEOUT_S = 1.0
 """How long a node may take to answer which cluster it serves."""
 CLOSE_TIMEOUT_S = 1.0
 DIRECT_CALLS, DIRECT_S = 16, 4.0
-"""A client that makes so many calls within this time sends them to the leader, over a second connection."""
+"""A client that makes `DIRECT_CALLS` calls within `DIRECT_S` sends its calls to the leader, on a second connection."""
 REST_S = 5.0
-"""What was not used for one or two such periods is closed: a pipeline, or the connection to a second node."""
+"""The period of `tidy`. A pipeline, or a connection to a second node, is closed after one or two unused periods.
+"""
 
 
 def _unless_gone(method: Callable[Arguments, None]) -> Callable[Arguments, None]:
-    """Returns a function that calls a method, but does not keep its object: a client may be dropped without `close`."""
+    """Returns a function that calls a method, and does nothing once the method's object is gone.
+
+    The function holds only a weak reference, because a program may drop a client without closing it.
+    """
     found = weakref.WeakMethod(method)
 
     def call(*arguments: Arguments.args, **named: Arguments.kwargs) -> None:
@@ -109,7 +113,7 @@ class Connection:
         self._tls = tls
         self._secured = None if tls is None else secured(tls)
         self._without_tls_fault: set[str] = set()
-        """Endpoints that `find_tls_fault` has found no fault with."""
+        """The endpoints at which `find_tls_fault` has found no TLS problem. They are not probed again."""
         self.advice = ReconnectAdvice()
         self.selector = EndpointSelector(self.endpoints, shuffle, self.advice)
         self._call_count, self._counted_since_s = 0, io.now_s()
@@ -141,7 +145,7 @@ class Connection:
 
     @io.shielded
     def give_up_sessions(self, reason: str) -> None:
-        """Reports all sessions as lost, and goes on with new connections: another process uses them, too."""
+        """Reports all sessions as lost, and goes on with new connections, because another process shares both."""
         with self._mutex:
             keep_alives, self.keep_alives.all = self.keep_alives.all, []
         self.reconnect()
@@ -171,7 +175,10 @@ class Connection:
 
     @io.shielded
     def _probe_leader(self, leader: str) -> None:
-        """Lets calls go to the leader again once it answers. No call waits for that, as it may be out of reach."""
+        """Probes the leader's failed endpoint, so that calls can go there again once it answers.
+
+        The probe runs in the background and no call waits for it, because the leader may be unreachable.
+        """
         if self._closed.is_set() or not self._leader_probe.begin():
             return
 
@@ -195,7 +202,10 @@ class Connection:
 
     @io.shielded
     def _note_silence(self, endpoint: str) -> None:
-        """Called when a node does not answer: it may hang, and another one may lead by now."""
+        """Starts a search for the leader when a node does not answer.
+
+        The silent node may hang, and another node may lead by now.
+        """
         if endpoint != self.selector.leader and self.advice.tolerates_silence(io.now_s()):
             return
         if len(self.endpoints) == 1 or self._closed.is_set() or not self._leader_search.begin():
@@ -210,9 +220,11 @@ class Connection:
         io.Worker(search, "coordinator-look-for-leader")
 
     def _find_new_leader(self, silent: str) -> None:
-        """Asks other nodes which one leads; if it is another one, calls that wait for the silent one are made there.
+        """Asks the other nodes which node leads.
 
-        If the silent node was the leader, its watches follow, instead of waiting for their own timeout.
+        If the leader is not the silent node, the calls that wait for the silent node are repeated at the leader, as far
+        as that is safe. If the silent node was the previous leader, its watches may move too, without waiting for their
+        own timeout.
         """
         led, since_s = silent == self.selector.leader, io.now_s()
         at = self.endpoints.index(silent) if silent in self.endpoints else 0
@@ -241,8 +253,9 @@ class Connection:
     def leave(self, endpoint: str, began_s: float | None = None, timeout_s: float = 0.0) -> None:
         """Called when an endpoint has failed: if it is still the one in use, the next one is used from now on.
 
-        `began_s`: when the call or stream began that failed; None: a new connection would not help. `timeout_s`: that
-        of the call, if it is longer than the client's.
+        `began_s` is the time at which the failed call or stream began; None means that a new connection would not help.
+        `timeout_s` is the timeout of the failed call. If it is longer than the client's timeout, a new connection may
+        take that long.
         """
         with self._mutex:
             now_s = io.now_s()
@@ -256,7 +269,7 @@ class Connection:
             link.reconnect(min(connect_s, max(timeout_s, self.timeout_s, CONNECT_TIMEOUT_S)))
 
     def note_renewal(self, endpoint: str, member_id: int) -> None:
-        """Called when a member has answered a keep-alive."""
+        """Called when a member has answered a keep-alive, which shows that the member and the connection work."""
         if (stream := self._watch_streams.get(endpoint)) is not None:
             stream.vouch_for(member_id)
         if self.advice.expects_delays:
@@ -266,7 +279,11 @@ class Connection:
         self.tidy()
 
     def note_overtaken(self, endpoint: str, since_s: float, answer_s: float, elected: bool) -> None:
-        """Called when a node still owes the answer to a request that another one has given."""
+        """Called when another node has answered a request that `endpoint` has left unanswered since `since_s`.
+
+        The watches on `endpoint` may then move to the current endpoint. `answer_s` is how long the other node took, and
+        `elected` is whether a new leader was elected meanwhile.
+        """
         stream = self._watch_streams.get(endpoint)
         if stream is not None and endpoint != self.selector.current:
             stream.overtaken(since_s, answer_s, elected=elected)
@@ -276,7 +293,10 @@ class Connection:
         self.keep_alives.release_held_back()
 
     def tidy(self) -> None:
-        """Brings a client at rest back to one connection, on its first endpoint. Its streams call this regularly."""
+        """Closes unused connections, and moves streams back to the preferred endpoint when that is due.
+
+        An idle client thus ends up with one connection. The client's streams call this method regularly.
+        """
         now_s = io.now_s()
         if now_s < self._tidy_at_s or self._closed.is_set():
             return
@@ -293,7 +313,7 @@ class Connection:
             io.Worker(self._settle, "coordinator-settle")
 
     def _streams_beside(self, endpoint: str) -> list[WatchStream | KeepAlive]:
-        """Returns the watch streams and keep-alives that use other endpoints."""
+        """Returns the watch streams and keep-alives that use another endpoint than the given one."""
         with self._mutex:
             streams: list[WatchStream | KeepAlive] = [
                 *self._watch_streams.values(),
@@ -304,7 +324,7 @@ class Connection:
         ]
 
     def _settle(self) -> None:
-        """Moves all streams to the first learner that works, or else to the first endpoint, or to the one in use."""
+        """Moves all streams to the first endpoint of `EndpointSelector.preferred` that serves the client's cluster."""
         try:
             for endpoint in self.selector.preferred():
                 if not (streams := self._streams_beside(endpoint)):
@@ -322,12 +342,15 @@ class Connection:
             self._settling.finish()
 
     def liveness(self) -> Liveness:
-        """Returns when a stream's node gets a probe: a proxy answers PINGs for a node that hangs."""
+        """Returns the schedule for probing the node of a silent stream.
+
+        HTTP/2 PINGs are not enough, because a proxy answers them even if the node behind it hangs.
+        """
         silence_s = SILENCE_S if len(self.endpoints) > 1 else SILENCE_S_ONE_ENDPOINT
         return Liveness(silence_s, PROBE_ANSWER_S, io.now_s())
 
     def shun(self, endpoint: str) -> None:
-        """Like `leave`, for an endpoint of another cluster, whose leader is not the client's."""
+        """Like `leave`, for an endpoint that serves another cluster. The endpoint also stops counting as the leader."""
         if self.selector.leader == endpoint:
             self.selector.leader = None
         self.leave(endpoint)
@@ -335,10 +358,10 @@ class Connection:
     def find_cluster(
         self, endpoint: str, timeout_s: float = FIND_CLUSTER_TIMEOUT_S, *, reconnect: bool = False
     ) -> int:
-        """Returns the id of the cluster that an endpoint serves now; 0: it serves none, or does not answer.
+        """Returns the id of the cluster that an endpoint serves now; 0 if it serves none or does not answer.
 
-        `reconnect`: if the connection fails, a new one is tried. During its back-off, a channel of grpcio fails calls
-        without connecting, even if the node has returned.
+        With `reconnect`, a new connection is tried if the present one fails. The reason is that, during its back-off, a
+        channel of grpcio fails calls without connecting, even if the node has returned.
         """
         link, deadline_s = self._link(endpoint), io.now_s() + timeout_s
         try:
@@ -353,13 +376,16 @@ class Connection:
         return reply.header.cluster_id
 
     def find_connected(self, endpoint: str) -> list[str]:
-        """Returns the client addresses of the members that an endpoint is connected to; all, if it does not say."""
+        """Returns the client addresses of the members that an endpoint is connected to.
+
+        Returns all of the client's endpoints if the call fails.
+        """
         try:
             reply = self._link(endpoint).call(
                 calls.MEMBER_LIST, cluster_pb2.MemberListRequest(), self.timeout_s, False
             )
         except CallFailed:
-            # A node that is overloaded is no reason to connect to all others.
+            # The caller then checks no endpoint: an overloaded node is no reason to connect to all the others.
             return list(self.endpoints)
         return [each.client_address for each in reply.members if each.connected]
 
@@ -408,9 +434,10 @@ class Connection:
             self.login.ensure(self._link(endpoint), timeout_s)
 
     def log_in_again(self, endpoint: str, failure: Failure, number: int) -> Failure:
-        """Logs in again if a stream failed because that is necessary; `number` is that of its log-in.
+        """Logs in again if a stream failed for lack of a valid token.
 
-        Returns the failure, or that of the log-in.
+        `number` is the `Login.number` with which the stream was opened. Returns the stream's failure, or the login's
+        failure if the login fails too.
         """
         if self.login.may_help(failure, number):
             try:
@@ -458,9 +485,9 @@ class Connection:
     ) -> Reply:
         """Makes a unary call, on other endpoints if one fails.
 
-        `safe`: the call does no harm if it is applied twice, so it is sent again when its answer is lost. Other calls
-        are sent again only if they were certainly not applied. Raises Unavailable, DeadlineExceeded, OutcomeUnknown,
-        and the error for a refusal by the cluster.
+        `safe` means that the call does no harm if it is applied twice, so it is sent again when its answer is lost.
+        Other calls are sent again only if they were certainly not applied. Raises Unavailable, DeadlineExceeded,
+        OutcomeUnknown, and the error for a refusal by the cluster.
         """
         reply, _ = self.timed_call(method, request, safe=safe, timeout_s=timeout_s)
         return reply
@@ -473,7 +500,7 @@ class Connection:
         safe: bool,
         timeout_s: float | None = None,
     ) -> tuple[Reply, float]:
-        """Like `call`; also returns when the request that was answered had been sent."""
+        """Like `call`, but also returns the time at which the successful attempt was sent."""
         timeout_s = self.timeout_s if timeout_s is None else validation.timeout(timeout_s)
         self.check_size(request)
         deadline_s = io.now_s() + timeout_s
@@ -518,7 +545,10 @@ class Connection:
                 raise error_of(failure, safe=safe)
 
     def find_tls_fault(self, endpoint: str, failure: Failure) -> Failure | None:
-        """Returns why a node will never accept connections of this program, if that caused the failure; else None."""
+        """Returns a failure that describes the TLS mismatch, if one caused `failure`; otherwise None.
+
+        With a TLS mismatch, the node will never accept this program's connections.
+        """
         if is_distrust(failure.message):
             found = explain(failure.message)
         elif endpoint in self._without_tls_fault or not is_unclear(failure.message):
@@ -541,8 +571,8 @@ class Connection:
     ) -> Reply:
         """Makes a unary call on one endpoint, once; raises CallFailed, and Closed after `close`.
 
-        `safe`: the call can be repeated, so it fails early if this node does not answer and another one leads. Every
-        call fails if the endpoint belongs to another cluster than the client.
+        `safe` means that the call can be repeated, so it fails early if this node does not answer and another node
+        leads. Every call fails if the endpoint belongs to another cluster than the client.
         """
         self._call_count += 1
         if self._call_count >= DIRECT_CALLS:
@@ -568,11 +598,11 @@ class Connection:
     def _of_another_cluster(self, endpoint: str) -> CallFailed:
         self.shun(endpoint)
         message = f"{endpoint} belongs to another cluster"
-        # If a write was applied, then not in the client's cluster.
+        # A write may have been applied in the other cluster, but certainly not in the client's cluster.
         return CallFailed(Failure(Code.UNAVAILABLE, message, metadata={"applied": "no"}))
 
     def address_of(self, endpoint: str) -> str:
-        """Returns host:port of one endpoint that the program names for a call; raises InvalidArgument."""
+        """Returns host:port of an endpoint that the program has chosen for a single call; raises InvalidArgument."""
         address, needs_tls = without_schemes(validation.text(endpoint, "endpoint"))
         if needs_tls and self._tls is None:
             raise errors.InvalidArgument(
@@ -612,7 +642,7 @@ class Connection:
 
     @io.shielded
     def open_watch(self) -> Subscription:
-        """Returns a subscription for a watch on the endpoint in use, if possible on the stream of earlier ones."""
+        """Returns a subscription for a watch on the endpoint in use, if possible on the stream of earlier watches."""
         link = self._stream_link()
         endpoint = link.endpoint
         with self._mutex:

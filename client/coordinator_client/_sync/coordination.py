@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/coordination.py by scripts/unasync.py; edit that file instead.
-"""The part of the client that makes locks, semaphores and elections, and the writes that only a holder can make."""
+"""The part of the client that makes locks, semaphores and elections, and writes keys on behalf of a lock's holder."""
 
 from __future__ import annotations
 
@@ -27,11 +27,12 @@ else:
 class Coordination(KeySpace):
     """Locks, semaphores and elections; a part of `Client`. docs/reference/keys.md specifies their keys.
 
-    All of them take the same arguments. `ttl_s`: how many seconds a holder keeps the lock while no node receives a
-    keep-alive from it. `disconnect_grace_s`: how many seconds it keeps the lock after its connection broke. `owner`: a
-    description of the holder for people, the value of its key; by default its host and process. `on_lost`: called once,
-    in the background, with the object that was held and is lost. A name has 1 to 128 letters, digits, ".", "_", ":" and
-    "-", and starts with a letter, a digit or "_"; any other name raises InvalidArgument.
+    These methods share most of their arguments. `ttl_s`: how many seconds a holder keeps the lock while no node
+    receives a keep-alive from it. `disconnect_grace_s`: how many seconds the holder keeps the lock after its connection
+    broke. `owner`: a human-readable description of the holder, which is stored in the holder's key; by default its host
+    and process. `on_lost`: called once, in the background, with the object whose lock was lost. A name has 1 to 128
+    letters, digits, ".", "_", ":" and "-", and starts with a letter, a digit or "_"; any other name raises
+    InvalidArgument.
     """
 
     @with_former_names
@@ -48,12 +49,13 @@ class Coordination(KeySpace):
         ttl: float = FORMER,
         disconnect_grace: float | None = FORMER,
     ) -> api.Lock:
-        """Returns a fair lock, which has one holder at a time: a context manager with `acquire` and `release`.
+        """Returns a fair (first come, first served) exclusive lock: a context manager with `acquire` and `release`.
 
-        `ttl_s`: how many seconds the holder keeps it without a keep-alive; `disconnect_grace_s`: after its connection
-        broke. `reentrant`: the task or thread that holds it may acquire it again. `owner`: describes the holder for
-        people, by default by its host and process. `on_lost`: called once, in the background, with a lock that is lost.
-        `timeout_s`: how long entering the block waits before it raises LockTaken, and the default of `acquire`.
+        `ttl_s`: how many seconds the holder keeps the lock without a keep-alive. `disconnect_grace_s`: how many seconds
+        the holder keeps the lock after its connection broke. `reentrant`: the task or thread that holds the lock may
+        acquire it again. `owner`: a human-readable description of the holder; by default its host and process.
+        `on_lost`: called once, in the background, when the lock is lost; its argument is the lock. `timeout_s`: how
+        long entering the block waits before it raises LockTaken; it is also the default timeout of `acquire`.
         """
         queue = self._queue(
             lock_rules.LOCK,
@@ -79,7 +81,7 @@ class Coordination(KeySpace):
         ttl: float = FORMER,
         disconnect_grace: float | None = FORMER,
     ) -> api.RWLock:
-        """Returns a fair lock that many readers can hold together, with `reader()`, or one writer, with `writer()`."""
+        """Returns a fair read-write lock, held either by many readers (`reader()`) or by one writer (`writer()`)."""
         callbacks.check(on_lost=on_lost)
         reading = self._queue(
             lock_rules.LOCK, name, lock_rules.Shared(), ttl_s, owner, disconnect_grace_s, timeout_s
@@ -148,9 +150,10 @@ class Coordination(KeySpace):
         prev: bool = False,
         timeout_s: float | None = None,
     ) -> model.PutResult:
-        """Writes a key if the lock with the key `holder` is still held with `fence`; raises FenceStale if it is not.
+        """Writes a key only if a certain holder still holds its lock; raises FenceStale otherwise.
 
-        For a program that works on behalf of the holder, which passed it `Lock.key` and `Lock.fence`. The holder itself
+        `holder` is the holder's key, and `fence` is its fencing token. This method is for a program that works on
+        behalf of the lock's holder, and has received `Lock.key` and `Lock.fence` from the holder. The holder itself
         uses `Lock.guarded_put`.
         """
         holds = Key(holder).create_revision == validation.whole(fence, "fence", at_least=1)

@@ -15,14 +15,14 @@ from coordinator_client._transport import io_sync as io
 from coordinator_common import validation
 
 PAUSE_S_MAX = 0.1
-"""The longest pause before another attempt when other programs were faster."""
+"""The longest pause before a retry, after another program has changed the counter first."""
 NUMBER_PATTERN = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 
 
 class Counter(io.LoopBound):
-    """A whole number in the cluster, 0 until a program adds to it; made by `Client.counter`.
+    """An integer in the cluster, which is 0 until a program adds to it; made by `Client.counter`.
 
-    The key /counters/<name> contains it as decimal text, between -2**63 and 2**63 - 1.
+    The key /counters/<name> contains the number as decimal text, between -2**63 and 2**63 - 1.
     """
 
     def __init__(self, keys: KeySpace, name: str, timeout_s: float) -> None:
@@ -30,7 +30,7 @@ class Counter(io.LoopBound):
         self._name = validation.name(name, "counter")
         self._timeout_s = timeout_s
         self._seen: tuple[int, int] = (0, 0)
-        """The last known revision and value. If they are outdated, the next write fails and returns the new ones."""
+        """The last known revision and value. If they are outdated, the next write fails and reads the new ones."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name}>"
@@ -42,7 +42,7 @@ class Counter(io.LoopBound):
 
     @property
     def key(self) -> str:
-        """The key that holds it."""
+        """The key that holds the number."""
         return f"/counters/{self._name}"
 
     def get(self, *, timeout_s: float | None = None) -> int:
@@ -50,11 +50,13 @@ class Counter(io.LoopBound):
         return self._note(self._keys.get(self.key, timeout_s=timeout_s))
 
     def add(self, n: int = 1, *, timeout_s: float | None = None) -> int:
-        """Adds `n`, which may be negative, and returns the sum. Unless n is 0, no other call returns the same sum.
+        """Adds `n`, which may be negative, and returns the sum.
 
-        Takes at most `timeout_s` seconds, by default as long as any call. Raises Unavailable if `n` was certainly not
-        added, and OutcomeUnknown if it may have been, or may still be; it is never added twice. Raises InvalidArgument
-        if the sum is out of range, or if the key does not contain a number.
+        As long as all programs add only positive numbers, no two calls return the same sum.
+
+        Takes at most `timeout_s` seconds, by default the client's timeout. Raises Unavailable if `n` was certainly not
+        added, and OutcomeUnknown if `n` may have been added or may still be added. `n` is never added twice. Raises
+        InvalidArgument if the sum is out of range, or if the key does not contain a number.
         """
         check_step(n)
         timeout_s = self._timeout_s if timeout_s is None else validation.timeout(timeout_s)
@@ -68,14 +70,16 @@ class Counter(io.LoopBound):
                     f"{self.key}: nothing was added, other programs were faster for {timeout_s} s"
                 )
             txn = self._keys.txn().when(Key(self.key).mod_revision == revision)
-            # If the sum is out of range, read the key, as the last known value may be outdated.
+            # If the sum is out of range, write nothing, but still run the transaction. The last known value may be
+            # outdated, and the sum with the current value may be in range.
             total = sum_of(value, n)
             txn.then(Get(self.key) if total is None else Put(self.key, str(total)))
             result = txn.otherwise(Get(self.key)).commit(timeout_s=left_s)
             if not result.succeeded:
                 (found,) = result.responses
                 self._note(found if isinstance(found, KeyValue) else None)
-                # Another program was faster. A random pause avoids that all of them try again at once.
+                # Another program changed the counter first. A random pause keeps the competing programs from all
+                # retrying at once.
                 io.Flag().wait(random.uniform(0.0, pause_s_max))
                 pause_s_max = min(pause_s_max * 2, PAUSE_S_MAX)
             elif total is None:
@@ -108,7 +112,7 @@ def sum_of(value: int, n: int) -> int | None:
 
 
 def parse(key: str, value: bytes) -> int:
-    """Returns the number in the value of a key; raises InvalidArgument if it is not written as counters write it."""
+    """Returns the number in a counter's value; raises InvalidArgument unless it is a plain decimal 64-bit integer."""
     if not NUMBER_PATTERN.fullmatch(value) or not fits(int(value)):
         raise errors.InvalidArgument(
             f"{key} holds {validation.shown(value)}, not the number of a counter"

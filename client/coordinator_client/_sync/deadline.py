@@ -9,16 +9,17 @@ from coordinator_common import validation
 
 
 class Deadline:
-    """A point in time, some seconds after it was made; with None for the timeout there is no limit.
+    """The time at which a timeout ends. A timeout of None means that there is no limit.
 
-    If it passes while the program is paused, a moment is added to read what has arrived meanwhile.
+    If the deadline passes while the program is paused, it is extended once by a moment, so that the program can read
+    the answers that have arrived meanwhile.
     """
 
     def __init__(self, timeout_s: float | None) -> None:
         """Raises InvalidArgument if `timeout_s` is negative or not a number."""
         self._at_s = None if timeout_s is None else io.now_s() + validation.wait(timeout_s)
         self._final = not timeout_s
-        """Whether no moment is added any more."""
+        """Whether the deadline can't be extended any more."""
 
     @property
     def passed(self) -> bool:
@@ -26,7 +27,7 @@ class Deadline:
         return self.left_s() == 0
 
     def left_s(self) -> float | None:
-        """Returns how many seconds are left, 0 once it has passed; None: there is no limit."""
+        """Returns how many seconds are left, 0 once the deadline has passed, and None if there is no limit."""
         if self._at_s is None:
             return None
         now_s = io.now_s()
@@ -37,7 +38,7 @@ class Deadline:
         return max(0.0, self._at_s - now_s)
 
     def limit_s(self, wait_s: float) -> float:
-        """Returns `wait_s`, or what is left if that is less."""
+        """Returns `wait_s`, or the time that is left if that is less."""
         left_s = self.left_s()
         return wait_s if left_s is None else min(wait_s, left_s)
 

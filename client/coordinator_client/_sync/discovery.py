@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/discovery.py by scripts/unasync.py; edit that file instead.
-"""The instances of a service, or of several, kept up to date."""
+"""Views of services: local copies of the instances of one or several services, which a watch keeps up to date."""
 
 from __future__ import annotations
 
@@ -37,15 +37,19 @@ FILL_TIMEOUT_S = 10.0
 class Changes(Reader[Change]):
     """An iterator over the changes of a service's instances; made by iterating over a ServiceView.
 
-    It starts with one `added` for every existing instance. A reader that falls behind gets the changes that it missed
-    combined into one for each instance.
+    The iterator starts with one `added` change for every existing instance. If a reader falls behind, the changes that
+    it missed are merged into one change for each instance.
     """
 
 
 def _first_snapshot(
     watch: Watch, title: str, wait_s: float, stored: StoredView | None = None
 ) -> EventBatch:
-    """Returns the snapshot with which a view opens: a current one, or after `wait_s` the newest stale one."""
+    """Returns the snapshot with which a view opens.
+
+    That is an up-to-date snapshot if one arrives within `wait_s` seconds. Otherwise it is the newest stale snapshot,
+    which comes from the file (`stored`) or from a node that is cut off from the majority.
+    """
     if stored is None:
         watch.open()
         best = watch.next(FILL_TIMEOUT_S)
@@ -67,15 +71,19 @@ def _first_snapshot(
 
 
 def _replaces(batch: EventBatch, revision: int) -> bool:
-    """Returns whether a view at this revision takes a batch. It takes every current one, also of a new cluster."""
+    """Returns whether a view that is at `revision` should apply a batch of its watch.
+
+    Only a stale snapshot that is older than the view is skipped. An up-to-date batch is always applied, even if it
+    comes from a new cluster and has a lower revision.
+    """
     return not isinstance(batch, StaleSnapshot) or batch.revision >= revision
 
 
 class ServiceView(LiveView[Change]):
     """The instances of a service, updated in the background; made by `Client.discover`.
 
-    Use it as a context manager: when the block is entered, `instances()` returns the state of the cluster at that
-    moment or later, unless the view is `stale`. While no node can be reached, it returns the last known state.
+    Use it as a context manager. When the block is entered, `instances()` is at least as new as the cluster's state at
+    that moment, unless the view is `stale`. While no node can be reached, `instances()` returns the last known state.
     """
 
     def __init__(
@@ -94,10 +102,10 @@ class ServiceView(LiveView[Change]):
         self._saver = keeper
         self._keep_wait_s = keep_wait_s
         self._confirmed = False
-        """Whether the instances come from a current node; False: from a file, or a node that is cut off."""
+        """Whether the instances come from an up-to-date node, rather than a file or a node without a quorum."""
 
     def restart_in_child(self) -> None:
-        """See `LiveView`."""
+        """Restarts the view in a forked child; see `LiveView.restart_in_child`."""
         self._table.restart_in_child()
         super().restart_in_child()
 
@@ -119,7 +127,7 @@ class ServiceView(LiveView[Change]):
 
     @property
     def stale(self) -> bool:
-        """Whether no node sends changes now, so that `instances()` is the last known state, perhaps from a file."""
+        """Whether the view gets no updates now. `instances()` is then the last known state, perhaps from a file."""
         return not (self._confirmed and self._following)
 
     def balancer(
@@ -134,15 +142,15 @@ class ServiceView(LiveView[Change]):
         return api.Balancer(self.instances, policy, tag=tag, zone=zone, ejection=ejection)
 
     def instances(self) -> tuple[Instance, ...]:
-        """Returns all instances in order of registration, which is the same for every client."""
+        """Returns all instances in the order of their registration. That order is the same for every client."""
         self._warn_unless_opened()
         return self._table.instances
 
     def open(self) -> Self:
-        """Waits until the view contains all instances, and returns it; raises Unavailable, DeadlineExceeded, …
+        """Waits until the view contains all instances, and returns the view; raises Unavailable, DeadlineExceeded, …
 
-        If no node can be reached, a view with a file opens with the instances that the file contains; it is `stale`
-        then.
+        If no node can be reached and the view has a file (`keep_in`), the view opens with the instances in that file,
+        and is `stale`.
         """
         stored = None if self._saver is None else self._saver.load()
         with OnFailure(self.close):
@@ -155,7 +163,7 @@ class ServiceView(LiveView[Change]):
     def _apply(self, batch: EventBatch) -> list[Change]:
         changes = self._table.apply(batch) if _replaces(batch, self.revision) else []
         self._confirmed = not isinstance(batch, StaleSnapshot)
-        # Another program may have written newer instances to the file.
+        # Don't save stale instances, because another program may have written newer ones to the file.
         if self._saver is not None and self._confirmed:
             self._saver.note(batch)
         return changes
@@ -164,14 +172,14 @@ class ServiceView(LiveView[Change]):
         return self.changes()
 
     def changes(self) -> Changes:
-        """Returns a new iterator over changes, which starts with an `added` for every existing instance."""
+        """Returns a new iterator over changes, which starts with an `added` change for every existing instance."""
         with self._mutex:
             reader = Changes(self, ChangeBuffer(self._table.instances))
             self._readers.add(reader)
             return reader
 
     def wait_for(self, n: int, timeout_s: float | None = None) -> tuple[Instance, ...]:
-        """Waits until there are at least `n` instances, and returns all; raises DeadlineExceeded."""
+        """Waits until there are at least `n` instances, and returns all instances; raises DeadlineExceeded."""
         deadline = Deadline(timeout_s)
         validation.whole(n, "n")
         changes = self.changes()
@@ -214,10 +222,10 @@ class ServicesView(LiveView[Change]):
         self._tables = tables
         self._prefix = prefix
         self._confirmed = False
-        """Whether the instances come from a current node."""
+        """Whether the instances come from an up-to-date node, rather than a node without a quorum."""
 
     def restart_in_child(self) -> None:
-        """See `LiveView`."""
+        """Restarts the view in a forked child; see `LiveView.restart_in_child`."""
         self._tables.restart_in_child()
         super().restart_in_child()
 
@@ -231,11 +239,14 @@ class ServicesView(LiveView[Change]):
 
     @property
     def stale(self) -> bool:
-        """Whether no node sends changes now, so that it has the last known state."""
+        """Whether the view gets no updates now, and so only has the last known state."""
         return not (self._confirmed and self._following)
 
     def services(self) -> Mapping[str, tuple[Instance, ...]]:
-        """Returns the instances of each service that has any, by its portable name, all as of one revision."""
+        """Returns the instances of each service that has any, all as of one revision.
+
+        The mapping is keyed by the portable name of the service, which is the spelling used in keys and in DNS.
+        """
         self._warn_unless_opened()
         return self._tables.services
 
@@ -244,7 +255,7 @@ class ServicesView(LiveView[Change]):
         return self.services().get(service_rules.portable_service(validate_service(service)), ())
 
     def open(self) -> Self:
-        """Waits until the view contains all instances, and returns it; raises Unavailable, DeadlineExceeded, …"""
+        """Waits until the view contains all instances, and returns the view; raises Unavailable, DeadlineExceeded, …"""
         with OnFailure(self.close):
             self._apply(_first_snapshot(self._watch, f"{self._prefix}*", KEEP_WAIT_S))
             self._start()
@@ -259,7 +270,7 @@ class ServicesView(LiveView[Change]):
         return self.changes()
 
     def changes(self) -> Changes:
-        """Returns a new iterator over changes, which starts with an `added` for every existing instance."""
+        """Returns a new iterator over changes, which starts with an `added` change for every existing instance."""
         with self._mutex:
             reader = Changes(
                 self, ChangeBuffer(chain.from_iterable(self._tables.services.values()))

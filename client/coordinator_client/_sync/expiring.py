@@ -24,7 +24,7 @@ def put_expiring(
     ttl_s: float,
     timeout_s: float | None,
 ) -> kv_pb2.PutResponse:
-    """Makes a put whose key is deleted after `ttl_s` seconds; raises what a put raises."""
+    """Writes a key that is deleted after `ttl_s` seconds; raises the same errors as a plain put."""
     opening = open_request(ttl_s, None, METADATA)
     timeout_s = connection.timeout_s if timeout_s is None else validation.timeout(timeout_s)
     deadline = Deadline(timeout_s)
@@ -35,7 +35,8 @@ def put_expiring(
                 calls.SESSION_OPEN, opening, safe=True, timeout_s=_left_s(deadline, timeout_s)
             )
         except errors.DeadlineExceeded as error:
-            # A write never ends with DeadlineExceeded.
+            # Convert the error, because the client's writes never raise DeadlineExceeded. A write that was certainly
+            # not applied raises Unavailable.
             signals.pass_on()
             raise errors.Unavailable(f"nothing was written: {error}") from error
         request.session = session.id
@@ -47,7 +48,8 @@ def put_expiring(
         except errors.RequestRefused:
             _close_if_unused(connection, session.id)
             raise
-        # Otherwise a key that is often written with a long TTL would use up the sessions of the cluster.
+        # If the key had a TTL before this put, close the session that was opened for that TTL. Otherwise a key that is
+        # often written with a long TTL would use up the cluster's limit of sessions.
         if reply.prev_kv.session:
             _close_if_unused(connection, reply.prev_kv.session)
         if not request.prev_kv:
@@ -65,7 +67,7 @@ def _left_s(deadline: Deadline, timeout_s: float) -> float:
 def _put_with_previous(
     writes: Writes, request: kv_pb2.PutRequest, deadline: Deadline, timeout_s: float
 ) -> kv_pb2.PutResponse:
-    """Makes the put, and asks for the previous key unless the user may only write."""
+    """Makes the put, and asks for the previous version of the key unless the user lacks the right to read it."""
 
     def put(prev_kv: bool) -> kv_pb2.PutResponse:
         sent = kv_pb2.PutRequest()
@@ -80,7 +82,7 @@ def _put_with_previous(
 
 
 def _close_if_unused(connection: Connection, id: int) -> None:
-    """Closes a session that was opened for a TTL and has no keys. If that fails, the session expires by itself."""
+    """Closes a session if it was opened for a key's TTL and owns no keys. If that fails, the session just expires."""
     timeout_s = min(GIVE_UP_TIMEOUT_S, connection.timeout_s)
     with signals.suppress(errors.CoordinatorError):
         found = connection.call(

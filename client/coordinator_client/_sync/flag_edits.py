@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/flag_edits.py by scripts/unasync.py; edit that file instead.
-"""Changes the definition of a flag without undoing what others have done to it."""
+"""Changes the definition of a feature flag without undoing changes that others have made to the flag."""
 
 from __future__ import annotations
 
@@ -36,17 +36,23 @@ ATTEMPTS_MAX = 30
 
 
 class Edited(NamedTuple):
-    """A change of a flag."""
+    """The result of editing a flag: its definitions before and after the edit, and the revision of the edit."""
 
     before: Definition
     after: Definition
     revision: int
     fault: str | None
-    """Why the value that it has replaced could not be used. `before` is the last valid definition then."""
+    """The error in the stored definition that the edit replaced; None if that definition was valid.
+
+    If there was an error, `before` is the last valid definition from the flag's history.
+    """
 
 
 def checked(name: str, document: Mapping[str, Any], before: bytes = b"") -> Replacement:
-    """Returns what to write to the key of a flag, whose value was `before`; raises InvalidArgument."""
+    """Validates a definition, and returns the value to write to the flag's key; raises InvalidArgument.
+
+    `before` is the current value of that key.
+    """
     try:
         value = new_definition(name, document)
         kept = replacing(before, value)
@@ -59,7 +65,11 @@ def checked(name: str, document: Mapping[str, Any], before: bytes = b"") -> Repl
 
 
 def replacement(keys: KeySpace, name: str, document: Mapping[str, Any]) -> Replacement:
-    """Returns what replaces a flag's definition, so that it stays switched off, and its schedule stopped."""
+    """Returns the value to write for a new definition of a flag.
+
+    The value can differ from the definition in two ways. A flag that was switched off stays off. A rollout schedule
+    (the timed steps that raise the percentage of users) that was stopped stays stopped.
+    """
     new, kv = checked(name, document), None
     with signals.suppress(errors.PermissionDenied):
         kv = keys.get(ROOT + name)
@@ -67,7 +77,11 @@ def replacement(keys: KeySpace, name: str, document: Mapping[str, Any]) -> Repla
 
 
 def put_flag(keys: KeySpace, name: str, document: Mapping[str, Any]) -> PutResult:
-    """Creates or replaces a flag, and logs where it does not act as its definition says."""
+    """Creates or replaces a flag.
+
+    Logs a warning if the new definition does not take full effect: either the flag was switched off and stays off, or
+    the scheduled steps of its rollout will not be taken.
+    """
     value, stays_off, stopped = replacement(keys, name, document)
     result = keys.put(ROOT + name, value)
     if stays_off:
@@ -78,7 +92,10 @@ def put_flag(keys: KeySpace, name: str, document: Mapping[str, Any]) -> PutResul
 
 
 def find_flag(keys: KeySpace, name: str) -> tuple[FlagTable[KeyValue], KeyValue]:
-    """Returns a table with the last valid definition of a flag, and its key; raises NotFound or InvalidArgument."""
+    """Returns a table that contains the flag's last valid definition, and the flag's current key and value.
+
+    Raises NotFound if there is no such flag, and InvalidArgument if the flag has no valid definition.
+    """
     kv = keys.get(ROOT + name)
     if kv is None:
         raise errors.NotFound(f"there is no flag {name}", "FLAG_NOT_FOUND")
@@ -104,7 +121,8 @@ def edit_flag(keys: KeySpace, name: str, edit: Callable[[Definition], Definition
         try:
             result = keys.txn().when(unchanged).then(Put(kv.key, value, kv.session)).commit()
         except errors.LimitExceeded:
-            # A full cluster also refuses to turn a flag off if the condition names an earlier revision.
+            # A cluster that is out of space still accepts a write that switches a flag off, but not if the write's
+            # condition names an outdated revision. So try again if the flag has changed meanwhile.
             signals.pass_on()
             if keys.get(kv.key) == kv:
                 raise
@@ -115,7 +133,10 @@ def edit_flag(keys: KeySpace, name: str, edit: Callable[[Definition], Definition
 
 
 def switch_flag(keys: KeySpace, name: str, on: bool, variant: str | None = None) -> Edited:
-    """Switches a flag on, or off to a variant; raises InvalidArgument if the flag does not allow that."""
+    """Switches a flag on or off; raises InvalidArgument if the flag does not allow that.
+
+    `variant` names the value that everybody gets while the flag is off.
+    """
     if (wrong := key_fault(name)) is not None:
         raise errors.InvalidArgument(f"the name {wrong}")
     if variant is not None and (on or not isinstance(variant, str)):

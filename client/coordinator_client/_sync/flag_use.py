@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/flag_use.py by scripts/unasync.py; edit that file instead.
-"""Reports to the cluster which flags a program evaluates."""
+"""Reports to the cluster which feature flags a program evaluates, by storing each flag's time of last use."""
 
 from __future__ import annotations
 
@@ -18,16 +18,20 @@ from coordinator_common.logs import log as _log
 FIRST_S = 30.0
 PERIOD_S = 600.0
 TIMEOUT_S = 1.0
-"""How long a program that ends waits for a node."""
+"""The timeout of each call that reports the use of flags. It is short, because an exiting program waits for it."""
 PART_FLAGS = 100
-"""Flags in one transaction."""
+"""The largest number of flags whose times of last use are written in one transaction."""
 JOIN_TIMEOUT_S = 10.0
 REFUSALS_MAX = 3
-"""After so many flags, the user is taken to be one who may only read. Each refusal is in the audit log."""
+"""The number of flags for which the cluster may deny permission before reporting stops.
+
+After that many refusals, the user is assumed to have read-only access. Further attempts are avoided because each
+refusal adds an entry to the audit log.
+"""
 
 
 class UseReporter:
-    """Renews the times of evaluated flags in the background, if no other program has done so recently."""
+    """A background worker that stores when each flag was last evaluated, unless a recent time is already stored."""
 
     def __init__(self, keys: KeySpace, table: FlagTable[KeyValue]) -> None:
         self._keys = keys
@@ -39,7 +43,7 @@ class UseReporter:
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`."""
+        """Restarts the background worker in a forked child; see `forks`."""
         if self._worker is not None and not self._stop.is_set():
             self._worker = io.resume_in_child(self._run, "coordinator-flag-use")
 
@@ -48,7 +52,7 @@ class UseReporter:
         self._worker = io.Worker(self._run, "coordinator-flag-use")
 
     def close(self, *, reachable: bool) -> None:
-        """Reports the last evaluations, if a node is `reachable`, and ends."""
+        """Stops the background worker, and reports the last evaluations if a node is `reachable`."""
         self._stop.set()
         if self._worker is not None:
             self._worker.join(JOIN_TIMEOUT_S)
@@ -68,7 +72,8 @@ class UseReporter:
             if evaluated and not (
                 self._reads_all and self._renew(evaluated, use.ROOT, prefix=True)
             ):
-                # The user may still have the rights for some flags.
+                # The user lacks the permission for the whole prefix, but might have it for some flags. So try the flags
+                # one by one.
                 self._reads_all = False
                 for name in sorted(evaluated):
                     if len(self._refused) >= REFUSALS_MAX:
@@ -80,7 +85,10 @@ class UseReporter:
             _log.debug("the use of feature flags could not be reported: %s", error)
 
     def _renew(self, flags: set[str], key: str | bytes, *, prefix: bool) -> bool:
-        """Renews outdated times, which are in these keys; returns False if the user lacks a right."""
+        """Updates each time of last use of `flags` that is outdated; returns False if permission is denied.
+
+        `key` and `prefix` select the keys from which the stored times are read.
+        """
         try:
             found = self._keys.range(key, prefix=prefix, local=True, timeout_s=TIMEOUT_S)
             known = {kv.name.removeprefix(use.ROOT): kv.value for kv in found.kvs}

@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/flags.py by scripts/unasync.py; edit that file instead.
-"""Feature flags, evaluated in the program."""
+"""Feature flags. The client keeps a copy of their definitions, and evaluates them locally."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from coordinator_common.logs import log as _log
 
 FILL_TIMEOUT_S = 10.0
 STORED_AS = "feature flags"
-"""What the file calls its content."""
+"""The name under which the flags are stored in the file `keep_in`."""
 
 
 ValueT = TypeVar("ValueT")
@@ -33,7 +33,7 @@ NO_ATTRIBUTES: Mapping[str, Any] = {}
 
 
 class FlagNames:
-    """The names of flags that have changed and that a reader has not taken yet, each once."""
+    """The buffer of a `FlagChanges` iterator: the names of changed flags that it has yet to return, each only once."""
 
     def __init__(self, names: Sequence[str] = ()) -> None:
         self._pending = dict.fromkeys(names)
@@ -57,8 +57,8 @@ class FlagChanges(Reader[str]):
 class Flags(LiveView[str]):
     """All feature flags, updated in the background and evaluated in this program; made by `Client.flags`.
 
-    Use it as a context manager. When the block is entered, the flags are there. While no node can be reached, they stay
-    as they are, and `stale` is True. An evaluation only uses memory, and never raises an
+    Use it as a context manager. When the block is entered, all flags are loaded. While no node can be reached, the
+    flags keep their last known definitions, and `stale` is True. An evaluation only uses memory, and never raises an
     error.
     """
 
@@ -82,11 +82,11 @@ class Flags(LiveView[str]):
         self._keep_wait_s = keep_wait_s
         self._revision = 0
         self._from_node = False
-        """Whether the flags come from a node; False: from a file."""
+        """Whether the flags come from a node, rather than from a file."""
         self._known_stale: bool | None = None
-        """What the program knows of `stale`; None while the flags open."""
+        """The value of `stale` that was last passed to `on_stale`, or else its value at `open`; None before `open`."""
         self._reported: dict[str, str] = {}
-        """The faults that were logged."""
+        """Maps the name of each flag with an invalid definition to the error that was last logged for it."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__}: {self._state}, {len(self._table.flags)} flags as of revision {self._revision}>"
@@ -102,9 +102,9 @@ class Flags(LiveView[str]):
     ) -> ValueT:
         """Returns the value of a flag for a user.
 
-        `default`: the value if the flag does not exist, is disabled, or has another type than this. `user`: identifies
-        the user, so that a rollout always gives it the same value; a number or UUID is the same user as its text.
-        `attributes`: what the rules of the flag ask for.
+        `default`: the value to return if the flag does not exist, is disabled, or has a different type than `default`.
+        `user`: identifies the user, so that a rollout always gives that user the same value; a number or UUID counts as
+        the same user as its text form. `attributes`: the attributes that the rules of the flag test.
         """
         self._warn_unless_opened()
         value: Any = self._table.evaluate(key, user, attributes).value
@@ -119,7 +119,7 @@ class Flags(LiveView[str]):
         user: str | int | UUID | None = None,
         attributes: Mapping[str, Any] = NO_ATTRIBUTES,
     ) -> Evaluation:
-        """Like `get`, but also returns the name of the value, and why the user gets it."""
+        """Like `get`, but also returns the name of the value (its variant), and the reason why the user gets it."""
         self._warn_unless_opened()
         return self._table.evaluate(key, user, attributes).for_default(key, default)
 
@@ -138,7 +138,7 @@ class Flags(LiveView[str]):
 
     @property
     def faults(self) -> Mapping[str, str]:
-        """What is wrong with definitions that can't be used, by the names of the flags, which stay as they were."""
+        """The error in each invalid definition, by the flag's name. Such a flag keeps its last valid definition."""
         self._warn_unless_opened()
         return dict(self._table.faults)
 
@@ -149,15 +149,15 @@ class Flags(LiveView[str]):
 
     @property
     def stale(self) -> bool:
-        """Whether no node sends changes now, so that the flags are the last known ones, perhaps from a file."""
+        """Whether the flags get no updates now. They are then the last known flags, perhaps from a file."""
         return not (self._from_node and self._following)
 
     # --- updates --------------------------------------------------------------------------------
 
     def open(self) -> Self:
-        """Waits until all flags are there, and returns this object; raises Unavailable, DeadlineExceeded, …
+        """Waits until all flags are loaded, and returns this object; raises Unavailable, DeadlineExceeded, …
 
-        If no node can be reached, flags with a file open with those that the file contains; they are `stale` then.
+        If no node can be reached and there is a file (`keep_in`), the flags are loaded from that file, and are `stale`.
         """
         if self._worker is not None or self._closed.is_set():
             raise errors.Closed("flags can be opened only once: call Client.flags again")
@@ -177,7 +177,7 @@ class Flags(LiveView[str]):
         return self
 
     def _fill_in_time(self, stored: StoredView) -> None:
-        # The file comes first: its definitions stay in use for flags whose current definition is invalid.
+        # Apply the file first, so that its definitions stay in use for flags whose current definition is invalid.
         self._apply(stored.batch())
         self._from_node = False
         try:
@@ -190,13 +190,13 @@ class Flags(LiveView[str]):
             )  # fmt: skip
 
     def _restore_lost(self) -> None:
-        """Finds earlier definitions of flags whose current ones can't be used."""
+        """Restores the last valid definition from history for each flag whose current definition is invalid."""
         for name in self._table.lost():
             versions = self._keys.history(PREFIX + encode_name(name))
             self._table.restore(name, [each.kv for each in versions if not each.deleted])
 
     def _apply(self, batch: EventBatch) -> list[str]:
-        # Other threads evaluate flags meanwhile, and must get all changes of a transaction at once.
+        # Work on a copy: other threads evaluate flags meanwhile, and must see all changes of a transaction at once.
         table = copy.copy(self._table)
         if batch.snapshot or len(batch.events) > 1:
             table.flags = dict(table.flags)
@@ -239,7 +239,7 @@ class Flags(LiveView[str]):
         self._report_stale()
 
     def _report_stale(self) -> None:
-        """Calls `on_stale` if `stale` has changed. Flags from a file stay stale until a node has sent its own."""
+        """Calls `on_stale` if `stale` has changed. Flags from a file stay stale until a node has sent current flags."""
         stale = self.stale
         if self._known_stale not in (None, stale) and not self._closed.is_set():
             self._known_stale = stale

@@ -34,14 +34,17 @@ def http_transport(
     http2: bool = False,
     limits: httpx.Limits | None = None,
 ) -> httpx.BaseTransport:
-    """Returns a transport for `httpx.Client` that sends each request to a healthy instance of an open view.
+    """Returns a transport for `httpx.Client` that sends each request to a healthy instance of a service.
 
-    The host in URLs is the service's name or `host`, and certificates must be valid for it. `policy`, `tag`, `zone`,
-    `ejection`: see `ServiceView.balancer`. `port`: the name of one of the instances' further ports. `hash_key`: the
-    header that a ConsistentHash uses. `retries`: how often a request is sent again after an instance may have processed
-    it; only idempotent requests are. `retry_s`: after this time, no request is sent again. `verify`, `http1`, `http2`
-    and `limits` are those of `httpx.HTTPTransport` for each instance. Raises InvalidArgument, and ImportError if
-    httpx is not installed. Close the client before the view.
+    `view` is an open view of the service, from `Client.discover`. The host in URLs must be the service's name, or
+    `host` if that is given, and the instances' certificates must be valid for that name. For `policy`, `tag`, `zone`
+    and `ejection`, see `ServiceView.balancer`. `port`: the name of an entry in the instances' `ports`, to use instead
+    of their main port. `hash_key`: the header whose value a ConsistentHash policy hashes. `retries`: how many times a
+    failed request is sent again if an instance may already have processed it; only idempotent requests are repeated in
+    that case. `retry_s`: the number of seconds after which a request is no longer sent again. `verify`, `http1`,
+    `http2` and `limits` are passed to the `httpx.HTTPTransport` of each instance.
+
+    Raises InvalidArgument, and ImportError if httpx is not installed. Close the httpx client before the view.
     """
     needed = ("httpx", "h2") if http2 else ("httpx",)
     for name in needed:

@@ -1,9 +1,12 @@
 # Generated from coordinator_client/_async/joint_keys.py by scripts/unasync.py; edit that file instead.
-"""The keys under several prefixes, as of one revision, so that a transaction across them is one change.
+"""Keeps a copy of the keys under several prefixes, and presents all of them as of one common revision.
 
-Each prefix has its own watch, as a user may have no right to the keys between them. When one watch reports revision 9
-while another is at 7, the keys are still those of 7, and the other watch is asked for its progress. Its answer, or its
-part of the transaction, makes 9 the revision that all have reached.
+So the reader (the caller of `JointKeys.next`) sees a transaction that writes under several prefixes as one change.
+
+Each prefix has its own watch, because the user may have no right to read the keys between the prefixes. Suppose that
+one watch reports revision 9 while another is at revision 7. The reader then still sees the keys of revision 7, and the
+second watch asks its node which revision it has reached. The reader sees revision 9 once the second watch has reached
+it too. The second watch learns that either from the node's answer, or from an event of revision 9.
 """
 
 from __future__ import annotations
@@ -23,13 +26,13 @@ from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
 
 STATES_MAX = 256
-"""How many states of a prefix are kept while the watch of another one is behind."""
+"""How many states (copies of the keys at a revision) of one prefix are kept while another prefix's watch lags."""
 
 Keys = tuple[KeyValue, ...]
 
 
 class _Part(Cache):
-    """The keys under one prefix, with their recent states."""
+    """A cache of the keys under one prefix. It also keeps recent states, which are copies of the keys at a revision."""
 
     def __init__(
         self, watch: Watch, prefix: str, notify: Callable[[], None], on_error: OnError
@@ -37,11 +40,11 @@ class _Part(Cache):
         super().__init__(watch, prefix.encode(), None, on_error)
         self._tell_news = notify
         self._states: deque[tuple[int, Keys]] = deque(maxlen=STATES_MAX)
-        """Each with the revision from which it holds, the oldest first."""
+        """The recent states, oldest first. Each entry has the revision at which the state began, and its keys."""
 
     @property
     def lost_at_s(self) -> float | None:
-        """When the last node was lost that sent changes, as of `now_s`; None: none ever did."""
+        """The time (by `io.now_s`) at which the watch last lost its node; None if the watch never had a node."""
         return self._watch.lost_at_s
 
     @property
@@ -61,7 +64,7 @@ class _Part(Cache):
             return self._states[-1][0] if self._states else 0
 
     def start(self, wait_s: float | None) -> None:
-        """Opens; with `wait_s`, also without keys, if no node sends them in this time."""
+        """Opens the cache. With `wait_s`, the cache opens empty if no node sends the keys within that time."""
         if wait_s is None:
             self.open()
             return
@@ -70,7 +73,7 @@ class _Part(Cache):
         self._start()
 
     def state_at(self, revision: int) -> Keys | None:
-        """Returns the keys as of a revision that was reached, and drops older states; None: they are not known."""
+        """Returns the keys as of `revision`, and drops older states; returns None if these keys are not known."""
         with self._mutex:
             states = self._states
             while len(states) > 1 and states[1][0] <= revision:
@@ -95,10 +98,14 @@ class _Part(Cache):
 
 
 class JointKeys:
-    """Follows several prefixes, for one reader."""
+    """Watches several prefixes, and returns their keys at a common revision to a single reader."""
 
     def __init__(self, watches: Mapping[str, Watch], on_error: OnError) -> None:
-        """`watches`: by prefix, each with a snapshot and progress. `on_error`: as for a view, once for all."""
+        """`watches` has a watch for each prefix, made with the options `snapshot=True` and `progress=True`.
+
+        `on_error` is called when a watch fails. If the watches of several prefixes fail with the same type of error,
+        `on_error` is called only once.
+        """
         self._news = io.Flag()
         self._parts = [
             _Part(watch, prefix, self._news.set, self._note_error)
@@ -108,27 +115,33 @@ class JointKeys:
         self._mutex = io.Mutex()
         self._reported: errors.CoordinatorError | None = None
         self._returned: list[Keys | None] = []
-        """What `next` returned last, by part."""
+        """The keys that `next` returned last, with one entry for each prefix."""
         self._refills = 0
-        """The sum of the `refills` whose keys the reader has dealt with."""
+        """The sum of `refills` over the caches of all prefixes, at the time when the reader was last up to date.
+
+        If the current sum differs, a cache has read its keys again since then, so the reader's keys count as stale.
+        """
 
     @property
     def stale(self) -> bool:
-        """Whether a prefix gets no changes now, or there was no revision yet that all have reached."""
+        """Whether a prefix gets no updates now, or the reader has not yet received current keys of all prefixes."""
         if not self._returned or any(part.stale for part in self._parts):
             return True
         return self._refills != sum(part.refills for part in self._parts)
 
     @property
     def lost_at_s(self) -> list[float | None]:
-        """For each prefix that gets no changes, since when, as of `now_s`; None: it never got any."""
+        """For each prefix that gets no updates now, the time (by `io.now_s`) at which its watch lost its node.
+
+        An entry is None if no node has sent the keys yet.
+        """
         if not self._returned:
             return [None]
         return [part.lost_at_s for part in self._parts if part.stale]
 
     @property
     def error(self) -> errors.CoordinatorError | None:
-        """Why a prefix can't be followed now; None: all can."""
+        """The error that keeps one of the prefixes from being updated now; None if there is no such error."""
         return next(filter(None, (part.error for part in self._parts)), None)
 
     def _note_error(self, error: errors.CoordinatorError) -> None:
@@ -140,7 +153,7 @@ class JointKeys:
         self._on_error(error)
 
     def open(self, wait_s: float | None) -> None:
-        """Starts to follow. Raises the error for a refusal, and without `wait_s` also if no node answers."""
+        """Starts the watches. Raises an error if the cluster refuses, or if no node answers and `wait_s` is None."""
         deadline = Deadline(wait_s)
         for part in self._parts:
             part.start(deadline.left_s())
@@ -151,9 +164,10 @@ class JointKeys:
             part.close()
 
     def next(self, timeout_s: float | None = None) -> list[KeyValue]:
-        """Returns all keys as of one revision: at first when they are known, later when they have changed.
+        """Returns all keys as of one revision.
 
-        Raises DeadlineExceeded after `timeout_s` seconds, and Closed.
+        The first call waits until the keys are known. Later calls wait until the keys have changed. Raises
+        DeadlineExceeded after `timeout_s` seconds, and Closed after `close`.
         """
         deadline = Deadline(timeout_s)
         pauses, ask_at_s = Backoff(1), 0.0
@@ -173,7 +187,8 @@ class JointKeys:
                 pauses, ask_at_s = Backoff(1), 0.0
                 self._news.wait(deadline.left_s())
                 continue
-            # A node that has not applied the revision yet is asked again after a pause.
+            # Ask the lagging watches for their progress. Their nodes may not have applied the newest revision yet, so
+            # ask again after each pause.
             if io.now_s() >= ask_at_s:
                 ask_at_s = io.now_s() + pauses.next_s()
                 for part in behind:
@@ -181,7 +196,10 @@ class JointKeys:
             self._news.wait(deadline.limit_s(max(0.0, ask_at_s - io.now_s())))
 
     def _take(self) -> list[KeyValue] | None:
-        """Returns the keys as of the revision that all parts have reached, if they are known and new."""
+        """Returns the keys at the newest revision that all watches have reached.
+
+        Returns None if those keys are not known, or have not changed since they were last returned.
+        """
         revision = min(part.revision for part in self._parts)
         states = [part.state_at(revision) for part in self._parts]
         clusters = {part.cluster_id for part in self._parts}

@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/key_changes.py by scripts/unasync.py; edit that file instead.
-"""Waiting for a certain change of keys, without polling."""
+"""Waits for a certain change of keys by watching them, without polling."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ def await_change(
     prefix: bool = True,
     cluster_id: int = 0,
 ) -> bool:
-    """Waits for a batch of changes after `revision` that is `wanted`; returns False at the deadline.
+    """Watches from after `revision` until `wanted` accepts a batch of changes; returns False at the deadline.
 
-    `key`: the key that changes or, with `prefix`, the start of such keys. `cluster_id`: the cluster that `revision`
-    belongs to. When this returns True, read the keys again: it also does so when the history after `revision` was
-    compacted, or when the cluster was replaced by another one.
+    `key`: the key to watch or, with `prefix`, the prefix of the keys to watch. `cluster_id`: the cluster that
+    `revision` belongs to. After a result of True, the caller must read the keys again, because the function also
+    returns True if the history after `revision` was compacted, or if the cluster was replaced by another one.
     """
     watch = keys.watch(key, prefix=prefix, start_revision=revision + 1, cluster_id=cluster_id)
     try:

@@ -26,9 +26,9 @@ from coordinator_common import validation
 DELETED_KEYS_MAX = 100_000
 """The most keys that the cluster deletes in one revision."""
 TOO_MUCH_WORK = "TOO_MUCH_WORK"
-"""The reason of its refusal when there are more."""
+"""The `reason` in the error with which the cluster refuses to delete more than DELETED_KEYS_MAX keys."""
 PART_KEYS_MAX = 5_000
-"""The size of the parts in which `in_parts` deletes."""
+"""The number of keys that `delete(in_parts=True)` deletes with one request."""
 READ_ATTEMPTS_MAX = 3
 
 
@@ -56,10 +56,10 @@ class KeySpace(io.LoopBound):
     ) -> model.KeyValue | None:
         """Returns a key, or None if it does not exist.
 
-        `revision`: the key as it was then. `local`: from the node's own, possibly outdated, state. `min_revision`: the
-        node waits until it has applied that revision. Raises Compacted or FutureRevision.
+        `revision`: return the key as it was at that revision. `local`: read the node's own state, which may be
+        outdated. `min_revision`: the node waits until it has applied that revision. Raises Compacted or FutureRevision.
         """
-        # Not by `range`, whose pages and attempts would take as long as the rest of the call.
+        # This does not call `range`, whose code for paging and retries would cost as much time as the rest of the call.
         request = kv_pb2.RangeRequest(
             selector=selector(key),
             revision=validation.whole(revision, "revision"),
@@ -88,9 +88,11 @@ class KeySpace(io.LoopBound):
     ) -> model.RangeResult:
         """Returns the keys that start with `key` (`prefix`) or lie in [key, range_end), all as of one revision.
 
-        Many keys are fetched in pages, and `timeout_s` applies to each page; `range_all` returns keys as they arrive.
-        With `limit`, at most so many are returned: `more` is True if there are others, and `start_after=result.last`
-        continues with them. With `delimiter`, keys that contain it after the prefix are grouped into `children`.
+        A large result is fetched in pages, and `timeout_s` applies to each page. To get keys as they arrive, use
+        `range_all`. With `limit`, at most that many keys are returned. The result's `more` is then True if there are
+        further keys, and `start_after=result.last` continues with them. With `delimiter`, keys that contain the
+        delimiter after the prefix are not returned one by one. Like subdirectories, they are grouped by their text up
+        to the delimiter, and the result's `children` lists the groups.
         """
         request = kv_pb2.RangeRequest(
             selector=selector(key, prefix=prefix, range_end=range_end),
@@ -146,7 +148,7 @@ class KeySpace(io.LoopBound):
     def _page(
         self, request: kv_pb2.RangeRequest, timeout_s: float | None = None, cluster_id: int = 0
     ) -> model.RangeResult:
-        """Returns one page; raises ClusterMismatch if it is not from the cluster of the previous ones, `cluster_id`."""
+        """Returns one page; raises ClusterMismatch unless it is from `cluster_id`, the cluster of the earlier pages."""
         reply = self._connection.call(calls.RANGE, request, safe=True, timeout_s=timeout_s)
         page = calls.range_result(reply, request.revision or reply.header.revision)
         if cluster_id not in (0, page.cluster_id):
@@ -206,12 +208,13 @@ class KeySpace(io.LoopBound):
     ) -> tuple[model.KeyVersion, ...]:
         """Returns the versions of a key, the newest first: who changed it, when, and to what.
 
-        They reach back to the last compaction; those of configuration documents and flags as far as the archive keeps
-        them. With `prefix`, it returns the versions of all keys that begin with `key`, which must lie below /config/ or
-        /flags/. The changes of one revision are never split, so the result may then be longer than `limit`.
+        The versions reach back to the last compaction. For configuration documents and feature flags they can reach
+        back further, because the cluster archives old versions of these keys. With `prefix`, the result has the
+        versions of all keys that begin with `key`, which must lie below /config/ or /flags/. The changes of one
+        revision are never split, so the result may then be longer than `limit`.
 
-        `limit`: at most so many; 0: all. `before_revision`: only versions before this revision, to continue after the
-        last one of an earlier call.
+        `limit`: the largest number of versions to return; 0 returns all. `before_revision`: return only versions before
+        this revision. Use it to continue after the last version that an earlier call returned.
         """
         name, many = selector(key).key, validation.flag(prefix, "prefix")
         request = kv_pb2.HistoryRequest(
@@ -233,9 +236,9 @@ class KeySpace(io.LoopBound):
     def children(
         self, path: str | bytes, *, revision: int = 0, local: bool = False
     ) -> tuple[str, ...]:
-        """Returns the names of the children of a path: of /a/b, /a/c/d and /a/c/e under /a, `b` and `c`.
+        """Returns the names of the children of a path. For keys /a/b, /a/c/d and /a/c/e, /a has the children b and c.
 
-        They are sorted, and as of one revision. Names that are not UTF-8 are decoded like those of `os.listdir`:
+        The names are sorted, and are read at one revision. Names that are not UTF-8 are decoded as by `os.listdir`:
         `name.encode(errors="surrogateescape")` returns their bytes.
         """
         prefix = validation.to_bytes(path, "path").rstrip(b"/") + b"/"
@@ -270,12 +273,13 @@ class KeySpace(io.LoopBound):
     ) -> model.PutResult:
         """Writes a key.
 
-        `session`: the key is deleted when that session ends. `sequence`: append ten digits to the key, counted for each
-        parent; the result contains the complete key. `prev`: also return the previous key and value. Raises
-        SessionNotFound or LimitExceeded.
+        `session`: the key is deleted when that session ends. `sequence`: append a ten-digit number to the key, taken
+        from a counter that belongs to the key's parent path; the result contains the complete key. `prev`: also return
+        the previous key and value. Raises SessionNotFound or LimitExceeded.
 
-        `ttl_s`: instead of `session`, the key is deleted this many seconds after the call began, whether or not this
-        program still runs. Another put replaces the TTL, or removes it if it has none. Each such key takes a session.
+        `ttl_s` is an alternative to `session`: the key is deleted this many seconds after the call began, whether or
+        not this program still runs. A later put replaces the TTL, and a put without `ttl_s` removes the TTL. Each key
+        with a TTL uses one session in the cluster.
         """
         request = kv_pb2.PutRequest(**put_fields(key, value, session, sequence, prev))
         if ttl_s is None:
@@ -300,11 +304,11 @@ class KeySpace(io.LoopBound):
     ) -> model.DeleteResult:
         """Deletes a key, all keys that start with it (`prefix`), or those in [key, range_end), in one revision.
 
-        The cluster deletes at most 100,000 keys in one revision, and raises LimitExceeded for more. `in_parts` deletes
-        any number of keys, some thousand at a time, in ascending order. Other programs then see the parts disappear one
-        after the other, `timeout_s` applies to each part, and `progress` is called after each with the number of keys
-        deleted so far, and `on_part` with the result of that part. If a part fails after others succeeded, it raises
-        PartlyDeleted.
+        The cluster deletes at most 100,000 keys in one revision; for more, the call raises LimitExceeded. `in_parts`
+        deletes any number of keys, in ascending order and in parts of a few thousand keys each. Other programs then see
+        the parts disappear one after the other, and `timeout_s` applies to each part. After each part, `on_part` is
+        called with the result of that part, and `progress` with the number of keys deleted so far. If a part fails
+        after others have succeeded, the call raises PartlyDeleted.
         """
         request = Delete(key, prefix, range_end, prev).message()
         if validation.flag(in_parts, "in_parts"):
@@ -338,7 +342,8 @@ class KeySpace(io.LoopBound):
         on_part: Callable[[model.DeleteResult], object] | None,
         timeout_s: float | None,
     ) -> model.DeleteResult:
-        # Each part reads the current keys, not those of one revision, which the deletes themselves could get compacted.
+        # Each part reads the current keys. Reading all parts at one fixed revision could fail, because the deletes
+        # themselves can cause that revision to be compacted.
         read = kv_pb2.RangeRequest(
             selector=whole.selector,
             limit=PART_KEYS_MAX,
@@ -399,18 +404,20 @@ class KeySpace(io.LoopBound):
     ) -> Watch:
         """Returns a watch: a context manager and iterator of event batches, one per revision.
 
-        It starts after the current revision, at `start_revision`, or with a `snapshot`: all matching keys as of one
-        revision, followed by all later events. When its node fails, it continues on another one, exactly where it was.
-        If the history from there on was compacted, iteration raises Compacted; a `snapshot` watch returns another
-        snapshot instead. `prev`: events contain the previous key and value. `puts`, `deletes`: which events to report.
-        `progress`: also return empty batches from time to time, with the revision that the watch has reached.
+        By default, the watch starts after the current revision. It can also start at `start_revision`, or with a
+        `snapshot`: all matching keys as of one revision, followed by all later events. When its node fails, the watch
+        continues on another node, exactly where it was. If the history that it needs was compacted, iteration raises
+        Compacted; a `snapshot` watch returns another snapshot instead. `prev`: events contain the previous key and
+        value. `puts`, `deletes`: which events to report. `progress`: also return empty batches from time to time, with
+        the revision that the watch has reached.
 
         If the cluster is recreated or restored from a backup, a `snapshot` watch continues with another snapshot, and
-        other watches raise ClusterMismatch. `cluster_id`: the cluster that `start_revision` belongs to, from
-        `Watch.cluster_id` or a result; by default the one that this client uses.
+        other watches raise ClusterMismatch. `cluster_id`: the cluster that `start_revision` belongs to, taken from
+        `Watch.cluster_id` or from a result; by default the cluster that this client uses.
 
-        `readable_only`, with `snapshot`: leave out the keys that the user may not read, instead of raising
-        PermissionDenied, unless that is all of them. When its rights change, the watch returns another snapshot.
+        `readable_only` applies to a `snapshot` watch: it leaves out the keys that the user may not read, instead of
+        raising PermissionDenied. That error is still raised if the user may read none of the keys. When the user's
+        rights change, the watch returns another snapshot.
         """
         spec = WatchSpec(
             selector(key, prefix=prefix, range_end=range_end),

@@ -1,5 +1,9 @@
 # Generated from coordinator_client/_async/live_view.py by scripts/unasync.py; edit that file instead.
-"""What `Cache` and `ServiceView` have in common: a watch keeps them up to date, and iterators return their changes."""
+"""The base classes of views such as `Cache` and `ServiceView`.
+
+A view is a local copy of some keys. A watch keeps the copy up to date. A *reader* is an iterator that returns the
+changes of the copy.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ if TYPE_CHECKING:
 
 JOIN_TIMEOUT_S = 10.0
 KEEP_WAIT_S = 1.0
-"""How long a view with a file waits for a node before it opens with what the file contains."""
+"""How long a view with a file (`keep_in`) waits for a node before it opens with the contents of the file."""
 
 Item = TypeVar("Item")
 OnError = Callable[[errors.CoordinatorError], object]
@@ -34,7 +38,7 @@ OnError = Callable[[errors.CoordinatorError], object]
 def saver_for(
     keep_in: str | os.PathLike[str] | None, title: str, prefixes: Sequence[str] = ()
 ) -> ViewSaver | None:
-    """Returns what stores a view in the file `keep_in`; None without a file. See `ViewSaver`."""
+    """Returns a `ViewSaver` that stores a view in the file `keep_in`; None if `keep_in` is None."""
     if keep_in is None:
         return None
     with lazy.importing():
@@ -44,7 +48,7 @@ def saver_for(
 
 
 class Buffer(Protocol[Item]):
-    """Changes that a reader has not taken yet. It merges them, so that a slow reader does not make it grow."""
+    """The changes that a reader has not taken yet. They are merged, so that a slow reader doesn't fill the memory."""
 
     def add(self, change: Item) -> None:
         """Adds a change."""
@@ -54,7 +58,7 @@ class Buffer(Protocol[Item]):
 
 
 class Source(Protocol[Item]):
-    """What a reader gets its changes from: a LiveView."""
+    """The part of a `LiveView` that its readers use."""
 
     def check_open(self) -> None:
         """Raises an error if no more changes will come."""
@@ -64,7 +68,10 @@ class Source(Protocol[Item]):
 
 
 class Reader(io.LoopBound, Iterating[Item]):
-    """An iterator over changes. Each reader gets all of them; it must not be shared between threads or tasks."""
+    """An iterator over the changes of a view.
+
+    Each reader gets all changes. A reader must not be shared between threads or tasks.
+    """
 
     def __init__(self, source: Source[Item], buffer: Buffer[Item]) -> None:
         self._source = source
@@ -84,7 +91,7 @@ class Reader(io.LoopBound, Iterating[Item]):
         """Returns the next change; waits for it at most `timeout_s` seconds, by default without limit.
 
         Raises DeadlineExceeded after `timeout_s`, and Closed when this iterator, the view or the client is closed.
-        While the view has an `error`, it keeps waiting.
+        While the view has an `error`, this method keeps waiting.
         """
         deadline = NEVER if timeout_s is None else Deadline(timeout_s)
         while True:
@@ -112,13 +119,13 @@ class Reader(io.LoopBound, Iterating[Item]):
 class LiveView(Opening, Generic[Item]):
     """A copy of some keys that a watch keeps up to date in the background. Subclasses hold the copy.
 
-    Once it is open, only closing it or its client ends the updates.
+    Once the view is open, the updates only end when the view or its client is closed.
     """
 
     def __init__(
         self, watch: Watch, title: str, worker_name: str, on_error: OnError | None = None
     ) -> None:
-        """`title`: what messages call it. `worker_name`: of the thread or task that reads the watch."""
+        """`title` names the view in messages. `worker_name` names the thread or task that reads the watch."""
         uwsgi.require_threads(title)
         self._watch = watch
         self._title = title
@@ -131,9 +138,9 @@ class LiveView(Opening, Generic[Item]):
         self._ended = False
         """Whether the watch has ended, because the view or its client was closed."""
         self._outdated = False
-        """Whether the copy is from before a fork or a long pause of this program."""
+        """Whether the copy must be replaced by a new snapshot, because this program was forked or paused for long."""
         self._refills = 0
-        """How often an outdated copy was replaced."""
+        """How often an outdated copy was replaced by a new snapshot."""
         defer_progress(watch)
         watch.on_served = self._note_served
         watch.on_outdated = self._note_outdated
@@ -141,7 +148,10 @@ class LiveView(Opening, Generic[Item]):
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: the child reads all keys again, and shows what the parent knew until then."""
+        """Restarts the view in a forked child (see `forks`).
+
+        The child reads all keys again. Until they arrive, the view shows the copy that it inherited from the parent.
+        """
         self._readers = weakref.WeakSet(self._readers)
         self._outdated = self._worker is not None
         if self._worker is not None and not self._ended and not self._closed.is_set():
@@ -149,33 +159,34 @@ class LiveView(Opening, Generic[Item]):
 
     @property
     def stale(self) -> bool:
-        """Whether it may miss newer changes, because no node sends them now."""
+        """Whether the view may be missing newer changes, because no node sends changes now."""
         raise NotImplementedError
 
     @property
     def _following(self) -> bool:
-        """Whether a node sends the changes that follow those in the copy."""
+        """Whether the copy gets updates now: a node serves the watch, and the copy is not waiting for a snapshot."""
         if not self._watch.served:
             return False
         if self._outdated:
-            with (
-                self._mutex
-            ):  # Whoever has seen a key of the new snapshot must not be told that it is old.
+            # Take the mutex in order to wait until a snapshot that is being applied is complete. Otherwise a caller
+            # that has already seen a key of the new snapshot could be told that the copy is stale.
+            with self._mutex:
                 return not self._outdated
         return True
 
     @property
     def error(self) -> errors.CoordinatorError | None:
-        """Why it can't follow changes now; None: it can, or has only just lost its node.
+        """The error that keeps the view from being updated now; None if there is no such error.
 
-        PermissionDenied or LoginFailed, for example, or Unavailable if no node has answered for the client's timeout.
-        It keeps trying in the background, and catches up when the cause is gone.
+        Examples are PermissionDenied, LoginFailed, and Unavailable if no node has answered within the client's timeout.
+        Just after the connection to a node broke, the value is still None. The client keeps trying in the background,
+        and catches up when the cause is gone.
         """
         return self._error
 
     @property
     def _state(self) -> str:
-        """For `repr`."""
+        """The state of the view in a few words, for `repr`."""
         if self._closed.is_set():
             return "closed"
         if self._ended:
@@ -185,7 +196,7 @@ class LiveView(Opening, Generic[Item]):
         return "stale" if self.stale else f"at {self._watch.endpoint}"
 
     def _start(self) -> None:
-        """Starts to follow the watch, after the first snapshot was applied."""
+        """Starts the background worker that reads the watch. The caller has applied the first snapshot."""
         self._watch.on_error = self._note_error
         self._worker = io.Worker(self._follow, self._worker_name)
 
@@ -195,7 +206,7 @@ class LiveView(Opening, Generic[Item]):
             cleanup_of(self._watch).run(self._shut_down)
 
     def _shut_down(self) -> None:
-        """Does the work of `close`. It is called again if it is interrupted."""
+        """Does the work of `close`. If this method is interrupted, it is called again in the background."""
         self._closed.set()
         self._watch.close()
         if self._worker is not None:
@@ -203,7 +214,7 @@ class LiveView(Opening, Generic[Item]):
         self._wake_all()
 
     def check_open(self) -> None:
-        """Raises Closed after it or its client was closed."""
+        """Raises Closed if the view or its client was closed."""
         self._warn_unless_opened()
         if self._closed.is_set():
             raise errors.Closed(f"{self._title} is closed")
@@ -235,7 +246,7 @@ class LiveView(Opening, Generic[Item]):
             self._wake_all()
 
     def _note_error(self, error: errors.CoordinatorError) -> None:
-        """Called after each failed attempt to follow; reports each cause once."""
+        """Called after each failed attempt to resume the watch. Consecutive errors of one type are reported once."""
         if type(error) is not type(self._error):
             self._error = error
             _log.error("%s is not updated now, trying again: %s", self._title, error)
@@ -246,25 +257,25 @@ class LiveView(Opening, Generic[Item]):
         self._note_served(False)
 
     def _note_served(self, served: bool) -> None:
-        """Called when a node begins to send changes, and when it is lost."""
+        """Called with True when a node begins to send changes, and with False when that node is lost."""
         if served and self._error is not None:
             self._error = None
             _log.info("%s is updated again", self._title)
 
     def _notify(self, name: str, callback: Callable[[Any], object] | None, news: Any) -> None:
-        """Calls a function of the program, which may fail."""
+        """Calls one of the program's callbacks. An exception from the callback is logged, not raised."""
         if callback is not None:
             callbacks.notify(f"{name} of {self._title}", callback, news)
 
     def _apply(self, batch: EventBatch) -> list[Item]:
-        """Applies a batch of the watch to the copy; returns what changed. The caller holds the mutex."""
+        """Applies a batch of the watch to the copy, and returns the changes. The caller holds the mutex."""
         raise NotImplementedError
 
     def _report(self, changes: list[Item]) -> None:
-        """Called after every batch, without the mutex."""
+        """A hook for subclasses, which is called after every batch while the mutex is not held."""
 
     def _wake_all(self) -> None:
-        """Makes everything that waits for changes check whether there will be any."""
+        """Wakes everything that waits for changes, so that it checks whether the view has ended."""
         with self._mutex:
             for reader in list(self._readers):
                 reader.wake()

@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/login.py by scripts/unasync.py; edit that file instead.
-"""Logs a client in when it first needs that, and again when its token is not valid any more."""
+"""Logs a client in when it first needs a token, and again when its token is not valid any more."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from coordinator_client.pb import auth_pb2
 
 REFUSED_S = 1.0
 """After a wrong password, further calls fail at once for this time, so that a program can't occupy the cluster."""
-_NO_TIME = Failure(Code.DEADLINE_EXCEEDED, "the log-in took too long", metadata={"applied": "no"})
+_NO_TIME = Failure(Code.DEADLINE_EXCEEDED, "the login took too long", metadata={"applied": "no"})
 
 
 class Login:
-    """The log-in of a client, which all its calls and streams share.
+    """The login of a client, which all its calls and streams share.
 
     If authentication is off in the cluster, or a member does not know users yet, there is no token, and none is needed.
     """
@@ -26,22 +26,24 @@ class Login:
     def __init__(self, credentials: Credentials) -> None:
         self._credentials = credentials
         self.token = credentials.token
-        """Sent with every call and stream; empty: none."""
+        """The token that is sent with every call and stream; empty if there is none."""
         self.number = 0
-        """Counts the log-ins, so that one that failed for many calls is done only once."""
+        """Counts the logins. When many calls fail with the same token, this number lets them share one new login."""
         self.ready = not credentials.password
-        """Whether calls can be made without a log-in before."""
+        """Whether calls can be made without logging in first."""
         self.allow_stale = False
-        """Whether a node that is cut off may check the password. Other nodes refuse its token if that was outdated."""
+        """Whether a node that is cut off may check the password. If the node's copy of the password was outdated, other
+        nodes refuse the token that it issued.
+        """
         self._mutex = io.Mutex()
         self._flight = SingleFlight()
         self._failure: Failure | None = None
-        """Why the last log-in failed."""
+        """Why the last login failed; None if it did not fail."""
         self._refused_until_s = 0.0
         self._refused_token = ""
         """The stored token that the cluster refused last. It is tried again later, as a node may have been behind."""
         self._next_password = ""
-        """See `expect_password`."""
+        """The password that the client is about to set for its own user; empty if none. See `expect_password`."""
 
     @property
     def user(self) -> str:
@@ -56,7 +58,8 @@ class Login:
     def expect_password(self, password: str) -> None:
         """Called before the client changes the password of its own user.
 
-        The cluster ends the streams of the user before it reports the change, so they may need the new password then.
+        The cluster ends the streams of the user before it reports the change, so reopening these streams may already
+        need the new password.
         """
         self._next_password = password
 
@@ -68,9 +71,9 @@ class Login:
 
     @io.shielded
     def may_help(self, failure: Failure, number: int) -> bool:
-        """Returns whether a call or stream that failed may succeed after another log-in, which `ensure` then makes.
+        """Returns whether a call or stream that failed may succeed after another login, which `ensure` then makes.
 
-        `number`: that of the log-in that it was made with.
+        `number` is the value that `self.number` had when the call or stream began.
         """
         if failure.code is not Code.UNAUTHENTICATED:
             return False
@@ -104,9 +107,10 @@ class Login:
 
     @io.shielded
     def may_be_off(self) -> bool:
-        """Called after a refusal. If authentication was off at the last log-in, `ensure` makes another one.
+        """Prepares another attempt after a refusal, in case authentication was switched on since the last login.
 
-        Without a password or token, it looks for a stored token. Returns whether the client has a user at all.
+        If the client has a password but no token, the next `ensure` logs in again. If it has neither, this method looks
+        for a stored token. Returns whether the client has a user at all.
         """
         with self._mutex:
             if self._credentials.password and not self.token:
@@ -152,7 +156,7 @@ class Login:
             if not off and failure.code is not Code.UNIMPLEMENTED:
                 if failure.code is Code.UNAUTHENTICATED:
                     self._refused_until_s = io.now_s() + REFUSED_S
-                # The call that needed the log-in was not sent.
+                # The call that needed the login was not sent.
                 self._failure = replace(failure, metadata={**failure.metadata, "applied": "no"})
                 raise CallFailed(self._failure) from failed
             token = ""
@@ -162,9 +166,9 @@ class Login:
             self.ready = True
 
     def _request_token(self, link: io.Link, timeout_s: float) -> str:
-        """Raises CallFailed."""
+        """Sends the user's name and password, and returns the new token. Raises CallFailed."""
         user = self._credentials.user
-        # If there was a token, it probably ended with the old password.
+        # If the client had a token, the change of password has probably revoked it. So try the new password first.
         if self._next_password and self.token:
             request = auth_pb2.LoginRequest(user=user, password=self._next_password)
             try:

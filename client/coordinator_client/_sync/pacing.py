@@ -10,18 +10,23 @@ from coordinator_client._transport import io_sync as io
 
 AT_ONCE_MAX = 64
 STALL_S = 1.0
-"""If none succeeds for this long, the others start, too. Without a node, they then fail together, not one by one."""
+"""If no caller succeeds for this long, all waiting callers start. If no node is reachable, they then fail together
+instead of one after the other.
+"""
 
 
 class Pacing:
-    """Callers start in the order in which they call `begin`, and then have to call `finish`."""
+    """Limits how many callers run at a time.
+
+    Callers start in the order in which they call `begin`, and then have to call `finish`.
+    """
 
     def __init__(self) -> None:
         self._mutex = io.Mutex()
         self._running = 0
         self._waiting: dict[io.Flag, None] = {}
         self._succeeded_s = io.now_s()
-        """When one last succeeded, or the first of those that run began."""
+        """When a caller last succeeded, or when a caller began while no other was running, whichever is later."""
         forks.register(self)
 
     def restart_in_child(self) -> None:
@@ -50,7 +55,7 @@ class Pacing:
         self._start(turn)
 
     def _start(self, turn: io.Flag) -> None:
-        """Counts a caller that no longer waits for its turn, unless it has just got it."""
+        """Counts a caller as running that has stopped waiting, unless `finish` has just given it a turn."""
         with self._mutex:
             if turn in self._waiting:
                 del self._waiting[turn]

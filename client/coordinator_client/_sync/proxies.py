@@ -1,5 +1,8 @@
 # Generated from coordinator_client/_async/proxies.py by scripts/unasync.py; edit that file instead.
-"""Reads and writes the settings of a service, which contain its proxies."""
+"""Reads and writes the key with the settings of a service.
+
+The settings contain the service's proxies: addresses that discovery returns in place of the service's instances.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ def write_proxies(
 ) -> None:
     """Writes the proxies of a service, and does not change its other settings.
 
-    Raises Unavailable if other programs change the settings each time.
+    Raises Unavailable if other programs change the settings during every attempt.
     """
     key = settings_key(service)
     for _ in range(WRITE_ATTEMPTS_MAX):
@@ -43,7 +46,7 @@ def write_proxies(
 
 
 def read_settings(connection: Connection, service: str) -> KeyValue | None:
-    """Returns the settings of a service."""
+    """Returns the key with the settings of a service; None if that key does not exist."""
     reading = Txn(connection, Writes(connection)).then(Get(settings_key(service)))
     found = (reading.commit()).responses[0]
     return found if isinstance(found, KeyValue) else None

@@ -1,5 +1,9 @@
 # Generated from coordinator_client/_async/queues.py by scripts/unasync.py; edit that file instead.
-"""Queues: each item goes to one program, in the order of the queue."""
+"""Queues: each item goes to one program, in the order of the queue.
+
+A program either *takes* an item, which removes it at once, or *claims* it, which reserves it until the work is done. An
+item that is not claimed is *free*.
+"""
 
 from __future__ import annotations
 
@@ -25,23 +29,23 @@ from coordinator_common import validation
 from coordinator_common.logs import log as _log
 
 PAGE_SIZE = 64
-"""Items that are read with one call."""
+"""The number of items that are read with one call."""
 
 
 @dataclass(frozen=True)
 class _FreeItems:
-    """What one reading of a queue found."""
+    """The unclaimed items that one read of a queue found."""
 
     ids: list[str]
-    """Of items that are not claimed, in order."""
+    """The ids of the unclaimed items, in the order of the queue."""
     revision: int
     cluster_id: int
     last: bytes = b""
-    """The last key that was read if there are more items; else empty."""
+    """The last key that was read, if more items follow it; otherwise empty."""
 
 
 class ItemQueue(io.LoopBound):
-    """What `Queue` and `PriorityQueue` have in common: everything except `put`."""
+    """The base class of `Queue` and `PriorityQueue`. It has all of their methods except `put`."""
 
     _with_priority = False
 
@@ -51,7 +55,10 @@ class ItemQueue(io.LoopBound):
         self._layout = Layout(f"{root}{name}/")
         self._spread = Spread()
         self._uncertain_claims: dict[str, str] = {}
-        """Claims that this program made without learning the outcome: the ids of their items, by the claims' values."""
+        """The claims whose write had an unknown outcome.
+
+        Maps the random value that was written to the claim's key to the id of the claimed item.
+        """
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name}>"
@@ -63,15 +70,16 @@ class ItemQueue(io.LoopBound):
 
     @property
     def prefix(self) -> str:
-        """What all keys of the queue start with."""
+        """The prefix of all keys of the queue."""
         return self._layout.root
 
     def take(self, timeout_s: float | None = None) -> QueueItem:
-        """Removes the first item that is not claimed from the queue, and returns it.
+        """Removes the first unclaimed item from the queue, and returns it.
 
-        No other program gets the item, so it is lost if this one dies. Waits for an item if there is none, at most
-        `timeout_s` seconds, by default without limit; 0 does not wait. Raises DeadlineExceeded. A take that ends with
-        OutcomeUnknown or is cancelled may have removed an item; `claim` loses nothing.
+        No other program gets the item, so the item is lost if this program dies. If the queue is empty, the call waits
+        at most `timeout_s` seconds for an item, and then raises DeadlineExceeded. By default it waits without limit;
+        with 0 it does not wait. A call that raises OutcomeUnknown or is cancelled may have removed an item. Use `claim`
+        if no item may be lost.
         """
         id, result = self._get_item(None, timeout_s)
         (deleted,) = result.responses
@@ -81,9 +89,10 @@ class ItemQueue(io.LoopBound):
     def claim(self, session: Session, timeout_s: float | None = None) -> Claim:
         """Reserves an item: no other program gets it until the session ends or the claim is released.
 
-        `Claim.done` removes it from the queue. If the session ends before that, the item is available again, at its old
-        place. So each item is processed at least once, and again only if the program that worked on it died or lost its
-        session. Waits like `take`. Raises DeadlineExceeded, and SessionLost.
+        `Claim.done` removes the item from the queue. If the session ends before that, the item is available again, at
+        its old place. So each item is processed at least once, and it is only processed again if the program that
+        worked on it died or lost its session. The call waits for an item as `take` does. Raises DeadlineExceeded or
+        SessionLost.
         """
         if not isinstance(session, Session):
             raise errors.InvalidArgument(f"session is {validation.shown(session)}, not a session")
@@ -106,7 +115,7 @@ class ItemQueue(io.LoopBound):
                 return self._make(found.ids[0], kv.value)
 
     def size(self) -> int:
-        """Returns how many items can be taken now, which are those that are not claimed."""
+        """Returns the number of items that can be taken now. Claimed items are not counted."""
         txn = self._keys.txn().then(
             Range(self._layout.items, prefix=True, count_only=True),
             Range(self._layout.claims, prefix=True, count_only=True),
@@ -134,7 +143,7 @@ class ItemQueue(io.LoopBound):
                 self._spread.note(result.succeeded)
                 if result.succeeded:
                     return id, result
-                # Another program was faster. The result also contains the items that are there now.
+                # Another program got the item first. The failed transaction has also read the items that are left.
                 found = self._read_free_items(result)
             elif await_change(
                 self._keys,
@@ -151,18 +160,19 @@ class ItemQueue(io.LoopBound):
                 raise errors.DeadlineExceeded(f"{self.prefix} had no item for {timeout_s} s")
 
     def _attempt(self, id: str, session: Session | None) -> TxnResult:
-        """Takes or claims an item if it is still free; else reads which items are."""
+        """Takes or claims an item if it is still free. Otherwise the same transaction reads which items are free."""
         item_key, claim_key = self._item_key(id), self._claim_key(id)
         txn = self._keys.txn().when(Key(item_key).exists(), Key(claim_key).missing())
         txn.otherwise(*self._free_item_reads())
         if session is None:
             return txn.then(Delete(item_key, prev=True)).commit()
         session.check_alive()
-        # Each claim has its own value, so that it can be recognised later if the reply is lost.
+        # The claim's key gets a random value, so that this client can recognise its own claim if the reply is lost.
         mark = secrets.token_hex(8)
         txn.then(Put(claim_key, mark, session), Get(item_key))
         connection = self._keys._connection
-        # An interrupted write may still be applied until its own time is over.
+        # An interrupted write may still be applied until its timeout has passed. So `release` keeps looking for the
+        # claim until this deadline.
         in_flight = Deadline(2 * connection.timeout_s)
 
         def release() -> object:
@@ -184,9 +194,9 @@ class ItemQueue(io.LoopBound):
             raise
 
     def _free_item_reads(self, after: bytes = b"") -> tuple[Operation, ...]:
-        """Returns the reads that show which of the first items after `after` are free."""
+        """Returns two read operations: one for a page of the items after the key `after`, and one for all claims."""
         items = self._layout.items.encode()
-        # One byte above the slash at the end of the prefix.
+        # The end of the prefix's range: "0" is the byte after the "/" with which the prefix ends.
         end = items[:-1] + b"0"
         first = Range(
             after + b"\0" if after else items, range_end=end, limit=PAGE_SIZE, keys_only=True
@@ -194,13 +204,14 @@ class ItemQueue(io.LoopBound):
         return first, Range(self._layout.claims, prefix=True, keys_only=True)
 
     def _read_free_items(self, result: TxnResult | None = None) -> _FreeItems:
-        """Returns some of the first free items; none if there are none in the queue."""
+        """Returns the free items of the first page that has any; the list is empty if the queue has no free item."""
         if result is None:
             result = self._keys.txn().then(*self._free_item_reads()).commit()
         found = first = self._parse(result)
         while not found.ids and found.last:
             found = self._parse(self._keys.txn().then(*self._free_item_reads(found.last)).commit())
-        # Wait from the first page on, as items on it may have become free since it was read.
+        # Return the revision of the first page. The caller's watch must start there, because items on that page may
+        # have become free since it was read.
         return replace(found, revision=first.revision, cluster_id=first.cluster_id)
 
     def _parse(self, result: TxnResult) -> _FreeItems:
@@ -212,13 +223,16 @@ class ItemQueue(io.LoopBound):
         )
 
     def _release_uncertain(self) -> None:
-        """Releases claims with an unknown outcome ahead of the background, so that the next claim finds their items."""
+        """Releases the claims whose write had an unknown outcome.
+
+        The background cleanup would release them too, but doing it now lets the next claim find their items.
+        """
         for mark, id in tuple(self._uncertain_claims.items()):
             self._release_marked(id, mark)
             self._uncertain_claims.pop(mark, None)
 
     def _release_marked(self, id: str, mark: str) -> bool:
-        """Releases the claim of an item if it has this value; returns whether it had."""
+        """Releases the claim on an item if the claim's value is `mark`; returns whether such a claim existed."""
         key = self._claim_key(id)
         found = self._keys.get(key)
         if found is None or found.value != mark.encode():
@@ -247,14 +261,18 @@ class Queue(ItemQueue):
         super().__init__(keys, name, "/queues/")
 
     def put(self, value: str | bytes, *, timeout_s: float | None = None) -> QueueItem:
-        """Adds an item at the end and returns it; raises OutcomeUnknown if it may have been added, or may still be."""
+        """Adds an item at the end of the queue, and returns the item.
+
+        Raises OutcomeUnknown if the item may have been added, or may still be added.
+        """
         return self._put("", value, timeout_s)
 
 
 class PriorityQueue(ItemQueue):
-    """A queue with priorities: the lowest number comes first, and equal ones in the order in which they were put.
+    """A queue with priorities, in which the item with the lowest number comes first.
 
-    Made by `Client.priority_queue`. Otherwise like `Queue`; the keys are below /priority-queues/<name>/.
+    Made by `Client.priority_queue`. Items with equal priorities are taken in the order in which they were put. In all
+    other respects it works like `Queue`. The keys are below /priority-queues/<name>/.
     """
 
     _with_priority = True
@@ -267,7 +285,7 @@ class PriorityQueue(ItemQueue):
     ) -> QueueItem:
         """Adds an item and returns it. `priority`: 0 to 999,999; the lowest comes first.
 
-        Raises OutcomeUnknown if it may have been added, or may still be.
+        Raises OutcomeUnknown if the item may have been added, or may still be added.
         """
         return self._put(priority_prefix(priority), value, timeout_s)
 
@@ -275,8 +293,8 @@ class PriorityQueue(ItemQueue):
 class Claim(io.LoopBound):
     """An item that is reserved for one program; made by `Queue.claim`.
 
-    Use it as a context manager: at the end of the block the item is done, and after an exception it is released. The
-    claim lasts as long as its session: check `session.lost` before a step that must not be done twice.
+    Use it as a context manager: the end of the block calls `done`, or `release` after an exception. The claim lasts as
+    long as its session, so check `session.lost` before a step that must not be done twice.
 
     If `done` or `release` is interrupted or reaches no node, the client goes on trying in the background.
     """
@@ -304,7 +322,7 @@ class Claim(io.LoopBound):
 
     @property
     def item(self) -> QueueItem:
-        """The item."""
+        """The claimed item."""
         return self._item
 
     @property
@@ -314,7 +332,10 @@ class Claim(io.LoopBound):
 
     @property
     def fence(self) -> int:
-        """A number that grows with every claim of the item. An external service can refuse requests with an old one."""
+        """The fencing token: a number that grows with every claim of the item.
+
+        An external service can use it to refuse requests that carry an older number.
+        """
         return self._revision
 
     def __enter__(self) -> Self:
@@ -345,7 +366,8 @@ class Claim(io.LoopBound):
         """Removes the item from the queue.
 
         Raises SessionLost if the claim was lost: another program may be processing the item, or have processed it.
-        Raises OutcomeUnknown like any write; then call it again. Raises Closed after `release`, and after it succeeded.
+        Like any write, the call may raise OutcomeUnknown; call it again in that case. Raises Closed after `release`,
+        and after an earlier `done` has succeeded.
         """
         self._check()
         txn = self._mine().then(Delete(self._item_key), Delete(self._claim_key))
@@ -354,19 +376,22 @@ class Claim(io.LoopBound):
         except BaseException:
             self._maybe_done = True
             raise
-        # If an earlier call may have removed the item, it is fine that it is gone.
+        # If an earlier call of `done` may have removed the item, a missing item counts as success.
         if not result.succeeded and not (self._maybe_done and result.responses == (None,)):
             raise errors.SessionLost(f"the claim of {self._item_key} is lost", self._session.id)
         self._ended = True
 
     def release(self) -> None:
-        """Makes the item available again at once, at its old place. Raises Closed like `done`."""
+        """Makes the item available again at once, at its old place. Raises Closed if the claim has already ended."""
         self._check()
         self._end(self._mine().then(Delete(self._claim_key)))
         self._ended = True
 
     def _end(self, txn: Txn) -> TxnResult:
-        """Commits a transaction that ends the claim. Its session lives on, so nothing else would free the item."""
+        """Commits a transaction that ends the claim, and retries in the background if the commit fails.
+
+        The retry is needed because the claim's session stays alive, so nothing else would free the item.
+        """
 
         def commit_later() -> None:
             if not self._ended and _lives(self._session):
@@ -380,10 +405,10 @@ class Claim(io.LoopBound):
         owner_id(self._session)  # raises SessionLost if the claim belongs to the parent process
 
     def _mine(self) -> Txn:
-        """Returns a transaction on condition that the claim is still held."""
+        """Returns a transaction with the condition that this claim is still held."""
         return self._keys.txn().when(Key(self._claim_key).create_revision == self._revision)
 
 
 def _lives(session: Session) -> bool:
-    """Whether the client still renews a session. If not, its claims end with it."""
+    """Returns whether the client still keeps this session alive. If not, the session's claims will end with it."""
     return not (session.lost.is_set() or session._stop.is_set())

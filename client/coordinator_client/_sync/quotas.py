@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/quotas.py by scripts/unasync.py; edit that file instead.
-"""The part of the client for quotas, and for who uses what."""
+"""The part of the client for quotas, and for the resource usage of each user."""
 
 from __future__ import annotations
 
@@ -35,10 +35,11 @@ class Quotas(io.LoopBound):
         writes_per_s: int | None = None,
         timeout_s: float | None = None,
     ) -> None:
-        """Sets the quota of a prefix or of a user, or replaces all of its limits. Needs the role root.
+        """Sets the quota of a prefix or of a user, replacing all limits of an existing quota. Needs the role root.
 
-        A prefix has `keys` and `size_bytes`, that of its keys and values. A user has `sessions`, and on each member
-        `watches` and `writes_per_s`. Requests beyond a quota raise LimitExceeded.
+        The limits of a prefix are `keys` (the number of its keys) and `size_bytes` (the total size of its keys and
+        values). The limits of a user are `sessions`, `watches` and `writes_per_s`; the last two are counted on each
+        cluster member separately. Requests beyond a quota raise LimitExceeded.
         """
         given = {
             "keys": keys,
@@ -68,7 +69,10 @@ class Quotas(io.LoopBound):
         self._connection.call(quotas.DELETE_QUOTA, request, safe=False, timeout_s=timeout_s)
 
     def quotas(self, *, timeout_s: float | None = None) -> tuple[api.Quota, ...]:
-        """Returns the user's own quota, and those of the prefixes that it may read; with the role root, all."""
+        """Returns the user's own quota, and the quotas of the prefixes that the user may read.
+
+        With the role root, it returns all quotas.
+        """
         request = quota_pb2.ListQuotasRequest()
         reply = self._connection.call(quotas.LIST_QUOTAS, request, safe=True, timeout_s=timeout_s)
         return tuple(map(quotas.quota_of, reply.quotas))
@@ -76,9 +80,10 @@ class Quotas(io.LoopBound):
     def usage(
         self, endpoint: str | None = None, *, timeout_s: float | None = None
     ) -> tuple[api.Usage, ...]:
-        """Returns what the user holds; with the role root, what every user does, by descending space.
+        """Returns the resources that the user occupies, such as keys, sessions and watches.
 
-        `endpoint`: the member to ask, by default the one in use.
+        With the role root, the result has an entry for every user, and the users who occupy the most space come first.
+        `endpoint`: the member to ask; by default the member that the client is using.
         """
         request = quota_pb2.UsageRequest()
         if endpoint is None:

@@ -1,5 +1,15 @@
 # Generated from coordinator_client/_async/registration.py by scripts/unasync.py; edit that file instead.
-"""Registers an instance of a service, and registers it again whenever that is necessary."""
+"""Registers an instance of a service, and registers it again whenever that is necessary.
+
+An instance is stored in two keys that belong to the registration's session: the *definition* (address, port, checks and
+so on) and the *state* (such as `passing` or `draining`). The result of each health check has another key. A background
+worker watches the definition, and writes the instance again if it disappears.
+
+A *run* is one lifetime of the program behind an instance id: a restarted program is a new run. The *rank* of a run is
+the revision at which it first registered. If two live runs use the same id, the run with the higher rank keeps the id.
+A client *updates* its instance by opening a second registration with the same id, address, port and version; both
+registrations then count as the same run. `coordinator_common.runs` has the rules for runs.
+"""
 
 from __future__ import annotations
 
@@ -49,47 +59,57 @@ SessionMaker = Callable[[Callable[[Session], None]], Session]
 REGISTER_ATTEMPTS_MAX = 5
 REPORTS_CLOSE_TIMEOUT_S = 1.0
 FIRST_TIMEOUT_S_MIN = 1.0
-"""How long the first attempt may at least take, even if `open` waits for a shorter time."""
+"""The shortest timeout of the first attempt to register. It applies even if the program's `wait_s` is shorter."""
 
 REMOVALS = {
     Cause.DEREGISTERED: "an operator deregistered it",
     Cause.CHECK_FAILED: "a health check removed it",
 }
-"""Why an instance is removed and stays removed, until its program makes a new registration."""
+"""The causes of deletion after which an instance is not registered again, with the text to log for each cause.
+
+The instance stays removed until its program makes a new registration. An instance that a health check removed is also
+registered again if its session is lost and a new session is opened.
+"""
 
 
 _last_written = weakref.WeakValueDictionary[tuple[Connection, str], "Registration"]()
-"""The registration that each client has written last to the key of a definition. A further one updates it."""
+"""Maps a client's connection and the key of a definition to the registration that last wrote that key.
+
+If the same client opens another registration for that key, the new registration may be an update of the one stored
+here.
+"""
 
 
 class _Status(enum.Enum):
-    """What the cluster has under the id of a registration, as far as this program knows."""
+    """The state of the registration's instance id in the cluster, as far as this program knows."""
 
     MISSING = enum.auto()
-    """Nothing, or something unknown: the instance has to be written."""
+    """The instance is not in the cluster, or its keys have changed in an unknown way. It may have to be written."""
     LISTED = enum.auto()
-    """This registration."""
+    """The cluster lists the instance of this registration."""
     REPLACED = enum.auto()
-    """Another registration with the same id."""
+    """Another registration with the same id has replaced this registration."""
     REMOVED = enum.auto()
-    """Nothing, and it must stay so: see REMOVALS."""
+    """An operator or a health check removed the instance, and it must not be written again; see REMOVALS."""
 
 
 class Registration(Opening):
-    """An instance of a service under a session of its own; made by `Client.register`.
+    """An instance of a service, registered under its own session; made by `Client.register`.
 
-    Use it as a context manager: the instance is registered at the start of the block, and deregistered at its end,
-    after the time to drain if there is one. If an `Exception` ends the block, the instance is `critical` instead of
-    `draining`, so that it counts as failed.
+    Use it as a context manager: the instance is registered at the start of the block and deregistered at the end. With
+    a `drain_s`, the instance is first `draining` for that many seconds. If an `Exception` ends the block, the instance
+    is `critical` instead of `draining`, so that it counts as failed.
 
-    A registration replaces another one with the same id, so that a program can be restarted. The replaced one is
-    registered again when the other is gone. An instance is also registered again after its session has ended, and after
-    its key was deleted, with the state that it had. If an operator deregistered it, it stays removed. If a health check
-    removed it, it stays removed as long as its session lives.
+    A new registration replaces an existing registration with the same id, so that a program can be restarted. The
+    replaced registration writes its instance again when the newer registration is gone. An instance is also registered
+    again, with its previous state, after its session has ended or its key was deleted. If an operator deregistered the
+    instance, it stays removed. If a health check removed the instance, it stays removed as long as its session lives.
 
-    If no node can be reached for longer than the TTL, the session counts as lost, but the cluster may still have it, as
-    after an outage. The registration then continues it, and subscribers see no change. It opens a new one instead if
-    the program has read `session`: other keys of the program, such as locks, must end with the lost one.
+    If no node can be reached for longer than the TTL, the client considers the session lost. The cluster may still have
+    that session, for example after an outage of the whole cluster. The registration then resumes the session, and
+    programs that watch the service see no change. The exception is a session that the program has obtained from the
+    property `session`. Such a session may own other keys, such as locks, which must be deleted once the program was
+    told of the loss, so the registration opens a new session instead.
     """
 
     def __init__(
@@ -114,27 +134,33 @@ class Registration(Opening):
         self._wait_s = wait_s
         self._opened = False
         self._started = False
-        """Whether its background work may have begun."""
+        """Whether the background worker may have been started."""
         self._attempted = False
         self._session: Session | None = None
         self._shared: weakref.WeakSet[Session] = weakref.WeakSet()
-        """The sessions that the program has read. They may own other keys, which must end with a loss."""
+        """The sessions that the program has obtained from the property `session`.
+
+        These sessions are never resumed, because they may own other keys that must end when the session is lost.
+        """
         self._status = _Status.MISSING
         self._deregistered = False
-        """Whether an operator has removed it, which outlasts its session."""
+        """Whether an operator has deregistered the instance. It then stays removed even under a new session."""
         self._rank = 0
-        """See `runs.rank_of`; 0: it has not registered in this cluster."""
+        """The revision at which this run first registered (see `runs.rank_of`); 0 if it hasn't in this cluster."""
         self._cluster_id = 0
-        """The cluster that it was last written to."""
+        """The id of the cluster that the instance was last written to."""
         self._seen_revision = 0
-        """Changes of the definition up to this revision are known."""
+        """The revision up to which this registration has seen all changes of the definition."""
         self._watch: Watch | None = None
         self._state_unwritten = False
-        """Whether the program has set a state that may not be written yet."""
+        """Whether the program has set a state that might not have been written yet."""
         self._state_failed = False
-        """Whether a call to write that state has failed, so that the background work must write it."""
+        """Whether `set_state` has failed to write the state, so that the background worker must write it."""
         self._programs_states = {_as_read(instance.state)}
-        """The states of the program that the cluster may have: the last one written, and those set since."""
+        """The states from this program that the cluster might hold: the last one written, and all that were set later.
+
+        If the cluster holds a state `draining` or `maintenance` that is not in this set, an operator has set it.
+        """
         self._reporters = {
             name: CheckReporter(
                 connection,
@@ -146,29 +172,38 @@ class Registration(Opening):
             if definition.get("kind") == service_reader.TTL
         }
         self._predecessor: Registration | None = None
-        """The registration that this one updates, until the update is known to be written."""
+        """The earlier registration of this client that this registration updates.
+
+        It is None if there is no such registration, and once the update is known to be written.
+        """
         self._may_change_results = True
-        """False: the user has no right to the results of checks, which it does not need in order to register."""
+        """Whether to read and change the results of health checks; False once the cluster has denied access to them.
+
+        A user can register an instance without that permission.
+        """
         self._mutex = io.Mutex()
         self._stop = io.Flag()
         self._registered = io.Flag()
         self._first_attempt_done = io.Flag()
-        """Set when the first attempt has registered the instance or was refused, and when `open` no longer waits."""
+        """Set when the first attempt has succeeded or was refused, or when `open` has stopped waiting for it."""
         self._refusal: errors.CoordinatorError | None = None
-        """Why trying again is useless; `open` raises it."""
+        """The error that ended the first attempt and makes retrying useless. `open` raises it."""
         self._logged_error: type[errors.CoordinatorError] | None = None
-        """The kind of the last error, which was logged once."""
+        """The type of the last error that was logged. Further errors of this type are only logged at debug level."""
         self._session_unused = False
         """Whether the session is new and nothing was written under it yet."""
         self._other: int | None = None
-        """The session of the registration that replaced this one, after this was logged."""
+        """The session of the registration that replaced this one; None if there is none.
+
+        The warning about a replacement is logged only if the replacing session differs from this value.
+        """
         self._worker: io.Worker | None = None
         self._inherited = False
-        """Whether it belongs to the process that this one was forked from."""
+        """Whether this process is a forked child, and the registration belongs to the parent."""
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: the registration belongs to the parent, and remains."""
+        """Ends the registration in a forked child (see `forks`). The instance stays registered for the parent."""
         if self._opened and not self._stop.is_set():
             self._inherited = True
             self._stop.set()
@@ -200,12 +235,12 @@ class Registration(Opening):
 
     @property
     def instance(self) -> Instance:
-        """The registered instance; its state is the one that this program set last."""
+        """The registered instance, with the state that this program set last."""
         return self._instance
 
     @property
     def session(self) -> Session | None:
-        """The session of the registration: another one after a loss, and None before the first."""
+        """The current session of the registration; None until it has one. A lost session is replaced by a new one."""
         self._warn_unless_opened()
         session = self._session
         if session is not None:
@@ -216,14 +251,15 @@ class Registration(Opening):
     def registered(self) -> bool:
         """Whether the cluster lists this registration, as far as this program knows.
 
-        False while another registration has the id, and after an operator or a health check removed the instance.
+        It is False while another registration has the same id, and after an operator or a health check removed the
+        instance.
         """
         self._warn_unless_opened()
         session = self._session
         return self._registered.is_set() and session is not None and not session.lost.is_set()
 
     def wait_registered(self, timeout_s: float | None = None) -> bool:
-        """Waits until the cluster lists the registration, at most `timeout_s` seconds; returns whether it does."""
+        """Waits until the cluster lists the instance, at most `timeout_s` seconds; returns whether it is listed."""
         self._warn_unless_opened()
         self._check_process()
         return self._registered.wait(timeout_s)
@@ -231,8 +267,8 @@ class Registration(Opening):
     def open(self) -> Self:
         """Registers the instance and returns the registration; raises Unavailable, LimitExceeded, …
 
-        With `wait_s`, it does not raise because no node can be reached or the cluster has no room: the instance is
-        registered as soon as that is possible.
+        If `Client.register` was given a `wait_s`, this method does not raise when no node can be reached, or when the
+        cluster lacks space or quota. The instance is then registered in the background as soon as possible.
         """
         if self._opened or self._stop.is_set():
             raise errors.Closed(
@@ -258,17 +294,18 @@ class Registration(Opening):
         if self._started:
             self._deregister(GIVE_UP_TIMEOUT_S)
             return
-        # It can be opened again.
+        # No worker was started, so the program may call `open` again.
         self._opened = False
         session, self._session = self._session, None
         if session is not None:
             session._give_up()
 
     def close(self, *, drain_s: float | None = None) -> None:
-        """Deregisters the instance. If no node can be reached, it is removed after the session's TTL.
+        """Deregisters the instance. If no node can be reached, the instance is removed after the session's TTL.
 
-        `drain_s`: how many seconds the instance is `draining` before that, so that callers start nothing new with it;
-        by default the `drain_s` of `Client.register`. Raises InvalidArgument if it is not a number of seconds.
+        `drain_s`: how many seconds the instance is `draining` before it is deregistered, so that callers start no new
+        requests to it; by default the `drain_s` of `Client.register`. Raises InvalidArgument if `drain_s` is not a
+        number of seconds.
         """
         drain_s = self._drain_s if drain_s is None else validation.wait(drain_s, "drain_s")
         self._close(drain_s, InstanceState("draining") if drain_s > 0 else None)
@@ -305,14 +342,15 @@ class Registration(Opening):
         if session is not None:
             session.close(timeout_s=timeout_s)
         for reporter in self._reporters.values():
-            # Without the instance, its results do not count. If they can't be deleted now, they are after their TTL.
+            # A short timeout is enough. Check results that can't be deleted now expire after their TTL, and until then
+            # discovery ignores them, because their instance is gone.
             reporter.close(REPORTS_CLOSE_TIMEOUT_S)
         if self._worker is not None:
-            # If it is still waiting for a session to be opened, it will close that session itself.
+            # If the worker is still waiting for a session to open, the worker will close that session itself.
             self._worker.join(self._connection.timeout_s if session_alive else 0.0)
 
     def _drain(self, drain_s: float, state: InstanceState) -> None:
-        """Sets the state, and waits until the time is over or the registration is lost."""
+        """Sets the instance's final state, then waits for `drain_s` seconds or until the session is lost."""
         try:
             self.set_state(state.status, state.note)
         except errors.CoordinatorError as error:
@@ -324,10 +362,11 @@ class Registration(Opening):
             session.lost.wait(drain_s)
 
     def set_state(self, status: str, note: str = "") -> None:
-        """Writes the instance's state: one of those in docs/reference/keys.md, such as `draining`, and a note.
+        """Writes the instance's state: a status from docs/reference/keys.md, such as `draining`, and a note.
 
         Raises SessionLost while the instance is not registered, and Unavailable or DeadlineExceeded if no node answers.
-        The state is then written as soon as possible, unless an operator has set a drain or maintenance.
+        After these errors, the state is written in the background as soon as possible, unless an operator has set the
+        instance to `draining` or `maintenance`.
         """
         state = InstanceState(status, note)
         state.to_json()
@@ -361,12 +400,13 @@ class Registration(Opening):
         self._note_state_written(state)
 
     def _write_state_later(self) -> None:
+        """Leaves the write of the state to the background worker, and wakes the worker by cancelling its watch."""
         self._state_failed = True
         if (watch := self._watch) is not None:
             watch.cancel()
 
     def _note_state_written(self, state: InstanceState) -> bool:
-        """Returns False if `set_state` has been called with another state meanwhile."""
+        """Records that `state` is in the cluster. Returns False instead if the program has set another state since."""
         with self._mutex:
             if self._instance.state != state:
                 return False
@@ -376,10 +416,10 @@ class Registration(Opening):
     def report(self, check: str, status: str = "passing", note: str = "") -> None:
         """Reports the result of a check that was registered as a TtlCheck: `passing`, `warning` or `critical`.
 
-        The result is valid for the TTL of the check, so report again before that is over. Nothing is written if the
-        result has not changed, while another registration has the same id, and after an operator or a health check
-        removed the instance. Raises InvalidArgument if there is no such check, Closed before `open` and after `close`,
-        and Unavailable or DeadlineExceeded if no node could be reached.
+        The result is valid for the TTL of the check, so report again before the TTL is over. Nothing is written in
+        three cases: the result has not changed, another registration has the same id, or an operator or a health check
+        has removed the instance. Raises InvalidArgument if there is no such check, Closed before `open` and after
+        `close`, and Unavailable or DeadlineExceeded if no node could be reached.
         """
         reporter = self._reporters.get(check) if isinstance(check, str) else None
         if reporter is None:
@@ -402,8 +442,10 @@ class Registration(Opening):
         return f"{self._instance.service}/{self._instance.id}"
 
     def _stay_registered(self) -> None:
+        """The background worker: registers the instance and watches it, again and again until `close`."""
         pauses = Backoff(1)
-        # The first attempt ends about when `open` stops waiting, which can then raise the reason.
+        # Give the first attempt about as much time as `open` waits. If the attempt ends with a permanent error, `open`
+        # is then still waiting, and can raise that error.
         timeout_s = None if self._wait_s is None else max(self._wait_s, FIRST_TIMEOUT_S_MIN)
         while not self._stop.is_set():
             try:
@@ -428,7 +470,7 @@ class Registration(Opening):
             timeout_s = None
 
     def _refuse(self, error: errors.CoordinatorError) -> bool:
-        """Makes `open` raise the error if it still waits for the first attempt; returns whether it does."""
+        """Passes the error to `open` to raise; returns False if `open` no longer waits for the first attempt."""
         with self._mutex:
             if self._first_attempt_done.is_set():
                 return False
@@ -437,7 +479,7 @@ class Registration(Opening):
             return True
 
     def _log_error(self, error: errors.CoordinatorError) -> None:
-        """Logs each kind of error once, until the registration works again."""
+        """Logs an error as a warning. Repeats of the same type of error are logged at debug level until a success."""
         level = logging.DEBUG if self._logged_error is type(error) else logging.WARNING
         self._logged_error = type(error)
         if self._registered.is_set():
@@ -452,19 +494,24 @@ class Registration(Opening):
             )  # fmt: skip
 
     def _register_first(self) -> None:
-        """Like `_register`; a session that ends before the instance is written is replaced a few times."""
+        """Registers the instance for `open`. Retries a few times if the session ends before the instance is written."""
         for _ in range(REGISTER_ATTEMPTS_MAX - 1):
             with signals.suppress(errors.SessionNotFound):
                 return self._register()
         return self._register()
 
     def _register(self, timeout_s: float | None = None) -> None:
-        """Opens a session if there is none, within `timeout_s` seconds, and writes the instance if necessary."""
+        """Opens a session if there is none, and writes the instance if necessary.
+
+        `timeout_s` limits the time for opening the session. A registration that has no session yet first waits for its
+        turn. The client lets only a limited number of them proceed at once, so that starting many registrations does
+        not delay its other calls.
+        """
         if self._session is not None:
             self._register_now(timeout_s)
             return
         pacing, succeeded = self._connection.new_registrations, False
-        # `open` must still have time to learn of a refusal.
+        # Wait for a turn for at most half of `wait_s`, so that `open` still has time to learn of a refusal.
         pacing.begin(math.inf if self._wait_s is None else self._wait_s / 2)
         try:
             if self._stop.is_set():
@@ -509,7 +556,10 @@ class Registration(Opening):
         return session
 
     def _resume_session(self, lost: Session) -> Session | None:
-        """Continues a lost session if the cluster still has it, as after an outage. Subscribers then see no change."""
+        """Resumes a session that the client considers lost, if the cluster still has it, as after an outage.
+
+        Programs that watch the service then see no change. Returns None if a new session is needed.
+        """
         session = None if lost in self._shared else resume(lost, self._note_loss)
         if session is None:
             return None
@@ -531,11 +581,12 @@ class Registration(Opening):
             raise errors.Closed("the registration was closed")
 
     def _write(self, session: Session) -> bool:
-        """Writes definition and state, unless another program changes them meanwhile; returns False to try again.
+        """Makes one attempt to write the definition and the state; returns False if the caller must try again.
 
-        The first time, this registration replaces another one with the same id. Later, it leaves a newer one alone. If
-        the outcome is not known, the attempt is repeated: writing the same keys under the same session twice does no
-        harm.
+        The write is conditional, so it fails if another program changes the keys meanwhile. The first write of a
+        registration replaces any other registration with the same id. Later writes leave a newer registration in place.
+        An attempt with an unknown outcome is repeated, because writing the same keys twice under the same session does
+        no harm.
         """
         first = self._instance.create_revision == 0
         if first and self._predecessor is None:
@@ -569,7 +620,8 @@ class Registration(Opening):
         else:
             last = previous = None
         if self._predecessor is not None:
-            # The other registration must not warn that another program has its id.
+            # The registration that is being updated will see that this session has taken over its instance. It must not
+            # warn that another program has taken its id.
             self._predecessor._other = session.id
         wanted = self._instance.state
         txn = self._new_txn().when(
@@ -610,13 +662,17 @@ class Registration(Opening):
         return True
 
     def _new_txn(self) -> Txn:
-        # Repeating the transaction is harmless, so it needs no write number, nor the session that issues those.
+        # Repeating these transactions is harmless. So they are not numbered writes (writes that the cluster
+        # deduplicates), and don't need the extra session that numbered writes use.
         return Txn(self._connection, Writes(self._connection))
 
     def _read(self) -> tuple[dict[str, KeyValue | None], int]:
-        """Returns the definition, the state and the results of checks by key, and the revision of the read; 0: none."""
+        """Reads the definition, the state and the check results. Returns them by key, with the revision of the read.
+
+        The revision is 0 if the read was skipped.
+        """
         keys = self._definition_key, self._state_key, *self._result_keys().values()
-        # Most ids are new, so the very first attempt expects no keys instead of reading them.
+        # Most ids are new, so the very first attempt skips the read and assumes that the keys don't exist.
         attempted, self._attempted = self._attempted, True
         if not attempted and self._predecessor is None:
             return dict.fromkeys(keys), 0
@@ -637,9 +693,10 @@ class Registration(Opening):
         last: service_reader.InstanceState | None,
         same_run: Registration | None,
     ) -> InstanceState:
-        """Chooses between the program's state, `wanted`, and the stored one, `last`.
+        """Returns the state to write: either `wanted`, which the program has set, or `last`, which the cluster had.
 
-        `same_run` is the registration that had `last`: this one, or the one that it updates. None: it was another run.
+        `same_run` is the registration to which `last` belonged: this registration, or the one that it updates. None
+        means that `last` belonged to another run.
         """
         if last is None or same_run is None:
             return wanted
@@ -651,9 +708,12 @@ class Registration(Opening):
         return InstanceState(last.status, last.note) if kept else wanted
 
     def _result_keys(self) -> dict[str, str]:
-        """Returns the keys of the results that a write may have to move or delete, by check.
+        """Returns the keys of the check results that a registration may have to move or delete, by the check's name.
 
-        Readers ignore what nodes wrote under another session, so those results only matter to an update.
+        The keys of TTL checks, which the program reports itself, are included. The keys of checks that the cluster's
+        nodes run are only included when this registration updates an earlier one, because an update may have to move
+        those results to its new session. In other cases old results need not be deleted, because discovery ignores a
+        node's result if it belongs to another session than the instance.
         """
         instance = self._instance
         names = self._reporters if self._predecessor is None else instance.check_definitions
@@ -667,7 +727,11 @@ class Registration(Opening):
         previous: service_reader.StoredValue | None,
         session: Session,
     ) -> None:
-        """Adds to a transaction what `runs.result_changes` decides. This registration's own reports always stay."""
+        """Adds operations to `txn` that move check results to the new session, or delete them.
+
+        `runs.result_changes` decides which results are affected. Results that this registration has reported itself are
+        never changed.
+        """
         if not (keys := self._result_keys()):
             return
         own = {each.session for each in self._reporters.values()} - {0}
@@ -678,7 +742,7 @@ class Registration(Opening):
         txn.then(*(Delete(keys[name]) for name in deleted))
 
     def _recall(self) -> runs.Memory | None:
-        """Returns what the cluster's history has of this registration."""
+        """Looks up this run's last definition and state in the history of the keys; None if the run is not found."""
         try:
             definitions = self._versions(self._definition_key)
             states = self._versions(self._state_key)
@@ -686,7 +750,9 @@ class Registration(Opening):
             signals.pass_on()
             if not _is_refusal(error):
                 raise
-            return None  # It is better listed with the program's own state than not at all.
+            # The cluster refuses to return the history, so the previous state is unknown. It is better to register with
+            # the state that the program has set than not to register at all.
+            return None
         return runs.recall(
             definitions,
             states,
@@ -703,14 +769,17 @@ class Registration(Opening):
         return runs.without_rank(definition) == self._definition
 
     def _updated(self) -> Registration | None:
-        """Returns the open registration of the same client that this one updates."""
+        """Returns the open registration of the same client that this registration updates; None if there is none."""
         other = _last_written.get((self._connection, self._definition_key))
         if other is None or other._stop.is_set() or other._status is _Status.REMOVED:
             return None
         return None if runs.is_successor(other._definition, self._definition) else other
 
     def _take_reporters(self) -> None:
-        """Takes over the reports of the registration that this one has updated, so that closing it leaves them."""
+        """Takes over the reporters of unchanged TTL checks from the registration that was just updated.
+
+        Otherwise, closing the older registration would delete the results of these checks.
+        """
         other, self._predecessor = self._predecessor, None
         if other is not None:
             own, theirs = self._reporters, other._reporters
@@ -718,7 +787,10 @@ class Registration(Opening):
                 own[name], theirs[name] = theirs[name], own[name]
 
     def _may_replace(self, definition: KeyValue, state: KeyValue | None, session: Session) -> bool:
-        """Whether an existing definition does not belong to a newer live registration."""
+        """Returns whether this registration may overwrite `definition`, which is in the cluster now.
+
+        It may do so unless the definition belongs to a newer registration that is still alive.
+        """
         fields = validation.json_object(definition.value)
         if fields is None or definition_fault(fields) is not None:
             return True
@@ -727,8 +799,9 @@ class Registration(Opening):
         guarded = state is not None and service_reader.parse_state(state.value).guarded
         if runs.has_precedence(self._rank, definition, guarded=guarded):
             return True
-        # After a loss, an equal definition may come from an earlier session of this registration. Only then: otherwise
-        # two equal registrations would replace each other without end.
+        # A definition that is identical to this registration's may be its own, written under an earlier session that
+        # was then lost. Assume so only until the new session is first used. Without that limit, two programs with
+        # identical registrations would replace each other forever.
         may_be_own = (
             runs.rank_of(definition) == self._rank or session.cluster_id != self._cluster_id
         )
@@ -767,14 +840,14 @@ class Registration(Opening):
         watch = Watch(self._connection, spec, background=True)
         self._watch = watch
         try:
-            # From here on a loss cancels the watch; an earlier one ends this loop.
+            # From here on, the loss of the session cancels the watch. The loop's condition detects an earlier loss.
             while not (self._stop.is_set() or session.lost.is_set() or self._state_failed):
                 for event in (watch.next()).events:
                     self._handle(event, session)
                 if self._status is _Status.MISSING:
                     return
         except errors.Compacted:
-            # The changes are not known any more: read the definition again.
+            # The missed changes were compacted, so the definition has to be read again.
             signals.pass_on()
             if self._status is not _Status.REMOVED:
                 self._status = _Status.MISSING
@@ -796,8 +869,9 @@ class Registration(Opening):
             return
         listed = self._status is _Status.LISTED
         if event.is_put and not listed:
-            # Probably still another registration's, but the cluster may only have kept it after that one was lost:
-            # check.
+            # This event probably means that another registration still has the id. But the cluster also rewrites a
+            # definition when it keeps an instance listed whose session was lost (self-preservation), and this
+            # registration may replace such an instance. Read the keys again to find out which is the case.
             self._status = _Status.MISSING
             return
         self._registered.clear()
@@ -831,8 +905,8 @@ def write_state(
 ) -> None:
     """Writes the state of an existing instance, under the session that owns its definition.
 
-    `session`: the session that must own it; 0: any. Raises NotFound if there is no such instance, and RequestRefused
-    with the reason SESSION_MISMATCH if another session owns it.
+    `session`: the session that must own the instance; 0 accepts any session. Raises NotFound if there is no such
+    instance, and RequestRefused with the reason SESSION_MISMATCH if another session owns it.
     """
     request = registry_pb2.SetStateRequest(
         service=validate_service(service),
@@ -845,14 +919,17 @@ def write_state(
 
 
 def _is_refusal(error: errors.CoordinatorError) -> bool:
-    """Whether trying again is useless. Space, quotas and limits may be free again later."""
+    """Returns whether an error makes retrying useless.
+
+    A lack of space, or an exhausted quota or limit, does not count, because it may end later.
+    """
     passing = (errors.NotFound, errors.LimitExceeded)
     refused = isinstance(error, errors.RequestRefused) and not isinstance(error, passing)
     return refused or isinstance(error, errors.TlsMismatch)
 
 
 def _removal(run: runs.Memory, session: Session) -> Cause | None:
-    """Returns why history says that a run must stay away; see REMOVALS."""
+    """Returns the cause of the run's deletion if that cause forbids registering again (see REMOVALS); else None."""
     if run.removal == Cause.CHECK_FAILED.name and run.definition.kv.session == session.id:
         return Cause.CHECK_FAILED
     return Cause.DEREGISTERED if run.removal == Cause.DEREGISTERED.name else None

@@ -1,5 +1,9 @@
 # Generated from coordinator_client/_async/reporter.py by scripts/unasync.py; edit that file instead.
-"""Reports to the cluster how a program fares with its configuration, so that operators see it."""
+"""Writes a program's reports about its configuration to the cluster, for operators to see.
+
+A report contains either an error in the configuration, or the version of the configuration that the program uses.
+Reports of the version are called *routine* reports.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +20,18 @@ from coordinator_common.logs import log as _log
 RETRY_S = 10.0
 JOIN_TIMEOUT_S = 10.0
 ROUTINE_DELAY_S = 3.0
-"""The longest wait before a routine report, so that programs don't all write while a change reaches them."""
+"""The longest random delay before a routine report is written.
+
+The delay keeps all programs from writing at once while the cluster is still sending them a changed configuration.
+"""
 ROUTINE_JOIN_TIMEOUT_S = 1.0
 
 
 class Reporter:
-    """Writes a key while there is something to report. It belongs to a session, so it ends with the program."""
+    """Keeps a report in a key as long as there is something to report.
+
+    The key belongs to a session, so the report disappears when the program ends.
+    """
 
     def __init__(
         self,
@@ -30,9 +40,11 @@ class Reporter:
         *,
         routine: bool = False,
     ) -> None:
-        """`prefix`: that of the key. `make_session` takes a function that is called when the session is lost.
+        """Creates a reporter whose key is `prefix` followed by a random suffix.
 
-        `routine`: reports are written a little later, and not at all if the user lacks the right.
+        `make_session` creates a session; its argument is the function to call when that session is lost. With
+        `routine`, each report is written after a random delay, and reporting stops if the user lacks the right to write
+        the key.
         """
         self._prefix = prefix
         self._key = prefix + secrets.token_hex(8)
@@ -47,14 +59,14 @@ class Reporter:
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: the session is that of the parent, and so is its report."""
+        """Chooses a new key in a forked child (see `forks`), because the session and the report are the parent's."""
         self._key = self._prefix + secrets.token_hex(8)
         self._session = None
         self._worker = None
         self._changed.clear()
 
     def note(self, report: bytes | None) -> None:
-        """Reports something, or nothing any more."""
+        """Sets the report, which is then written in the background. None removes the report."""
         if report is None and self._worker is None:
             return
         self._report = report
@@ -72,7 +84,8 @@ class Reporter:
     def _run(self) -> None:
         try:
             self._keep_written()
-        finally:  # `close` cancels it if a write takes too long.
+        # The cleanup is in `finally` because `close` cancels this worker if a write takes too long.
+        finally:
             self._end()
 
     def _keep_written(self) -> None:

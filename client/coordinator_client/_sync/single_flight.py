@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/single_flight.py by scripts/unasync.py; edit that file instead.
-"""One caller does something that others want, too, and these wait until it is done."""
+"""Lets one caller do work that several callers need, while the others wait until it is done."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from coordinator_client._transport import io_sync as io
 
 
 class SingleFlight:
-    """Lets one of its callers at a time do something.
+    """Lets only one caller at a time do a piece of work.
 
-    The one for which `begin` returns True does it, and then calls `finish`. The others `wait`, and then look whether
-    there is still something to do.
+    The caller for which `begin` returns True does the work, and then calls `finish`. The other callers `wait`, and then
+    check whether the work is still needed.
     """
 
     def __init__(self) -> None:
@@ -21,11 +21,11 @@ class SingleFlight:
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: the caller that was at it is in the parent."""
+        """See `forks`: the caller that was doing the work stays in the parent."""
         self._running = False
 
     def begin(self) -> bool:
-        """Returns whether the caller is the one to do it, which then has to call `finish`."""
+        """Returns whether this caller is to do the work. If so, it has to call `finish` afterwards."""
         with self._mutex:
             if self._running:
                 return False
@@ -34,9 +34,9 @@ class SingleFlight:
             return True
 
     def finish(self) -> None:
-        """Wakes those who wait, and lets one of them begin."""
-        # In one step: if another caller began in between, its `clear` would come before this `set`, and nobody would
-        # wait for it.
+        """Wakes the waiting callers, and lets one of them begin."""
+        # Do both under the mutex. If another caller began in between, its `clear` would come before this `set`, and
+        # nobody would wait for that caller.
         with self._mutex:
             self._running = False
             self._finished.set()

@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/topics.py by scripts/unasync.py; edit that file instead.
-"""Topics: messages that are kept, so that readers can continue where they were."""
+"""Topics: messages that are stored, so that readers can continue where they left off."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from coordinator_common import validation
 
 
 class Topic(io.LoopBound):
-    """Messages that are kept for a while, in order; made by `Client.topic`.
+    """An ordered sequence of messages that the cluster stores for a while; made by `Client.topic`.
 
-    Each message is a key, so it is as durable as any other write, and every reader gets it.
+    Each message is stored in a key, so it is as durable as any other write. Every reader gets every message.
     """
 
     def __init__(
@@ -41,9 +41,12 @@ class Topic(io.LoopBound):
         self._keep = None if keep is None else validation.whole(keep, "keep", at_least=1)
         self._keep_s = None if keep_s is None else validation.timeout(keep_s, "keep_s")
         self._session = 0
-        """Owns the messages that are published now, and is not kept alive: they are deleted when it ends."""
+        """The session that owns newly published messages if their age is limited; 0 if there is none.
+
+        Nobody keeps this session alive, so it expires after its TTL, and its expiry deletes the messages.
+        """
         self._session_until_s = 0.0
-        """When the next session begins."""
+        """The time from which new messages need a new session."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name}>"
@@ -55,11 +58,14 @@ class Topic(io.LoopBound):
 
     @property
     def prefix(self) -> str:
-        """What all keys of the topic start with."""
+        """The prefix of all keys of the topic."""
         return f"/topics/{self._name}/"
 
     def publish(self, value: str | bytes, *, timeout_s: float | None = None) -> TopicMessage:
-        """Adds a message and returns it; raises OutcomeUnknown if it may have been added, or may still be."""
+        """Adds a message and returns it.
+
+        Raises OutcomeUnknown if the message may have been added, or may still be added.
+        """
         encoded = validation.to_bytes(value, "value")
         try:
             result = self._add(encoded, timeout_s)
@@ -70,7 +76,7 @@ class Topic(io.LoopBound):
             result = self._add(encoded, timeout_s)
         id = result.key.rpartition(b"/")[2].decode()
         if self._keep is not None and (oldest := first_kept(id, self._keep)) is not None:
-            # If it fails, the next message that deletes others includes these.
+            # If this delete fails, the next delete of old messages covers these messages too.
             with signals.suppress(errors.CoordinatorError):
                 self._keys.delete(self.prefix, range_end=f"{self.prefix}{oldest:010}")
         return TopicMessage(id, encoded, result.revision)
@@ -82,7 +88,7 @@ class Topic(io.LoopBound):
         )
 
     def _find_session(self) -> int | None:
-        """Returns the session that owns new messages; None: their age is not limited."""
+        """Returns the session that owns new messages; None if the age of messages is not limited."""
         if self._keep_s is None:
             return None
         if not self._session or io.now_s() >= self._session_until_s:
@@ -95,26 +101,29 @@ class Topic(io.LoopBound):
     def read(self, *, after: int | None = None) -> TopicReader:
         """Returns a reader: a context manager, and an iterator over messages.
 
-        `after`: begin with the first message after this revision that still exists, such as that of the last message
-        that was processed; 0: with the oldest one; None: only new messages.
+        `after`: a revision, usually the `revision` of the last message that was processed. The reader begins with the
+        first message after that revision that still exists. With 0, it begins with the oldest message. With None, it
+        returns only new messages.
         """
         start = None if after is None else validation.whole(after, "after")
         return TopicReader(self._keys, self.prefix, start)
 
 
 class TopicReader(Closing, Iterating[TopicMessage]):
-    """An iterator over the messages of a topic, in order, each once; made by `Topic.read`.
+    """An iterator that returns each message of a topic once, in order; made by `Topic.read`.
 
-    It continues until `close`, also when nodes fail. It must not be shared between threads or tasks.
+    The iteration continues until `close`, even when nodes fail. A reader must not be shared between threads or tasks.
     """
 
     def __init__(self, keys: KeySpace, prefix: str, after: int | None) -> None:
         self._keys = keys
         self._prefix = prefix
+        self._only_new = after is None
         self._after = after or 0
-        """The revision of the last message that was returned, or after which to begin."""
+        """The revision of the last message that was returned; at first, the revision after which to begin."""
         self._messages: deque[TopicMessage] = deque()
-        # History is the quickest way to messages that were missed, and all of them are read if it is compacted.
+        # Replaying history is the quickest way to get missed messages. If that history is compacted, the reader reads a
+        # snapshot of all messages instead.
         self._watch = self._make_watch(after + 1 if after else 0, snapshot=after == 0)
 
     def _make_watch(self, start_revision: int, *, snapshot: bool) -> Watch:
@@ -128,7 +137,11 @@ class TopicReader(Closing, Iterating[TopicMessage]):
 
     @property
     def revision(self) -> int:
-        """That of the last message that was returned; with `Topic.read(after=…)`, another reader continues there."""
+        """The revision of the last message that was returned.
+
+        Before the first message, it is the revision after which the reader starts. Pass the value to
+        `Topic.read(after=…)` to continue there.
+        """
         return self._after
 
     def __enter__(self) -> Self:
@@ -137,10 +150,12 @@ class TopicReader(Closing, Iterating[TopicMessage]):
         except errors.Compacted:
             signals.pass_on()
             self._read_all()
+        if self._only_new:
+            self._after = self._watch.next_revision - 1
         return self
 
     def _read_all(self) -> None:
-        """Reads all messages that exist; those that were returned already are left out."""
+        """Restarts the watch with a snapshot of all messages. `next` skips the messages that it returned before."""
         self._watch.close()
         self._watch = self._make_watch(0, snapshot=True)
         self._watch.open()

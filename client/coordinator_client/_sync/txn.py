@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/txn.py by scripts/unasync.py; edit that file instead.
-"""Transactions."""
+"""`Txn`, which builds a transaction and commits it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from coordinator_common import validation
 
 
 class Txn(io.LoopBound):
-    """Conditions, and operations that the cluster executes atomically; made by `Client.txn`.
+    """A transaction: conditions and operations that the cluster executes atomically; made by `Client.txn`.
 
     Each method returns the transaction itself, so that calls can be chained. Nothing is sent before `commit`.
     """
@@ -55,8 +55,9 @@ class Txn(io.LoopBound):
     def commit(self, *, bulk: bool = False, timeout_s: float | None = None) -> TxnResult:
         """Executes the transaction atomically, in one revision.
 
-        `bulk`: if it only compares, puts and deletes single keys, the limit is `import_keys_max`, not `txn_ops_max`.
-        Raises OutcomeUnknown if it writes and its answer was lost, SessionNotFound, InvalidArgument or LimitExceeded.
+        `bulk`: if the transaction only compares, puts and deletes single keys, its size is limited by the cluster's
+        setting `import_keys_max` instead of `txn_ops_max`. Raises OutcomeUnknown if the transaction writes and its
+        answer was lost. Also raises SessionNotFound, InvalidArgument or LimitExceeded.
         """
         nested = Nested(self._when, self._then, self._otherwise)
         request = nested.message()

@@ -1,5 +1,8 @@
 # Generated from coordinator_client/_async/view_saver.py by scripts/unasync.py; edit that file instead.
-"""Saves the keys behind a ServiceView or a LiveConfig to a file while they change."""
+"""Saves the keys of a view, such as a ServiceView or a LiveConfig, to a file whenever they change.
+
+A view is a local copy of some of the cluster's keys. With the file, a program can start while no node can be reached.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from coordinator_common.logs import log as _log
 SAVE_PAUSE_S = 1.0
 """The shortest time between two writes of the file."""
 SAVE_SHARE_MAX = 0.05
-"""The largest share of the time that is spent on writing: a large view is written less often."""
+"""The largest fraction of the time that is spent on writing the file. So a large view is written less often."""
 JOIN_TIMEOUT_S = 10.0
 
 
@@ -25,7 +28,11 @@ class ViewSaver:
     """Writes the keys of a view to a file in the background, some time after they changed."""
 
     def __init__(self, path: Path, service: str, prefixes: Sequence[str] = ()) -> None:
-        """`service`, `prefixes`: see `stored_views`."""
+        """Creates a saver that writes to `path`; see `stored_views` for the format.
+
+        `service` is a name for the file's content, such as the name of a service. `prefixes` are the prefixes of the
+        keys that the file contains.
+        """
         self._path = path
         self._service = service
         self._prefixes = prefixes
@@ -35,25 +42,25 @@ class ViewSaver:
         self._stop = io.Flag()
         self._failing = False
         self._version = 0
-        """Grows with every batch."""
+        """The version of the keys in memory, which increases with every batch."""
         self._saved_version = 0
         """The version that the file contains."""
         self._worker: io.Worker | None = None
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`."""
+        """Restarts the background worker in a forked child; see `forks`."""
         if self._worker is not None and not self._stop.is_set():
             self._worker = io.resume_in_child(self._run, f"coordinator-keep-{self._service}")
 
     def load(self) -> StoredView | None:
-        """Returns the content of the file; None if it can't be used."""
+        """Returns the content of the file; None if the file is missing or can't be used."""
         return io.run_blocking(
             functools.partial(stored_views.load, self._path, self._service, self._prefixes)
         )
 
     def note(self, batch: EventBatch) -> None:
-        """Adds a batch of the watch."""
+        """Applies a batch of the watch to the keys, which are written to the file later."""
         with self._mutex:
             self._keys.apply(batch)
             self._version += 1
@@ -64,7 +71,7 @@ class ViewSaver:
         self._worker = io.Worker(self._run, f"coordinator-keep-{self._service}")
 
     def close(self) -> None:
-        """Writes the last changes, and ends."""
+        """Writes the last changes, and stops the background worker."""
         self._stop.set()
         self._changed.set()
         if self._worker is not None:

@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/watchdog.py by scripts/unasync.py; edit that file instead.
-"""Looks at the clock for the sessions of a program, so that their loss is reported even if the keep-alives hang."""
+"""Checks a program's sessions against the clock, so that their loss is reported even if the keep-alives hang."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from coordinator_client._process import forks, signals
 from coordinator_client._transport import io_sync as io
 
 Look = Callable[[], float]
-"""This function checks a session against the clock. It returns the seconds left, or 0 if that is lost or closed."""
+"""A function that checks a session against the clock. It returns the seconds left; 0 for a lost or closed session.
+"""
 
 
 class Watchdog:
@@ -40,7 +41,7 @@ class Watchdog:
             self._changed.set()
 
     def remove(self, look: Look) -> None:
-        """Stops to watch a session."""
+        """Stops watching a session."""
         self._looks.pop(look, None)
 
     def close(self, timeout_s: float) -> None:

@@ -33,9 +33,11 @@ class Webhooks(io.LoopBound):
         start_revision: int = 0,
         timeout_s: float | None = None,
     ) -> api.Webhook:
-        """Has the cluster send the changes of a prefix, a key, a service, or else of all keys to a URL.
+        """Creates a webhook, through which the cluster sends changes to a URL.
 
-        `start_revision`: the first one to deliver; by default, the next. Only this result has the `secret`.
+        The webhook covers one `prefix`, one `key` or one `service`; without any of these, it covers all keys.
+        `start_revision`: the first revision to deliver; by default the next revision. Only the result of this call
+        contains the webhook's `secret`.
         """
         request = webhook_pb2.CreateWebhookRequest(
             url=validation.text(url, "url"),
@@ -48,13 +50,13 @@ class Webhooks(io.LoopBound):
         return webhooks.webhook_of(reply.webhook, reply.secret)
 
     def webhooks(self, *, timeout_s: float | None = None) -> tuple[api.Webhook, ...]:
-        """Returns the user's webhooks; with the role root, all."""
+        """Returns the user's webhooks. With the role root, it returns the webhooks of all users."""
         request = webhook_pb2.ListWebhooksRequest()
         reply = self._connection.call(webhooks.LIST, request, safe=True, timeout_s=timeout_s)
         return tuple(map(webhooks.webhook_of, reply.webhooks))
 
     def webhook(self, id: str, *, timeout_s: float | None = None) -> api.Webhook:
-        """Returns a webhook. Raises NotFound, also for that of another user."""
+        """Returns a webhook. Raises NotFound if the webhook does not exist or belongs to another user."""
         request = webhook_pb2.GetWebhookRequest(id=validation.text(id, "id"))
         reply = self._connection.call(webhooks.GET, request, safe=True, timeout_s=timeout_s)
         return webhooks.webhook_of(reply.webhook)
@@ -67,7 +69,7 @@ class Webhooks(io.LoopBound):
         url: str | None = None,
         timeout_s: float | None = None,
     ) -> api.Webhook:
-        """Pauses a webhook, lets it continue where it was, or gives it another URL. Raises NotFound."""
+        """Pauses a webhook, resumes it where it stopped, or gives it another URL. Raises NotFound."""
         request = webhook_pb2.ChangeWebhookRequest(
             id=validation.text(id, "id"),
             url=None if url is None else validation.text(url, "url"),
@@ -78,9 +80,9 @@ class Webhooks(io.LoopBound):
         return webhooks.webhook_of(reply.webhook)
 
     def test_webhook(self, id: str, *, timeout_s: float | None = None) -> api.WebhookDelivery:
-        """Sends one request of the type `test` to the target, and returns the result. Raises NotFound.
+        """Sends one request of the type `test` to the webhook's URL, and returns the result. Raises NotFound.
 
-        By default, it may take 10 seconds longer than other calls.
+        The default timeout of this call is 10 seconds longer than the client's timeout.
         """
         if timeout_s is None:
             timeout_s = self._connection.timeout_s + webhooks.TARGET_TIMEOUT_S

@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/writes.py by scripts/unasync.py; edit that file instead.
-"""Writes without numbers, and the interface that numbered ones share with them."""
+"""Writes without numbers, and the interface that numbered writes share with them."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from coordinator_client.pb import kv_pb2
 from coordinator_common import validation
 
 CONFIRMATION_WAIT_S_MAX = 0.25
-"""How long a write that needs none of the program's sessions waits while they are in doubt."""
+"""The longest wait for sessions that are unconfirmed after a jump of the clock, if the write needs no session."""
 
 
 def needs_session(request: Message) -> bool:
-    """Returns whether a write names a session, or may be guarded by a lock or a claim."""
+    """Returns whether a write names a session, or may be a guarded (fenced) write of a lock or a claim."""
     if not isinstance(request, kv_pb2.TxnRequest):
         return bool(getattr(request, "session", 0))
     return any(each.session or each.create_revision for each in request.compares) or any(
@@ -31,7 +31,7 @@ class Writes:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._jumps = clock.jumps()
-        """The jumps of the clock after which no session is in doubt."""
+        """The count of clock jumps at the time when all sessions were last known to be confirmed."""
 
     def call(
         self, method: Method[Request, Reply], request: Request, timeout_s: float | None = None
@@ -60,4 +60,4 @@ class Writes:
             )
 
     def close(self) -> None:
-        """Ends what the writes needed; no write can be made afterwards."""
+        """Releases the resources that the writes needed; no write can be made afterwards."""
