@@ -125,7 +125,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", default="", help="run only rows whose names contain this text")
     options = parser.parse_args()
-    print(f"{'us of processor time a call':28}" + "".join(f"{each:>10}" for each in TRANSPORTS))
+    print(f"{'us of CPU time a call':28}" + "".join(f"{each:>10}" for each in TRANSPORTS))
     with tempfile.TemporaryDirectory() as folder, Nodes(Path(folder), 1) as nodes:
         for kind in KINDS:
             for operation in OPERATIONS:

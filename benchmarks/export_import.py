@@ -52,7 +52,7 @@ def measure(keys: int, folder: Path) -> tuple[float, int]:
                 max(memory_bytes, usage.ru_maxrss * 1024),
             )
             print(
-                f"{words[0]} of {keys:,} keys: {time.monotonic() - began_s:.1f} s; processor time of coordctl "
+                f"{words[0]} of {keys:,} keys: {time.monotonic() - began_s:.1f} s; CPU time of coordctl "
                 f"{own_s:.1f} s, of the node {node_s:.1f} s; coordctl took {usage.ru_maxrss * 1024 / 1e6:.0f} MB"
             )
     finally:

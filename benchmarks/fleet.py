@@ -139,7 +139,7 @@ class Study:
         await asyncio.wait_for(self._observer.watch(["/services/"], self._note), STEP_S_MAX)
         await asyncio.sleep(SETTLE_S)
         for name, cores in (await self._cores(asyncio.sleep(REST_S)))[0].items():
-            self._report(f"processor use of the {name} at rest (cores)", round(cores, 2))
+            self._report(f"CPU use of the {name} at rest (cores)", round(cores, 2))
         self._report("memory of a node (MiB)", round(self._memory_mib() / MEMBERS))
         self._report(
             "memory of all nodes for each program (KiB)",
@@ -148,7 +148,7 @@ class Study:
         self._report_files("at rest")
 
     async def _cores(self, act: Awaitable[None]) -> tuple[dict[str, float], float]:
-        """Returns the processor use of the nodes and of the programs during `act`, and how long that took."""
+        """Returns the CPU use of the nodes and of the programs during `act`, and how long that took."""
         nodes = self._system.processes
         each_s, passed_s = await used_s([*nodes, *(each.pid for each in self._processes)], act)
         groups = {"nodes": each_s[: len(nodes)], "programs": each_s[len(nodes) :]}
@@ -185,7 +185,7 @@ class Study:
         self._report("all see a change at rest (s)", round(statistics.median(delays_s), 2))
         for name, cores in changing.items():
             each_s = (cores - resting[name]) * passed_s / CHANGES
-            self._report(f"  processor time of the {name} for it (s)", round(each_s, 2))
+            self._report(f"  CPU time of the {name} for it (s)", round(each_s, 2))
 
     async def crash(self) -> None:
         """Measures the time until a program that was killed is gone. etcd only notices that after the TTL."""

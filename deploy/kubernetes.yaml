@@ -145,7 +145,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 3
-          # No limit of processor time: a throttled leader misses heartbeats.
+          # No limit of CPU time: a throttled leader misses heartbeats.
           resources:
             requests: {cpu: 500m, memory: 2Gi}
             limits: {memory: 2Gi}

@@ -53,13 +53,13 @@ SUMMARY = {
     **SAME_CLIENT,
     "put to event, 1,000 watchers, 2 puts/s": "A change reaches the median of 1,000 watchers",
     "events to 1,000 watchers": "Throughput to 1,000 watchers",
-    "cores while 5,000 sessions are held": "Processor use with 5,000 sessions",
+    "cores while 5,000 sessions are held": "CPU use with 5,000 sessions",
     **GAPS,
     "leader's disk hangs": "Writes resume after the leader's disk hangs",
     "leader's disk is slow": "Writes are fast again after the leader's disk slows down",
     f"recovery of a node with {KEYS:,} keys": f"Restart of a node with {KEYS:,} keys",
     "memory per node, 100,000 keys of 128 B": "Memory of a node with 100,000 keys",
-    "idle CPU of three nodes": "Processor use of three idle nodes",
+    "idle CPU of three nodes": "CPU use of three idle nodes",
 }
 """The rows that users choose by, with their titles in the manual."""
 HEADLINES = (

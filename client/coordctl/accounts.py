@@ -43,7 +43,7 @@ def show_names(field: str, names: tuple[str, ...]) -> None:
         printer.line(name)
 
 
-# --- log-in ---------------------------------------------------------------------------------------
+# --- login ---------------------------------------------------------------------------------------
 
 
 @click.command(short_help="Logs in, so that later commands need no password.")

@@ -52,7 +52,7 @@ def since(value: str) -> int:
         ) from None
 
 
-@click.command(short_help="Shows log-ins, denials and administrative calls.")
+@click.command(short_help="Shows logins, denials and administrative calls.")
 @click.option(
     "--user",
     default="",
@@ -77,7 +77,7 @@ def since(value: str) -> int:
 @click.option("--json", "as_json", is_flag=True, help="The same as -o json.")
 @shared_options
 def audit(user: str, prefix: bytes, since_ms: int | None, as_json: bool) -> None:
-    """Shows log-ins, denials and administrative calls from the audit logs of all nodes, in order of time.
+    """Shows logins, denials and administrative calls from the audit logs of all nodes, in order of time.
 
     Needs the role root if authentication is on. Nodes that can't be reached are named. Exits with 4 if none can.
     """

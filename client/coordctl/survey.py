@@ -132,7 +132,7 @@ def examine(client: Client) -> Examination:
 
 
 class _Asker:
-    """Makes the calls. A log-in may need a leader; if it fails for that reason, it goes on without one."""
+    """Makes the calls. A login may need a leader; if it fails for that reason, it goes on without one."""
 
     def __init__(self, client: Client, digest: bool) -> None:
         self._client = client
@@ -151,7 +151,7 @@ class _Asker:
         except errors.CoordinatorError as error:
             if not isinstance(error, NO_ANSWER):
                 return ()
-        # The log-in may have taken all the time, or endpoints that hang.
+        # The login may have taken all the time, or endpoints that hang.
         self._anonymous = not client._connection.login.ready
         for endpoint, found in zip(
             client.endpoints, at_once(self._list, client.endpoints), strict=True

@@ -52,5 +52,5 @@ def test_tokens(cluster):
     assert id not in consul(address, "acl", "token", "list", f"-token={root}")
     for token in (kept, fields["SecretID:"]):
         consul(address, "kv", "put", f"-token={token}", "shop/a", "2", status=1)
-    # Digests are compared without a log-in.
+    # Digests are compared without a login.
     coordctl("auth", "disable")

@@ -70,7 +70,7 @@ def nodes(
 
 
 def log_in(page, user: str, password: str = "top") -> None:
-    """Fills in the form for the log-in, and sends it."""
+    """Fills in the form for the login, and sends it."""
     page.get_by_label("User", exact=True).fill(user)
     page.get_by_label("Password").fill(password)
     page.get_by_role("button", name="Log in").click()

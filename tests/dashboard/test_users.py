@@ -77,7 +77,7 @@ def test_page_shows_only_what_a_user_may_read(page, root):
 def test_new_password_ends_the_log_in(page, root):
     log_in(page, "ann")
     page.get_by_role("tree").get_by_text("/shop").wait_for()
-    # The log-in survives a reload.
+    # The login survives a reload.
     page.reload()
     page.get_by_role("tree").get_by_text("/shop").wait_for()
     root.change_password("ann", "new")

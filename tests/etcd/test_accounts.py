@@ -124,7 +124,7 @@ class Session:
 
     def call(self, user: str, method: str, request: Any) -> Answer:
         metadata = []
-        # etcd 3.4 refuses a log-in that carries an invalid token; 3.7 and our node ignore the token.
+        # etcd 3.4 refuses a login that carries an invalid token; 3.7 and our node ignore the token.
         if user and method != f"{AUTH}/Authenticate":
             if user not in self._tokens:
                 self._log_in(user)

@@ -34,7 +34,7 @@ MUTATIONS = [
         LOGINS,
     ),
     Mutation(
-        "log-ins-take-turns",
+        "logins-take-turns",
         "coordinator/access/login_queue.py",
         "sorted(self._waiting, key=_Attempt.place)",
         "list(self._waiting)",

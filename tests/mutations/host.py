@@ -33,7 +33,7 @@ MUTATIONS = [
         "port.credentials_changed(concerned.credentials)",
         "pass",
     ),
-    of_host("optional-log-ins-end-too", "ports", " or client.identified", ""),
+    of_host("optional-logins-end-too", "ports", " or client.identified", ""),
     of_host(
         "strangers-are-cut-off",
         "ports",

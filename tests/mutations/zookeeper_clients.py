@@ -39,7 +39,7 @@ MUTATIONS = [
         "        elif",
     ),
     of(
-        "sasl-tries-passwords-at-the-rate-of-log-ins",
+        "sasl-tries-passwords-at-the-rate-of-logins",
         "identities",
         "await logins.login_with(user, lambda _: bool(last))",
         "pass",

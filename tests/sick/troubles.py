@@ -86,6 +86,6 @@ TROUBLES = {
     "cut-off": Trouble(cut_off, "cut off", leaderless=True),
     "deaf": Trouble(partial(cut_off, mute=False), "cut off", leaderless=True),
     "mute": Trouble(partial(cut_off, deaf=False), "cut off", leaderless=True, hears=True),
-    "starved": Trouble(starved, "too little processor time", ends_sessions=False),
+    "starved": Trouble(starved, "too little CPU time", ends_sessions=False),
     "restored": Trouble(restored, ""),
 }

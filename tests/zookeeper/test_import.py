@@ -237,7 +237,7 @@ def test_only_a_super_user_may_import(tmp_path) -> None:
         assert "role root" in run(*command, "shop", status=1, COORDINATOR_PASSWORD="secret").errors
         done = run(*command, "root", status=1, COORDINATOR_PASSWORD="secret")
         assert "the same cluster" in done.errors
-        # Two endpoints are one cluster also if sessions need a log-in.
+        # Two endpoints are one cluster also if sessions need a login.
         both = f"{address},{address.replace('127.0.0.1', 'localhost')}/elsewhere"
         done = run(*command, "root", "--to", both, "--path", "/a", COORDINATOR_PASSWORD="secret")
         assert done.lines("would copy znode '/elsewhere/a'")

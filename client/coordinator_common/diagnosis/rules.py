@@ -665,7 +665,7 @@ def _stored_addresses(case: _Case) -> _Found:
 _POSTPONEMENTS = {
     "overload": (
         "{member} is overloaded, or many clients arrive there",
-        "Meanwhile, crashed programs stay listed and keep their locks. Give {member} more processor time, or find the "
+        "Meanwhile, crashed programs stay listed and keep their locks. Give {member} more CPU time, or find the "
         "clients that connect to it in bursts.",
     ),
     "reconnects": (

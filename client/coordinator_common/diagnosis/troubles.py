@@ -51,7 +51,7 @@ TROUBLES: Mapping[str, tuple[str, str]] = {
         "Stop other programs that write to it, or move its `data_dir` to an SSD.",
     ),
     "starved": (
-        "{name} gets too little processor time.",
+        "{name} gets too little CPU time.",
         "Raise its CPU limit, or take other work off its machine.",
     ),
     "cut-off": (

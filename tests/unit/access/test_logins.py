@@ -26,7 +26,7 @@ HERE, ELSEWHERE = "10.0.0.1", "10.0.0.2"
 
 
 class Desk:
-    """Log-ins for users whose password is `right`. Checking one takes half a turn."""
+    """Logins for users whose password is `right`. Checking one takes half a turn."""
 
     def __init__(self, monkeypatch) -> None:
         self.accounts = Accounts()
@@ -63,7 +63,7 @@ class Desk:
         return asyncio.create_task(log_in())
 
     async def turns_for(self, name: str, source: str = HERE) -> float:
-        """Returns how long a log-in with the right password takes."""
+        """Returns how long a login with the right password takes."""
         began = now()
         assert await self.attempt(name, "right", source) == "OK"
         return (now() - began) / TURN_S
