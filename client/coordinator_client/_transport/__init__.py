@@ -1,1 +1,4 @@
-"""How the client's calls reach a node: over HTTP/2 of its own, or through grpcio. See DESIGN.md."""
+"""Carries the client's calls to a node, over the client's own HTTP/2 implementation or through grpcio.
+
+See DESIGN.md.
+"""

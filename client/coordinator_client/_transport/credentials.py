@@ -1,6 +1,6 @@
-"""Who a program is to the cluster: a user with a password, or the token that `coordctl login` stored.
+"""The credentials with which a program logs in: a user with a password, or the token that `coordctl login` stored.
 
-Tokens are stored in one file per user of the machine, which only that user can read. Each token is stored under the
+Tokens are stored in one file per operating-system user, which only that user can read. Each token is stored under the
 endpoints for which it was issued. So a token is never sent to another cluster.
 """
 
@@ -38,7 +38,7 @@ class Credentials:
     find_stored: Callable[[], Credentials | None] = field(
         default=lambda: None, repr=False, compare=False
     )
-    """Returns the credentials that `coordctl login` has stored by now; None if there are none."""
+    """A function that reads the credentials which `coordctl login` has stored; it returns None if there are none."""
 
 
 def find_credentials(
@@ -79,7 +79,10 @@ def find_credentials(
 def has_password(
     endpoints: Sequence[str], user: str, environment: Mapping[str, str] = os.environ
 ) -> bool:
-    """Returns whether a user can log in without being asked: with a password in the environment, or a stored token."""
+    """Returns whether a user can log in without a password prompt.
+
+    That needs a password in the environment, or a stored token.
+    """
     if _password_of(user, environment):
         return True
     stored = StoredTokens(environment).find(endpoints)
@@ -93,13 +96,13 @@ def _password_of(user: str, environment: Mapping[str, str]) -> str:
 
 
 class StoredTokens:
-    """The file with the tokens of this user of the machine."""
+    """The file with the tokens of the current operating-system user."""
 
     def __init__(self, environment: Mapping[str, str] = os.environ) -> None:
         self.path = _path(environment)
 
     def find(self, endpoints: Sequence[str]) -> Credentials | None:
-        """Returns the token for the first endpoint that has one; None if there is none, or it has expired."""
+        """Returns the token of the first endpoint that has one; None if there is no token, or it has expired."""
         if self.path is None or not (entries := self._read(self.path)):
             return None
         now_ms = time.time_ns() // 1_000_000

@@ -1,4 +1,4 @@
-"""What both HTTP/2 transports know about the node that they connect to."""
+"""The address and the connection settings of one node, as the asyncio and the blocking HTTP/2 transport use them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from coordinator_client._transport.sockets import (
 from coordinator_common.tls import Secured
 
 ADDRESSES_MAX = 64
-"""How many addresses with lost connections are remembered."""
+"""The most addresses for which the time of the last lost connection is remembered."""
 
 
 class Destination:
@@ -29,17 +29,17 @@ class Destination:
         self.secured = secured
         name = None if secured is None else secured.server_name
         self.server_name = name or endpoint.rpartition(":")[0].strip("[]")
-        """The name in the node's certificate."""
+        """The host name that the node's TLS certificate must have."""
         self.heads = RequestHeads(name or endpoint, secured is not None)
         self.silence_s = grpc_connection.SILENCE_S
         """How long the node may be silent before it gets a PING."""
         self.connect_s = CONNECT_TIMEOUT_S
-        """How long the next connection may take."""
+        """The timeout for making the next connection, in seconds."""
         self._failed_at: dict[object, float] = {}
         """For each address of the host name, when a connection to it was last lost."""
 
     def ping_less(self) -> None:
-        """Called when the node, or a proxy, has ended a connection because of too many PINGs."""
+        """Halves the rate of PINGs, after the node or a proxy has ended a connection because of too many PINGs."""
         self.silence_s *= 2
 
     def connect(self) -> socket.socket:
@@ -50,11 +50,11 @@ class Destination:
             raise not_connected(self.endpoint, reason_of(error)) from None
 
     def reached(self) -> None:
-        """Called when a node has sent its SETTINGS."""
+        """Resets the timeout for connecting. Called when the node has sent its HTTP/2 SETTINGS frame."""
         self.connect_s = CONNECT_TIMEOUT_S
 
     def avoid(self, address: object) -> None:
-        """Makes the next connection prefer other addresses of the host name. Does nothing for None."""
+        """Makes the next connection prefer the host name's other addresses. Does nothing if `address` is None."""
         if address is not None:
             if len(self._failed_at) >= ADDRESSES_MAX:
                 self._failed_at.clear()

@@ -1,9 +1,12 @@
 """Which endpoint a client uses for its calls and for its streams. Does no input or output.
 
 Streams use the current endpoint as long as it works, then the next one. Each client has its own random order of the
-endpoints, so that the nodes share the clients, including those of a node that fails. Learners are preferred. Calls use
-the current endpoint too, but a client that makes many calls sends them directly to the leader. The leader and the
-learners are used only if their addresses are among the endpoints.
+endpoints, so that the clients are spread evenly over the nodes, even after a node has failed. Raft learners are
+preferred, which takes load off the voters. Calls use the current endpoint too, but a client that makes many calls sends
+them directly to the leader. The leader and the learners are used only if their addresses are among the client's
+endpoints.
+
+A probe is a test call that shows whether a failed endpoint works again.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ from collections.abc import Sequence
 from coordinator_client._transport.reconnect_advice import ReconnectAdvice
 
 LEADER_PAUSE_S = 2.0
-"""After the leader's endpoint has failed, the client waits this long before it probes that endpoint."""
+"""How long the client waits, after the leader's endpoint has failed, before it probes that endpoint."""
 
 
 class EndpointSelector:
@@ -43,13 +46,13 @@ class EndpointSelector:
         Only the leader's endpoint is probed, and it gets no direct calls while it is listed here.
         """
         self.used: set[str] = set()
-        """The endpoints that were used since the last call of `end_period`."""
+        """The endpoints that were used in the current period, which began with the last call of `end_period`."""
         self._used_before: set[str] = set()
-        """The endpoints that were used in the period before that call."""
+        """The endpoints that were used in the previous period."""
         self.choose_first()
 
     def choose_first(self) -> None:
-        """Draws a new random order and starts with its first endpoint, unless the order is the program's."""
+        """If `shuffle` is set, shuffles the endpoints and makes the first one the current endpoint."""
         if self.shuffle:
             random.shuffle(self._order)
             self.current = self._order[0]
@@ -64,7 +67,11 @@ class EndpointSelector:
         return list(dict.fromkeys((*learners, self._order[0], self.current)))
 
     def use(self, endpoint: str) -> None:
-        """Makes an endpoint the current one. The previous one counts as used, so its connection is closed later."""
+        """Makes an endpoint the current one.
+
+        The previous endpoint is added to `used`, so that `end_period` later reports it as out of use, and its
+        connection is closed.
+        """
         self.used.add(self.current)
         self.current = endpoint
 
@@ -88,9 +95,10 @@ class EndpointSelector:
             self.failed[leader] = now_s + LEADER_PAUSE_S
 
     def end_period(self) -> set[str]:
-        """Returns the endpoints that have fallen out of use: they were used in the previous period, but not in this.
+        """Starts a new period, and returns the endpoints that have fallen out of use.
 
-        If the leader is among them, calls no longer go directly to the leader.
+        These endpoints were used in the period before the one that ends now, but not since. If the leader is among
+        them, calls no longer go directly to the leader.
         """
         unused = self._used_before - self.used
         self._used_before, self.used = self.used, set()

@@ -1,4 +1,8 @@
-"""Converts failed calls to exceptions, and decides when a call may be sent again. Does no input or output."""
+"""Converts failed calls to exceptions, and decides when a call may be sent again. Does no input or output.
+
+A numbered write carries a sequence number within a session of the client, the request session. The cluster keeps the
+result of each number, so a write that is sent again under the same number is applied only once.
+"""
 
 from __future__ import annotations
 
@@ -22,25 +26,26 @@ CODES = {code.value: code for code in Code}
 """The status codes, by their numbers."""
 
 NOT_PROCESSED = "not processed by the node"
-"""How the message starts when a node said that it has not processed a call, and will not."""
-# How gRPC's error message starts when gRPC found no connection. Such a call was not sent.
+"""The start of the error message for a call that the node has not processed and never will."""
+# The prefixes of gRPC's error messages for a call that found no connection, and so was not sent.
 NEVER_SENT_PREFIXES = (
     "failed to connect to all addresses",
     "DNS resolution failed",
     "errors resolving",
     NOT_PROCESSED,
 )
-# How the message of `grpc.aio` starts when it could not send a message because the stream had ended. That message does
-# not include the status of the stream.
+# The prefix of the error message with which `grpc.aio` reports that it could not send because the stream had ended. The
+# error message does not include the status of the stream.
 SEND_FAILED_PREFIX = "Internal error from Core"
-# How the message of gRPC starts when a request was too large for the server.
+# The prefixes of gRPC's error messages for a request that was too large for the server.
 TOO_LARGE_PREFIXES = ("CLIENT: Sent message larger", "SERVER: Received message larger")
 
-# How the message starts when a gRPC server in Go, or a server of plain HTTP/2, lacks a whole service.
+# The prefixes of the error messages that result when a gRPC server in Go, or a plain HTTP/2 server, lacks a whole
+# service.
 _FOREIGN_PREFIXES = ("unknown service ", "Received http2 header with status")
 
 TLS_MISMATCH = "TLS_MISMATCH"
-"""The reason of a failure when a node will never accept connections of this program."""
+"""The `Failure.reason` that says that a node will never accept this program's TLS settings."""
 
 # Status codes that a server uses only for requests that changed nothing.
 _REFUSALS = frozenset(
@@ -68,8 +73,10 @@ _TROUBLES = frozenset(
 _DEFECTS = frozenset({Code.UNKNOWN, Code.INTERNAL, Code.DATA_LOSS})
 DEFECT_ATTEMPTS_MAX = 3
 RETRY_TIME_S_MIN = 0.05
-"""With less time than this left, a call is not sent again: its deadline could pass while it connects. Then it would not
-be known whether a write was sent, although no node was there to receive it.
+"""The least time that must be left for a call to be sent again.
+
+With less time, the deadline could pass while the client connects. A write would then end with an unknown outcome,
+although no node was there to receive it.
 """
 
 _BY_REASON: dict[str, type[errors.RequestRefused]] = {
@@ -80,7 +87,7 @@ _BY_REASON: dict[str, type[errors.RequestRefused]] = {
 }
 # The following reasons mean that the node is busy, not that the request is too large.
 OVERLOADED = "OVERLOADED"
-"""The reason with which a node refuses calls while too much work waits."""
+"""The reason with which a node refuses calls while it has too much queued work."""
 _BUSY_REASONS = frozenset(
     {OVERLOADED, "TOO_MANY_LOGINS", "TOO_MANY_MESSAGES", "TOO_MANY_PROPOSALS"}
 )
@@ -101,7 +108,7 @@ class Failure:
     code: Code
     message: str = ""
     reason: str = ""
-    """The reason in the ErrorInfo with our domain (AIP-193); empty if there was none."""
+    """The reason code in the status's `ErrorInfo` (AIP-193), if its domain is `DOMAIN`; otherwise empty."""
     metadata: Mapping[str, str] = field(default_factory=dict)
 
     @property
@@ -138,7 +145,7 @@ class CallFailed(Exception):
 def failure_from(
     code: Code, message: str | None, trailing: Iterable[tuple[str, str | bytes]]
 ) -> Failure:
-    """Converts a status and its trailing metadata, which may be invalid."""
+    """Returns the `Failure` for a gRPC status and its trailing metadata. Malformed metadata is ignored."""
     for key, value in trailing:
         if key == DETAILS_KEY and isinstance(value, bytes):
             found = _error_info(value)
@@ -185,7 +192,7 @@ class Decision(enum.Enum):
     RETRY = "retry"
     """Try other nodes until the deadline."""
     RETRY_FEW = "retry few"
-    """Try other nodes, but at most DEFECT_ATTEMPTS_MAX times, because the request may be the cause."""
+    """Try other nodes, but make at most DEFECT_ATTEMPTS_MAX attempts, because the request may cause the failure."""
     LEAVE = "leave"
     """Raise the error, and use another node from now on."""
 
@@ -237,7 +244,7 @@ def error_of(failure: Failure, *, safe: bool) -> errors.CoordinatorError:
 def _unknown_call(message: str) -> str:
     """Returns the error text for a server that lacks a method.
 
-    Only the server's own message can show that it is not a Coordinator node.
+    The server may be an old Coordinator node or another product. Only the wording of `message` can tell them apart.
     """
     if message.startswith(_FOREIGN_PREFIXES):
         return (
@@ -264,10 +271,12 @@ _FINAL_REASONS = frozenset(
 )
 _WINDOW_REASON = "REQUEST_WINDOW"
 _REUSED_REASON = "REQUEST_REUSED"
-"""Another write has the number. So no attempt of this write was applied, or will be."""
+"""The reason that says that another write has used this write's number. So no attempt under that number has applied
+this write, or will apply it.
+"""
 _CHANGED_REASON = "INSTANCE_CHANGED"
-"""The write depended on keys that others changed meanwhile. The cluster keeps this refusal as the result of the write's
-number, so a retry needs a new number.
+"""The reason that says that the write depended on keys which other clients have changed meanwhile. The cluster keeps
+this refusal as the result of the write's number, so a retry needs a new number.
 """
 
 
@@ -310,8 +319,9 @@ def decide_numbered(failure: Failure, *, uncertain: bool, attempts: int) -> Numb
     `uncertain` means that this attempt or an earlier one may have been applied, or may still be. An uncertain write
     must keep its number, under which it can't be applied twice.
 
-    The cluster may refuse a write because it keeps too many results of other writes. Unless it is uncertain, the write
-    then gets a new number: while its old number is open, the cluster has to keep the results of all later numbers.
+    The cluster may refuse a write because it already keeps too many results of other writes. Unless the write is
+    uncertain, it then gets a new number. The reason is that the cluster has to keep the results of all later numbers
+    for as long as the client waits for the old number.
     """
     if is_forgotten(failure):
         return NumberedDecision.RAISE if uncertain else NumberedDecision.NUMBER_AGAIN
@@ -343,7 +353,10 @@ def _number(metadata: Mapping[str, str]) -> int:
 
 
 class Backoff:
-    """The pauses between attempts: none until all endpoints were tried, then growing, with jitter."""
+    """The pauses between the attempts of a call.
+
+    There is a pause only after each round over all endpoints. The pause doubles from round to round, and has jitter.
+    """
 
     FIRST_S = 0.05
     LAST_S = 1.0

@@ -1,4 +1,8 @@
-"""gRPC's calls on one HTTP/2 connection of the client, without input or output."""
+"""gRPC's calls on one HTTP/2 connection of the client, without input or output.
+
+Each call has a `Receiver`, an object with callbacks for the call's events. A delivery is an event that has yet to be
+passed to a receiver. The owner of a connection is the object that holds its socket.
+"""
 
 from __future__ import annotations
 
@@ -42,9 +46,10 @@ LIMITS = Http2Limits(
     frame_size_bytes_max=64 * 1024,
     stream_window_bytes=1 * MIB,
     connection_window_bytes=16 * MIB,
-    # Only the streams' windows limit what is unread: slow readers must not hold up keep-alives of sessions.
+    # Unread bytes are limited per stream only. With a limit for the whole connection, slow readers could hold up the
+    # keep-alives of sessions.
     unread_bytes_max=WINDOW_MAX,
-    # A node that stops may end all streams at once.
+    # The rate of stream resets that is tolerated is high, because a node that stops may reset all streams at once.
     resets=Rate(per_s=5_000, burst=50_000),
 )
 SILENCE_S = 4.0
@@ -52,10 +57,10 @@ SILENCE_S = 4.0
 ANSWER_S = 3.0
 """How long a node may take to send anything after a PING."""
 SKIPPED_PINGS_MAX = 1
-"""This many PINGs in a row are skipped while no stream needs them.
+"""How many PINGs in a row are skipped while no stream relies on PINGs to detect a silent node.
 
 The number is small because the client must notice a dead connection before the node does. When the node drops the
-connection, the disconnect grace of the client's sessions may start.
+connection, the cluster may end the client's sessions after a short time, their disconnect grace.
 """
 PING = b"are-you?"
 CONNECTIONS_MAX = 16
@@ -74,11 +79,11 @@ class Ready:
 READY: Final = Ready()
 """The delivery that tells a receiver that its stream is writable now."""
 Delivery = tuple[Receiver, "bytes | Ready | Failure | None"]
-"""What to tell a receiver: a message, `READY`, or the end of the stream."""
+"""A receiver and its event: a message, `READY`, or the end of the stream (a `Failure`, or None for the status OK)."""
 
 
 def deliver(deliveries: list[Delivery]) -> None:
-    """Tells receivers what has happened."""
+    """Passes each event to the matching callback of its receiver."""
     for receiver, what in deliveries:
         if type(what) is bytes:
             receiver.receive(what)
@@ -173,7 +178,7 @@ class GrpcConnection:
         """`silence_s` is how long the node may be silent before it gets a PING."""
         self.http2 = ClientConnection(LIMITS, Counters())
         self.congested = False
-        """Whether the transport accepts no more data; set by its owner."""
+        """Whether the socket accepts no more data at the moment. The connection's owner sets this attribute."""
         self.broken = ""
         """The rule of HTTP/2 that the node broke; empty if none. If it is set, the connection must be closed."""
         self._calls: dict[int, GrpcCall] = {}
@@ -184,7 +189,7 @@ class GrpcConnection:
         self.pings_unwanted = False
         """Whether the node has ended the connection because it gets too many PINGs."""
         self.left = False
-        """Whether the client makes its new calls on another connection; set by its owner."""
+        """Whether the client makes its new calls on another connection. The connection's owner sets this attribute."""
         self._liveness = Liveness(silence_s, ANSWER_S, now)
         self._skipped_pings = 0
 
@@ -211,7 +216,10 @@ class GrpcConnection:
     # --- calls ----------------------------------------------------------------------------------
 
     def start(self, call: GrpcCall) -> None:
-        """Opens the stream of a call now, or when that is possible. Then its receiver is told that it is ready."""
+        """Opens the stream of a call now, or queues the call until the node allows another stream.
+
+        When the stream of a queued streaming call is opened, its receiver gets `READY`.
+        """
         if self._waiting or not self.http2.settings_received or self.http2.full:
             self._waiting.append(call)
         else:
@@ -358,7 +366,7 @@ class GrpcConnection:
                 deliveries.append((call.receiver, READY))
 
     def resume_sending(self) -> list[Delivery]:
-        """Called when the transport accepts data again."""
+        """Called when the socket accepts data again. Returns `READY` for each stream that is writable again."""
         self.congested = False
         deliveries: list[Delivery] = []
         self._unblock(deliveries)

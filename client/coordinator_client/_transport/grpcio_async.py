@@ -65,10 +65,10 @@ class GrpcioTransport:
         return open_channel(self._endpoint, credentials, options, aio=True)
 
     def allow(self, connect_s: float) -> None:
-        """Has no effect: a channel keeps its options."""
+        """Does nothing, because the connect timeout of an existing grpcio channel can't be raised."""
 
     def reconnect(self, connect_s: float) -> None:
-        """Makes new calls use a new connection, which may take `connect_s` seconds."""
+        """Makes new calls use a new connection, with a timeout of `connect_s` seconds for connecting."""
         if self._closed:
             return
         self._left.append(self._channel)
@@ -135,7 +135,10 @@ class GrpcioStream:
         call.add_done_callback(self._note_status)
 
     def _note_status(self, _call: object) -> None:
-        """Stops writing at once: grpc.aio would replace the node's status by the error of a write that fails."""
+        """Stops writing as soon as the call has ended.
+
+        If a further write failed, grpc.aio would replace the node's status with the error of that write.
+        """
         self.writable = False
         self._writer.cancel()
 
@@ -152,7 +155,7 @@ class GrpcioStream:
                 write_failed = (error.details() or "").startswith(SEND_FAILED_PREFIX)
                 if not write_failed or waited_s >= STATUS_WAIT_S:
                     raise
-            # grpc.aio announces only the first status of a call.
+            # Poll for the status: grpc.aio notifies only of a call's first status, which was the error of the write.
             await asyncio.sleep(STATUS_POLL_S)
             waited_s += STATUS_POLL_S
 

@@ -43,7 +43,7 @@ CLOSE_TIMEOUT_S = 1.0
 
 
 class Wire(asyncio.Protocol):
-    """One HTTP/2 connection with its socket. It is made when the first call needs it."""
+    """One HTTP/2 connection with its socket. The connection is made when the first call needs it."""
 
     def __init__(self, destination: Destination, owner: Http2Transport) -> None:
         self._destination = destination
@@ -70,7 +70,7 @@ class Wire(asyncio.Protocol):
         """Whether the connection accepts more calls."""
         return self._failure is None and self.grpc.usable
 
-    # --- its beginning --------------------------------------------------------------------------
+    # --- connecting -----------------------------------------------------------------------------
 
     async def _connect(self) -> None:
         secured = self._destination.secured
@@ -104,14 +104,15 @@ class Wire(asyncio.Protocol):
         return self._destination.lost(why, self._address, ready=self._ready)
 
     def _await_settings(self, timeout: PauseAwareTimeout) -> None:
-        """Ends the connection if the handshake of TLS and the node's SETTINGS take too long."""
+        """Ends the connection if the TLS handshake and the node's SETTINGS frame take too long."""
         if wait_s := timeout.wait_s(self._loop.time()):
             self._timer = self._loop.call_later(wait_s, self._await_settings, timeout)
         else:
             self._abort(self._lost(TIMED_OUT))
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's class is no subclass.
+        # uvloop's transport is not a subclass of `asyncio.Transport`.
+        self._transport = cast(asyncio.Transport, transport)
         self._descriptor = forks.Descriptor(transport.get_extra_info("socket").fileno())
         if self._failure is not None:
             self._transport.abort()
@@ -138,7 +139,7 @@ class Wire(asyncio.Protocol):
             self._end(REFUSED)
 
     def _watch(self) -> None:
-        """Notices a node that has disappeared."""
+        """Sends a PING if the node is silent, and ends the connection if the node does not answer."""
         check_at = self.grpc.check(self._loop.time())
         if check_at is None:
             self._abort(self._lost("ping timeout"))
@@ -194,10 +195,13 @@ class Wire(asyncio.Protocol):
         deliver(self.grpc.resume_sending())
         self.write()
 
-    # --- its end --------------------------------------------------------------------------------
+    # --- closing --------------------------------------------------------------------------------
 
     def leave(self) -> None:
-        """Accepts no more calls, and ends with the last call. A connection that is still being made stays in use."""
+        """Stops accepting calls, so that the connection ends with its last call.
+
+        Does nothing while the connection is still being made.
+        """
         if self._ready and self.usable:
             self.grpc.left = True
             self._destination.avoid(self._address)
@@ -229,7 +233,7 @@ class Wire(asyncio.Protocol):
             self._timer.cancel()
 
     def _abort(self, failure: Failure) -> None:
-        """Like `_end`, for a node that does not answer."""
+        """Like `_end`, but closes the socket without waiting for unsent data, because the node does not answer."""
         self._end(failure)
         self._cut()
 
@@ -285,7 +289,10 @@ async def _writable(connecting: socket.socket, timeout_s: float) -> bool:
 
 
 async def _connect_aside(destination: Destination) -> socket.socket:
-    """Connects in a thread that is not awaited, because looking up a name can take long."""
+    """Connects in a separate thread, because looking up a name can take long.
+
+    Nothing joins that thread, so a slow lookup delays neither a cancellation nor the end of the program.
+    """
     loop = asyncio.get_running_loop()
     attempt: Future[socket.socket] = Future()
     ended = asyncio.Event()
@@ -309,7 +316,8 @@ async def _connect_aside(destination: Destination) -> socket.socket:
     try:
         await ended.wait()
     except BaseException:
-        # Close the socket whenever it appears: it may exist already, or only after the event loop has stopped.
+        # The caller has given up, so close the socket once the thread has produced it. That may have happened already,
+        # or may happen only after the event loop has stopped.
         attempt.add_done_callback(discard)
         raise
     return attempt.result()
@@ -356,7 +364,7 @@ class Http2Transport:
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`."""
+        """Drops the connections that this process has inherited through a fork. They stay open in the parent."""
         for wire in self._wires:
             wire.abandon()
 
@@ -385,7 +393,7 @@ class Http2Transport:
         self._destination.connect_s = max(self._destination.connect_s, connect_s)
 
     def reconnect(self, connect_s: float) -> None:
-        """Makes new calls use a new connection, which may take `connect_s` seconds."""
+        """Makes new calls use a new connection, with a timeout of `connect_s` seconds for connecting."""
         self._destination.connect_s = connect_s
         for wire in list(self._wires):
             wire.leave()

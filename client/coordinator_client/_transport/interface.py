@@ -1,4 +1,4 @@
-"""What the two transports have in common: streams of encoded messages."""
+"""The interface of both transports, the client's own HTTP/2 and grpcio: streams of encoded messages."""
 
 from __future__ import annotations
 
@@ -7,15 +7,16 @@ from typing import Protocol
 from coordinator_client._transport.failures import Failure
 
 STREAM_SIZE_BYTES = 700 * 1024
-"""After the client has sent this much on a stream, it opens a new stream: nginx limits the body of a request to 1
-MiB.
+"""How many bytes the client sends on one stream before it continues on a new stream.
+
+The reason is that nginx limits the body of a request to 1 MiB, and a stream is one request.
 """
 
 Metadata = tuple[tuple[str, str], ...] | None
 
 
 class Receiver(Protocol):
-    """Is told the events of a stream, in order. None of these methods may wait."""
+    """The callbacks for the events of a stream, which are called in order. None of these methods may block."""
 
     def ready(self) -> None:
         """Called when the stream is `writable` again, or for the first time."""
@@ -31,8 +32,9 @@ class LastingReceiver:
     """A receiver whose stream may be idle for long."""
 
     needs_pings = True
-    """Whether the stream relies on PINGs. It is False if the stream's user notices a silent node soon enough by
-    itself.
+    """Whether the stream relies on HTTP/2 PINGs to detect a silent node.
+
+    It is False if the code that uses the stream notices a silent node soon enough by itself.
     """
 
 
@@ -47,7 +49,10 @@ class ByteStream(Protocol):
         """Sends a message, or keeps it until that is possible. Does nothing after the end of the stream."""
 
     def request_ready(self) -> None:
-        """Calls `Receiver.ready` soon, whether the stream is writable or not, so that messages can be collected."""
+        """Schedules a call of `Receiver.ready`, whether the stream is writable or not.
+
+        The receiver can collect messages until that call, and then send them together.
+        """
 
     def finish(self) -> None:
         """Lets the node know that no more messages will come. Idempotent."""
@@ -65,7 +70,7 @@ class ByteStream(Protocol):
 class BlockingByteStream(ByteStream, Protocol):
     """A `ByteStream` for threads. A thread that waits for an answer may read the socket for all calls meanwhile.
 
-    This saves waking two threads: first the connection's thread, and then the caller.
+    Otherwise each answer has to wake two threads: first the connection's thread, and then the caller.
     """
 
     def take_over(self) -> bool:
@@ -79,7 +84,11 @@ class BlockingByteStream(ByteStream, Protocol):
 
 
 class Transport(Protocol):
-    """Carries calls and streams to one node. Its unary `call` and its `close` differ between asyncio and threads."""
+    """Carries calls and streams to one node.
+
+    Each transport also has a unary `call` and a `close`. They are not declared here, because they are coroutines only
+    in the asyncio client.
+    """
 
     def open(self, path: str, metadata: Metadata, receiver: Receiver) -> ByteStream:
         """Opens a stream of messages; raises CallFailed."""
@@ -88,4 +97,4 @@ class Transport(Protocol):
         """Raises the timeout for making the next connection to at least `connect_s` seconds, if the transport can."""
 
     def reconnect(self, connect_s: float) -> None:
-        """Makes new calls use a new connection, which may take `connect_s` seconds."""
+        """Makes new calls use a new connection, with a timeout of `connect_s` seconds for connecting."""

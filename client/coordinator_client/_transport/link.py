@@ -1,4 +1,7 @@
-"""Calls and streams to one endpoint, whichever transport carries them. `link_async` and `link_sync` add the waiting."""
+"""Calls and streams to one endpoint, whichever transport carries them. `link_async` and `link_sync` add the waiting.
+
+A link sends most unary calls through a pipeline, which is one stream that carries many calls, several in each message.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ from coordinator_common.http2.messages import PREFIX_BYTES
 from coordinator_common.tls import Secured
 
 STREAM_MESSAGES_MAX = 4
-"""How many messages of a stream wait for a slow reader; after that, the sender has to wait."""
+"""How many received messages of a stream are buffered for a slow reader, before the node has to wait."""
 STREAM_OUTGOING_MAX = 1024
 """How many messages may wait to be sent on a stream; with one more, the stream ends. The client sends few messages
 before it waits for an answer, so a node that lets this many pile up has a problem, and another node is tried.
@@ -67,14 +70,17 @@ class BaseLink(Generic[TransportT, PipelineT]):
         self._pipeline: PipelineT | None = None
         self._pipeline_token = ""
         self._pipeline_room = 0
-        """How many more bytes the pipeline may send."""
+        """How many more bytes may be sent on the current pipeline before a new pipeline replaces it."""
         self._unary_until_s = 0.0
 
     def _make_transport(self, secured: Secured | None) -> TransportT:
         raise NotImplementedError
 
     def _usable_pipeline(self) -> PipelineT | None:
-        """Returns the pipeline, or a new one; None if the node does not support them. The caller holds the lock."""
+        """Returns the current pipeline, or a new one; None if the node does not support pipelines.
+
+        The caller holds the lock.
+        """
         pipeline = self._pipeline
         if pipeline is not None and pipeline.failure is None:
             if self._pipeline_token == self._find_token() and self._pipeline_room > 0:
@@ -97,7 +103,7 @@ class BaseLink(Generic[TransportT, PipelineT]):
         return self._pipeline
 
     def give_up(self) -> None:
-        """Fails those waiting calls that can be repeated on another node."""
+        """Fails the pipeline's unanswered calls that are safe to repeat, so that their callers try another node."""
         with self._lock:
             pipeline = self._pipeline
         if pipeline is not None:
@@ -108,14 +114,17 @@ class BaseLink(Generic[TransportT, PipelineT]):
         self._transport.allow(connect_s)
 
     def rest(self, *, disconnect: bool) -> None:
-        """Ends the pipeline after its last call; with `disconnect`, also the connection after its last stream."""
+        """Frees an idle link: the pipeline ends after its last call.
+
+        With `disconnect`, the connection is closed too, after its last stream has ended.
+        """
         with self._lock:
             self._retire_pipeline()
             if disconnect and self._http2:
                 self._transport.reconnect(CONNECT_TIMEOUT_S)
 
     def reconnect(self, connect_s: float) -> None:
-        """Makes new calls and streams use a new connection, which may take `connect_s` seconds."""
+        """Makes new calls and streams use a new connection, with a timeout of `connect_s` seconds for connecting."""
         with self._lock:
             self._retire_pipeline()
             self._transport.reconnect(connect_s)
@@ -154,7 +163,11 @@ class BaseStream(LastingReceiver, Generic[Request, Reply]):
         lock: AbstractContextManager[object],
         wake: Callable[[], None],
     ) -> None:
-        """`lock` must be reentrant, and guards the attributes. `wake` is called under it when `next` has a result."""
+        """`lock` guards the attributes, and must be reentrant.
+
+        `wake` is called, with the lock held, when the subclass's method `next` has a message to return or an error to
+        raise.
+        """
         self.endpoint = endpoint
         self.opened_s = now_s()
         self._sent_bytes = 0
@@ -171,7 +184,7 @@ class BaseStream(LastingReceiver, Generic[Request, Reply]):
         self._paused = False
         self._ended: Failure | None = None
         """Why the stream has ended; None until then."""
-        with self._lock:  # The stream may be ready at once.
+        with self._lock:  # The transport may call `ready` before `_stream` is assigned.
             try:
                 self._stream = open_stream(self)
             except CallFailed as failed:
@@ -204,16 +217,16 @@ class BaseStream(LastingReceiver, Generic[Request, Reply]):
                 self._wake()
 
     def end(self, failure: Failure | None) -> None:
-        """Called when the stream has ended; messages that have arrived can still be taken."""
+        """Called when the stream has ended. `next` still returns the messages that have already arrived."""
         with self._lock:
             self._ended = self._ended or failure or pipelining.ENDED
             self._wake()
 
-    # --- for its user ---------------------------------------------------------------------------
+    # --- for the code that uses the stream ------------------------------------------------------
 
     @property
     def long(self) -> bool:
-        """Whether so much was sent on the stream that its user should continue on another stream."""
+        """Whether `STREAM_SIZE_BYTES` were sent on the stream, so that the caller should continue on a new stream."""
         return self._sent_bytes >= STREAM_SIZE_BYTES
 
     @property

@@ -37,9 +37,10 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
     async def call(
         self, method: Method[Request, Reply], request: Request, timeout_s: float, safe: bool = False
     ) -> Reply:
-        """Makes one call, in one message with others that are made at the same time; raises CallFailed.
+        """Makes one unary call; raises CallFailed. Calls that are made at the same time may share a message.
 
-        `safe` means that the call can be repeated on another node, so it fails when `give_up` is called.
+        `safe` means that the call can be repeated on another node. `give_up` fails such a call, so that the caller need
+        not wait for a node that hangs.
         """
         if method.kind and (size := request.ByteSize()) <= pipelining.CALL_SIZE_BYTES_MAX:
             pipeline = self._usable_pipeline()

@@ -26,9 +26,13 @@ if TYPE_CHECKING:
 
 
 class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
-    """The connection to one endpoint. The main thread never works on it, as a signal handler could stop that thread."""
+    """The connection to one endpoint.
 
-    # gevent and eventlet replace `threading.Lock`, perhaps after this import.
+    The main thread hands its work on the connection to another thread (`shielded`). Otherwise a signal handler could
+    suspend the main thread while it holds a lock of the connection.
+    """
+
+    # The lambda looks `threading.Lock` up at each use, because gevent and eventlet may replace it after this import.
     _make_lock = staticmethod(lambda: threading.Lock())
     _make_pipeline = Pipeline
     _under_way = 0
@@ -44,14 +48,16 @@ class Link(BaseLink["Http2Transport | GrpcioTransport", Pipeline]):
     def call(
         self, method: Method[Request, Reply], request: Request, timeout_s: float, safe: bool = False
     ) -> Reply:
-        """Makes one call, in one message with others that are made at the same time; raises CallFailed.
+        """Makes one unary call; raises CallFailed. Calls that are made at the same time may share a message.
 
-        `safe` means that the call can be repeated on another node, so it fails when `give_up` is called.
+        `safe` means that the call can be repeated on another node. `give_up` fails such a call, so that the caller need
+        not wait for a node that hangs.
         """
         if not method.kind or (size := request.ByteSize()) > pipelining.CALL_SIZE_BYTES_MAX:
             return self._call_unary(method, request, timeout_s)
         with self._lock:
-            # Where streams need threads, a single call is faster without a pipeline.
+            # A pipeline is a stream that carries many calls. If the transport needs threads for each stream, a lone
+            # call is faster without the pipeline.
             alone = not self._under_way and self._transport.streams_need_threads
             pipeline = None if alone else self._usable_pipeline()
             self._pipeline_room -= size + pipelining.CALL_OVERHEAD_BYTES
@@ -126,8 +132,8 @@ class Stream(BaseStream[Request, Reply]):
     def next(self, timeout_s: float | None = None) -> Reply:
         """Returns the next message; raises Expired, or CallFailed when the stream has ended.
 
-        This method takes no lock. If a signal handler interrupted it while it held the stream's lock, the whole
-        connection would have to wait.
+        This method takes no lock. If a signal handler interrupted the method while the stream's lock was held, the
+        whole connection would have to wait.
         """
         while True:
             self._changed.clear()

@@ -11,7 +11,10 @@ Item = TypeVar("Item")
 
 
 class Mutex(contextlib.nullcontext[None]):
-    """Does nothing: code between two awaits has the event loop for itself. `io_sync.Mutex` excludes other threads."""
+    """A mutex that does nothing, because no other task can run between two awaits.
+
+    Its counterpart `io_sync.Mutex` excludes other threads.
+    """
 
     if not TYPE_CHECKING:
         # `"".format` is a function in C that takes any arguments and returns a false value. Methods in Python would

@@ -1,4 +1,7 @@
-"""Pipelines of the asyncio client: calls that tasks make at the same time are sent in few messages."""
+"""Pipelines of the asyncio client: calls that tasks make at the same time are sent in few messages.
+
+A pipeline is one gRPC stream that carries many unary calls.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,7 @@ class Pipeline(BasePipeline[Waiter, ByteStream]):
     ) -> Message:
         """Makes a call; raises CallFailed.
 
-        `safe` means that the call can be repeated on another node, so `give_up` ends it.
+        `safe` means that the call can be repeated on another node, so `give_up` may fail it if this node hangs.
         """
         waiter: Waiter = self._loop.create_future()
         now_s = self._loop.time()
@@ -89,8 +92,8 @@ class Pipeline(BasePipeline[Waiter, ByteStream]):
     def _check_silence(self, due_s: float | None) -> None:
         """Calls `note_silence` if the node has not answered for some time.
 
-        `due_s` is the time for which this check was scheduled. It is None when the check is repeated after a pause of
-        the program.
+        `due_s` is the time for which this check was scheduled. If the check runs much later, the program was paused,
+        and answers may be waiting unread. The check is then repeated a moment later, with None as `due_s`.
         """
         self._silence = None
         if not self._calls:
@@ -111,7 +114,7 @@ class Pipeline(BasePipeline[Waiter, ByteStream]):
         self._send_soon()
 
     def _send_soon(self) -> None:
-        """Sends all calls that are added in this turn of the event loop, together."""
+        """Schedules one send for all calls that are added in this iteration of the event loop."""
         if not self._send_due:
             self._send_due = True
             self._stream.request_ready()

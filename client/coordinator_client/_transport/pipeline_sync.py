@@ -1,4 +1,7 @@
-"""Pipelines of the blocking client: calls that threads make at the same time are sent in one message."""
+"""Pipelines of the blocking client: calls that threads make at the same time are sent in one message.
+
+A pipeline is one gRPC stream that carries many unary calls.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +59,7 @@ class Pipeline(BasePipeline[_Waiter, BlockingByteStream]):
     def call(self, kind: str, request: Message, timeout_s: float, *, safe: bool = False) -> Message:
         """Makes a call; raises CallFailed and Retired.
 
-        `safe` means that the call can be repeated on another node, so `give_up` ends it.
+        `safe` means that the call can be repeated on another node, so `give_up` may fail it if this node hangs.
         """
         waiter = _Waiter()
         now_s = self._now_s()
@@ -84,7 +87,7 @@ class Pipeline(BasePipeline[_Waiter, BlockingByteStream]):
         return answer
 
     def _make_alone(self, waiter: _Waiter, deadline_s: float) -> Message | Failure | None:
-        """Sends a call in this thread, and receives the answer here, too, if that is possible."""
+        """Sends a call from the calling thread. If possible, that thread also reads the answer from the socket."""
         stream = self._stream
         if not stream.take_over():
             self.ready()
@@ -112,6 +115,6 @@ class Pipeline(BasePipeline[_Waiter, BlockingByteStream]):
         return answer
 
     def give_up(self) -> None:
-        """Fails those calls that can be repeated on another node."""
+        """Fails the unanswered calls that are safe to repeat, so that their callers try another node."""
         super().give_up()
-        self._stream.request_ready()  # This also wakes a caller that receives for itself.
+        self._stream.request_ready()  # This also wakes a caller that is reading the socket itself.

@@ -1,10 +1,12 @@
 """The rules that keep many clients from overloading the nodes in a reconnect storm. Does no input or output.
 
-A node with many clients advises them of a "spread": the time over which they should spread their reconnects, by random
-jitter, if they lose the node. The clients also allow nodes that much more time to answer, because leaving a busy node
-only makes the next node busier. With few clients, the spread is 0.
+A reconnect storm arises when a node fails and all its clients connect to other nodes at once. So a node with many
+clients tells them a "spread": a client that loses the node waits for a random time of up to the spread before it
+reconnects. The clients also allow nodes that much more time to answer, because leaving a busy node only makes the next
+node busier. With few clients, the spread is 0.
 
-Nodes also name the learners, to which clients take their streams, so that the voters are left to order writes.
+Nodes also tell the clients which members are Raft learners. Clients prefer learners for their streams, which leaves the
+voters more time for writes.
 """
 
 from __future__ import annotations
@@ -21,31 +23,43 @@ SPREAD_S_MAX = 10.0
 FEW_WATCHES_MAX = 16
 WATCHES_PER_CLIENT = 2
 WATCHES_SPREAD_S_MAX = 20.0
-"""A client with more than `FEW_WATCHES_MAX` watches counts as one client per `WATCHES_PER_CLIENT` watches. Its spread
-grows accordingly, up to this limit.
+"""The longest spread for a client with many watches.
+
+A client with more than `FEW_WATCHES_MAX` watches causes as much load as several clients. So it multiplies the advised
+spread by its number of watches, divided by `WATCHES_PER_CLIENT`.
 """
 SETTLE_S = (10.0, 40.0)
-"""A client that is not on its preferred node tries to move there after a random time in this range, and repeats that
-until it succeeds. Because of the delay, clients don't move to a new learner that is promoted to a voter at once. If the
-spread is more than a second, the end of the range is multiplied by it: moving costs as much as reconnecting after a
-failure, and is not urgent.
+"""The range of the random delay after which a client tries to move its streams to its preferred node.
+
+The client repeats the attempt, with a new delay, until it succeeds. The delay keeps clients from moving to a new member
+that is a learner only briefly, until its promotion to a voter. If the spread is more than a second, the upper end of
+the range is multiplied by the spread in seconds: moving costs as much as reconnecting after a failure, and is not
+urgent.
 """
 RETURN_S = 30.0
-"""For this long after the loss of a node, advice of a lower spread is ignored. The next node may advise a low spread
-only because most clients have not arrived there yet.
+"""How long a client that has lost a node ignores advice that would lower its spread.
+
+The next node may advise a low spread only because most clients have not arrived there yet.
 """
 CONNECT_SPREADS = 4
-"""The timeout for connecting is extended by this many times the spread. A new attempt would only join the end of the
-same queue.
+"""The timeout for connecting is extended by this many times the spread.
+
+Giving up sooner would not help: a new attempt would only join the end of the busy node's queue of connections.
 """
 RESUME_S = 2 * Backoff.LAST_S
-"""A registration tries to resume its lost session within this time, not counting pauses of the program."""
+"""The time within which a service registration tries to resume its session after losing it.
+
+Time in which the program is paused does not count.
+"""
 PROMPT_S = 0.5
-"""A node that answers a new client within this time has a leader, and time for its watches."""
+"""The longest time in which an answer to a newly arrived client counts as prompt.
+
+A prompt answer shows that the node has a leader, and has capacity for the client's watches.
+"""
 STAYS_MAX = 2
-"""How often a watch retries an overloaded node during a reconnect storm, before it tries the next node."""
+"""How many times a watch retries an overloaded node during a reconnect storm, before it tries the next node."""
 SILENCE_GAP_S = 1.0
-"""If two reports of a silent node are further apart than this, the second report starts a new period of silence."""
+"""The longest gap between two calls of `tolerates_silence` that still belong to the same period of silence."""
 
 
 class ReconnectAdvice:
@@ -76,14 +90,18 @@ class ReconnectAdvice:
 
     @property
     def expects_delays(self) -> bool:
-        """Whether a late node is probably just busy. New connections and further requests would then keep it busy."""
+        """Whether a node that answers late is probably just busy.
+
+        If so, new connections and further requests would only add to its load.
+        """
         return self.spread_s > 0
 
     @property
     def keep_alives_first(self) -> bool:
-        """Whether watches wait while sessions are at risk.
+        """Whether watches delay their resumption while the client's keep-alives are unanswered or answered late.
 
-        Resuming all watches takes the nodes several times as long as renewing all sessions.
+        Keep-alives go first because resuming all watches takes the nodes several times as long as renewing all
+        sessions.
         """
         return self.spread_s > 0
 
@@ -94,31 +112,33 @@ class ReconnectAdvice:
 
     @property
     def resume_s(self) -> float:
-        """How long a stream of keep-alives outlives sessions that were not confirmed in time.
+        """How long a keep-alive stream stays open after the client has declared its sessions lost for lack of an
+        answer.
 
-        In a reconnect storm, the cluster extends the TTLs, so it probably still has these sessions. Ending the stream
-        would discard the keep-alive that waits for the connection, and would let the watches go ahead of the next
-        keep-alive.
+        In a reconnect storm, the cluster extends the TTLs, so it probably still has these sessions, and the client may
+        resume them. Ending the stream would discard the keep-alive that is waiting for the connection. It would also
+        let the watches reconnect ahead of the next keep-alive.
         """
         return RESUME_S if self.spread_s else 0.0
 
     def extra_answer_s(self, *, arriving: bool) -> float:
         """Returns how much longer a node may take to answer.
 
-        Only a client that is `arriving` at the node allows more time, because a node serves its present clients before
-        new ones.
+        `arriving` means that the client is new at the node. Only such a client allows more time, because a node serves
+        its present clients before new ones.
         """
         return self.spread_s if arriving else 0.0
 
     def watches_follow(self, watches: int, answer_s: float, *, elected: bool) -> bool:
-        """Returns whether watches leave a node that has not answered a keep-alive, although another node has.
+        """Returns whether the watches should follow the keep-alives to another node.
 
-        `answer_s` is how long the other node took. With few clients, the watches move if that answer was prompt.
+        The caller asks when the watches' node has left a keep-alive unanswered, and another node has answered it after
+        `answer_s` seconds. With few clients, the watches move if that answer was prompt.
 
-        With many clients, the silent node is assumed to be busy, unless a new leader was `elected` meanwhile. After an
-        election, a client with few watches moves them without jitter, because the clients' keep-alives are due at
-        different times anyway. It moves them even after a slow answer: the other nodes are busy only because all these
-        clients are arriving, and they serve keep-alives first.
+        With many clients, the silent node is assumed to be busy and the watches stay, unless a new leader was `elected`
+        meanwhile. After an election, a client with few watches moves them at once. It needs no jitter, because the
+        keep-alives of different clients are due at different times anyway. It moves them even if the answer was not
+        prompt: the other nodes are busy only because all these clients are arriving, and they serve keep-alives first.
         """
         if not self.spread_s:
             return answer_s <= PROMPT_S
@@ -128,13 +148,16 @@ class ReconnectAdvice:
         """Returns how long a resuming watch waits before it retries an overloaded node; 0 if it tries the next node.
 
         If all clients moved on, their connections and keep-alives would overload the next node too.
+
+        `stays` is the number of times that the watch has already retried this node.
         """
         return max(self.spread_s, Backoff.LAST_S) if self.spread_s and stays < STAYS_MAX else 0.0
 
     def ranked(self, order: list[str]) -> list[str]:
         """Returns the endpoints in the order in which to use them: a learner first, then voters and learners in turn.
 
-        A problem of one learner often affects all learners, and a session would expire before each was tried.
+        They alternate because a problem of one learner often affects all learners. If the client tried all learners
+        first, its sessions could expire before it reached a voter.
         """
         if not (named := self.learners):
             return order

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
 
 RECENT_S = 30.0
-"""A failure that is older than this is ignored."""
+"""How long a failure is remembered, in seconds."""
 QUICK_MAX = 4
 """This many new connections are made without a pause. If they all fail, the whole cluster is probably down."""
 PAUSE_S = 3.0
@@ -30,11 +30,14 @@ class Reconnects:
         """For each endpoint, when it last got a new connection, and how many it got in a row."""
 
     def forget_failures(self) -> None:
-        """Forgets all failures, so that all endpoints have to fail again before any gets a new connection."""
+        """Forgets all failures, so that all endpoints have to fail again before any endpoint gets a new connection."""
         self._forgotten = True
 
     def failed(self, endpoint: str, began_s: float, now_s: float) -> float:
-        """Notes that a call or stream failed; returns how long a new connection may take, or 0 if none is due."""
+        """Records that a call or stream failed, which had begun at `began_s`.
+
+        Returns the timeout for making a new connection to the endpoint; 0 if no new connection should be made now.
+        """
         if endpoint not in self._failed_s:
             return 0.0
         if self._forgotten:

@@ -9,9 +9,9 @@ from coordinator_client._version import __version__
 from coordinator_common.http2 import encode_block
 
 HEADS_MAX = 1_024
-"""How many header blocks are kept."""
+"""The most encoded header blocks that are cached."""
 TIMEOUT_MS_MAX = 99_999_999
-"""The longest timeout that has eight digits, the most that gRPC allows."""
+"""The longest timeout that is sent, in milliseconds. gRPC allows at most eight digits."""
 USER_AGENT = f"coordinator-client/{__version__}".encode()
 
 
@@ -52,10 +52,10 @@ class RequestHeads:
 
 
 def rounded_ms(timeout_s: float) -> int:
-    """Rounds a timeout up to two significant digits, in milliseconds, so that calls have the same headers again and
-    again.
+    """Returns a timeout in milliseconds, rounded up to two significant digits.
 
-    The caller itself ends the call in time; the node's deadline only has to come soon after that.
+    Many calls then have the same headers, and can share a cached header block. Rounding up does no harm, because the
+    client enforces the exact timeout itself.
     """
     timeout_ms = max(1, math.ceil(timeout_s * 1000))
     unit = int("1".ljust(len(str(timeout_ms)) - 1, "0"))

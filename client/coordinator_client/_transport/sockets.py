@@ -1,4 +1,8 @@
-"""Connects sockets to nodes, and words failures as gRPC does, which `tls.explain` translates."""
+"""Connects sockets to nodes.
+
+Failures get the same texts as in grpcio, so that `tls.explain` can turn the texts of both transports into readable
+messages.
+"""
 
 from __future__ import annotations
 
@@ -16,11 +20,12 @@ from coordinator_client._process.clock import PauseAwareTimeout
 from coordinator_client._transport.failures import Code, Failure
 
 CONNECT_TIMEOUT_S = 1.0
-"""The initial timeout for connecting, which applies again to the wait for the node's SETTINGS. `reconnects` raises it
-after failures.
+"""The initial timeout for connecting. The module `reconnects` increases the timeout after failures.
+
+Once the socket is connected, the node gets the same time again to send its HTTP/2 SETTINGS frame.
 """
 NEXT_ADDRESS_S = 0.25
-"""How long to wait for an address of a name before the next one is tried as well (RFC 8305, section 5)."""
+"""How long a connection attempt may take before the host's next address is tried in parallel (RFC 8305, section 5)."""
 TIMED_OUT = "connection attempt timed out before receiving SETTINGS frame"
 CLOSED = "Socket closed"
 TLS_ALERT = b"\x15\3"
@@ -44,7 +49,7 @@ def not_connected(address: str, why: str) -> NotConnected:
 
 
 def no_thread(address: str) -> NotConnected:
-    """Returns the error when the system allows no thread that connects."""
+    """Returns the error for a connection that can't be made because the system refuses to start a thread."""
     return not_connected(address, "can't start a thread")
 
 
@@ -65,8 +70,9 @@ def reason_of(error: BaseException | None) -> str:
 
 
 def broken_rules(data: bytes, reason: str) -> str:
-    """Returns why a connection ended on which the node did not follow HTTP/2; `data` is the last bytes that the node
-    sent.
+    """Returns the error text for a connection on which the node violated HTTP/2.
+
+    `data` holds the last bytes that the node sent.
     """
     if data.startswith(TLS_ALERT):
         return CLOSED

@@ -1,4 +1,8 @@
-"""TLS for sockets that several threads use: OpenSSL's objects must only be used by one at a time."""
+"""TLS for sockets that several threads use.
+
+Only one thread at a time may use an OpenSSL object. So the encryption is separate from the socket, and can run under a
+lock that is not held while a thread waits for the socket.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +37,7 @@ class TlsEngine:
         return self._to_send.read()
 
     def decrypt(self, data: bytes) -> bytes:
-        """Returns the content in received bytes, as far as it is complete. Raises ssl.SSLError."""
+        """Decrypts received bytes, and returns the content of all complete TLS records. Raises ssl.SSLError."""
         self._received.write(data)
         pieces = []
         try:

@@ -1,8 +1,8 @@
 """Finds out whether encryption or certificates are the reason why a node closes every connection at once.
 
-gRPC reports the same error for a node that requires TLS, for one without TLS, for one that requires a certificate, and
-for one that is stopping. Trying again helps only in the last case. To tell them apart, this module connects to the
-node itself.
+gRPC reports the same error in four cases: the node requires TLS, it does not support TLS, it requires a client
+certificate, or it is stopping. Trying again helps only in the last case. To tell them apart, this module makes its own
+connections to the node, without gRPC.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ GREETING = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
 """The start of an HTTP/2 connection, without settings; a server answers with its own settings."""
 SETTINGS_TYPE = 4
 TLS_RECORDS = (21, 22)
-"""Alert and handshake: the types of the first record that a TLS server may send."""
+"""The types of the first record that a TLS server may send: alert and handshake."""
 CERTIFICATE_ALERTS = re.compile(
     r"ALERT_\w*(CERTIFICATE|UNKNOWN_CA|HANDSHAKE_FAILURE|DECRYPT_ERROR)"
 )
@@ -77,7 +77,7 @@ def _speaks_plainly(endpoint: str) -> bool:
 
 
 def _refusal(endpoint: str, tls: Tls) -> str:
-    """Returns what is wrong with this program's certificate, or with having none; empty if nothing is."""
+    """Returns why the node rejects this program's client certificate, or the lack of one; empty if it does not."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # gRPC verifies the node's certificate. Here the certificate does not matter, as nothing but a greeting is sent.
     context.check_hostname = False
@@ -87,7 +87,8 @@ def _refusal(endpoint: str, tls: Tls) -> str:
         context.load_cert_chain(tls.cert_file, tls.key_file, password="")
     if not _rejects(endpoint, context):
         return ""
-    # If the node was stopping, the second connection is refused.
+    # A node that is stopping also closes connections. So try again: such a node will refuse the second connection
+    # altogether.
     time.sleep(AGAIN_S)
     if not _rejects(endpoint, context):
         return ""
@@ -99,7 +100,8 @@ def _refusal(endpoint: str, tls: Tls) -> str:
 def _rejects(endpoint: str, context: ssl.SSLContext) -> bool:
     """Whether a server objects to the certificate, or agrees on HTTP/2 and then closes without an answer.
 
-    A server of another protocol also closes the connection, because of the greeting.
+    Closing counts only after the server has agreed on HTTP/2, because a server of another protocol would close the
+    connection too when it receives the HTTP/2 greeting.
     """
     with _connect(endpoint) as plain:
         try:
