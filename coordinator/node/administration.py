@@ -1,7 +1,8 @@
 """Membership changes and leadership transfers. Clients can ask any member, and the leader carries them out.
 
-A member that does not lead forwards the request to the leader, and returns its reply. If nothing was changed because
-there is no leader, it tries again until the deadline. If the reply to a change is lost, it raises OutcomeUnknown.
+A member that does not lead forwards the request to the leader, and returns the leader's reply. If nothing was changed
+because there is no leader, the member tries again until the deadline. If the reply to a change is lost, the member
+raises OutcomeUnknown.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from coordinator.node.messages import (
 from coordinator.settings.core import Timing
 
 PAUSE_S = 0.05
-"""The pause between two attempts. A change of leadership ends it early."""
+"""The pause between two attempts to have the leader carry out a request. A change of leadership ends it early."""
 TIMEOUT_S_MAX = 600.0
 TASKS_MAX = 64
 """The maximum number of requests from other members that the leader processes at the same time."""
@@ -61,8 +62,8 @@ class Administration:
         # Writes wait during a transfer, so a transfer's duration is limited even if the request allows more time.
         self._transfer_s_max = 2 * timing.election_timeout_ms_max / 1_000
         self._loop = asyncio.get_running_loop()
-        # Numbers start at a random value, so that replies to requests from before a restart are not mistaken for
-        # current replies.
+        # Request numbers start at a random value, so that replies to requests from before a restart are not mistaken
+        # for current replies.
         self._number = secrets.randbits(62)
         self._asked: dict[int, tuple[int, asyncio.Future[AdministrationReply | None]]] = {}
         """The open requests by number: the member that was asked, and a future for its reply.
@@ -192,7 +193,7 @@ class Administration:
                 await self._leader_news.wait()
 
     async def _wait_news(self, settled: Callable[[], bool], deadline: float) -> bool:
-        """Waits until `settled` returns True, and returns whether it did.
+        """Waits until `settled` reports that a leadership transfer has succeeded. Returns False if the wait times out.
 
         The wait takes at most a second, because the transfer may have failed.
         """
@@ -410,7 +411,7 @@ def _check_reply(reply: AdministrationReply) -> bool:
 
 
 def _for_client(error: RequestError) -> RequestError:
-    """Returns the error with the detail `applied: no`, which tells the client that nothing was changed.
+    """Returns the error with `applied: no` added to its `details`, which tells the client that nothing was changed.
 
     OutcomeUnknown is returned unchanged.
     """

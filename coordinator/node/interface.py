@@ -1,4 +1,4 @@
-"""The interface of a running member for the APIs and gateways: propose, read, watch, keep alive, status."""
+"""The interface through which the APIs and gateways use the running member: to propose, read, watch and so on."""
 
 from __future__ import annotations
 
@@ -41,10 +41,10 @@ from coordinator_common.diagnosis.facts import Examination
 ValueT = TypeVar("ValueT")
 
 EXAMINE_S = 1.0
-"""How long members may take to answer when the cluster is examined."""
+"""How long `Node.examine` waits for the members to report their health."""
 
 PERIODIC_S = 0.5
-"""A keep-alive counts as periodic if the previous keep-alive on its stream was answered at least this long ago.
+"""How long after the previous reply on its stream a keep-alive must arrive in order to count as periodic.
 
 A periodic keep-alive may be delayed for a moment; see `Node.keep_alive`.
 """
@@ -52,7 +52,7 @@ A periodic keep-alive may be delayed for a moment; see `Node.keep_alive`.
 
 @dataclass(frozen=True)
 class MemberStatus:
-    """A member as this node knows it."""
+    """A member of the cluster, as the local member knows it."""
 
     peer: Peer
     client_address: str
@@ -80,7 +80,7 @@ class AlarmKind(enum.Enum):
     RAISED_CORRUPT = "raised-corrupt"
     """An operator raised the alarm that data is damaged: all writes of clients are refused."""
     FORKED_HISTORY = "forked-history"
-    """A member has stopped, because it has committed entries that its leader lacks."""
+    """A member has stopped, because its log contains committed entries that its leader's log lacks."""
     SHRUNK_LOG = "shrunk-log"
     """A member has recently rejoined the cluster without log entries that it had acknowledged before."""
     CLONE = "clone"
@@ -89,7 +89,7 @@ class AlarmKind(enum.Enum):
 
 @dataclass(frozen=True)
 class Alarm:
-    """A current problem that this node knows of."""
+    """A current problem that the local member knows of."""
 
     kind: AlarmKind
     member: int
@@ -193,7 +193,10 @@ class Node(Protocol):
 
     @property
     def user(self) -> str:
-        """The user on whose behalf this object is used. The scheduler charges the object's work to this user."""
+        """The user on whose behalf this object is used.
+
+        The scheduler, which divides the member's time fairly among users, counts the object's work as this user's.
+        """
         ...
 
     @property
@@ -207,7 +210,7 @@ class Node(Protocol):
 
     @property
     def ages(self) -> Ages:
-        """The minimum ages of revisions, measured with monotonic clocks.
+        """Lower bounds for the time since each revision was written, measured with monotonic clocks.
 
         Actions that can't be undone, such as deleting old data, must go by these ages and not by `clock`.
         """
@@ -248,7 +251,7 @@ class Node(Protocol):
 
     @property
     def freshness(self) -> Freshness:
-        """Tells whether this member is current or stale.
+        """Tells whether this member is current, or stale (out of date for longer than elections take).
 
         A stale member refuses writes, linearizable reads and keep-alives.
         """
@@ -323,7 +326,7 @@ class Node(Protocol):
     def before_znode_write(
         self, session: int, sequence: int, read: Callable[[], None] | None
     ) -> None:
-        """Registers `read`, to be called just before this member applies a write of znodes.
+        """Registers the function `read`, to be called just before this member applies a write of ZooKeeper znodes.
 
         `session` and `sequence` identify the write. If the write is never applied, `read` is never called. Passing None
         removes the registration.
@@ -374,10 +377,10 @@ class Node(Protocol):
         ...
 
     def stale_wait_s(self, *ids: int) -> float:
-        """Returns how stale this member may become, in seconds, before it must fail the requests of these sessions.
+        """Returns for how many seconds this member may be out of date before it must fail these sessions' requests.
 
-        The limit leaves the clients a third of the TTL to renew through another member, or to stop their work. See
-        `freshness.StaleWait`.
+        Until then, a stale member lets the requests wait. The limit leaves the clients a third of the TTL to renew
+        through another member, or to stop their work. See `freshness.StaleWait`.
         """
         ...
 
@@ -393,14 +396,16 @@ class Node(Protocol):
 
         `attachments` maps each session on the stream to its newest attachment number; see `keep_alive`.
 
-        A session with a disconnect grace ends after that time, unless it was renewed over another stream.
+        A session that has a disconnect grace ends when that grace period is over, unless the session was renewed over
+        another stream.
         """
         ...
 
     def call_ended(self, session: int) -> None:
         """Tells all members that a streaming registration, which kept `session` alive, has ended.
 
-        Other streaming registrations may share the session. They can then attach it to their own streams.
+        A streaming registration is a call that keeps a service instance registered for as long as the call is open.
+        Other such calls may share the session. They can then attach it to their own streams.
         """
         ...
 
@@ -417,7 +422,10 @@ class Node(Protocol):
         ...
 
     def export(self) -> AbstractAsyncContextManager[StateExport]:
-        """Freezes the applied state, so that a client can download it in a foreign format. Raises RequestError."""
+        """Freezes a copy of the applied state, for a client to download in another system's format.
+
+        Raises RequestError.
+        """
         ...
 
     async def leadership_change(self) -> None:
@@ -441,7 +449,8 @@ class Node(Protocol):
         """Publishes a message to the current subscribers of all members, each of whom gets it at most once.
 
         The future's result is the number of deliveries. It is set once the members have delivered the message. With
-        `sharded`, the message goes to the shard channel of this name; see `channels/hub.py`. Raises RequestError.
+        `sharded`, the message goes to the shard channel of this name, in Redis's separate namespace of channels; see
+        `channels/hub.py`. Raises RequestError.
         """
         ...
 
@@ -477,13 +486,13 @@ class Node(Protocol):
         ...
 
     def join_secret(self, member: int) -> str:
-        """Returns the secret that the node of a newly added member needs in order to join; empty if it needs none."""
+        """Returns the secret that a newly added member must present in order to join; empty if it needs none."""
         ...
 
     def admit(
         self, joining: Peer, secret: str, certificate: Mapping[str, Any] | None = None
     ) -> int:
-        """Admits the node of a new member: returns the cluster key, the number by which members recognise each other.
+        """Admits the process of a new member. Returns the cluster key, a number by which members recognise each other.
 
         `secret` is the value from `join_secret`, and `certificate` is the joining node's certificate, as in `rpc.Call`.
         Raises RequestError if the node must prove its identity, and neither of the two proves it.
@@ -498,11 +507,11 @@ class Node(Protocol):
         ...
 
     async def finalize_upgrade(self, deadline: float) -> None:
-        """Switches the cluster to the newest version of the state, even if `hold_format` pins the old version.
+        """Switches the cluster to the newest data format, even if the setting `hold_format` pins the old format.
 
         Returns once this member has switched. Idempotent.
 
-        Raises RequestError if a member is down or does not support the newest version. May also raise OutcomeUnknown.
+        Raises RequestError if a member is down or does not support the newest format. May also raise OutcomeUnknown.
         """
         ...
 
@@ -535,7 +544,7 @@ class UncheckedNode(Node, Protocol):
     async def subscribers(
         self, question: SubscriberQuestion, timeout_s: float
     ) -> Mapping[int, SubscriberReport | None]:
-        """Asks all members which of their clients follow a service, and returns the timely replies by member id.
+        """Asks all members which of their clients watch a service, and returns the timely replies by member id.
 
         The value is None for a member of an earlier release, which makes no such reports.
         """
@@ -587,9 +596,9 @@ class UncheckedNode(Node, Protocol):
         deadline: float,
         denied: Callable[[], RequestError] | None = None,
     ) -> asyncio.Future[Outcome]:
-        """Like `Node.offer`, with control over the error for a missing right.
+        """Like `Node.offer`, but the caller can choose the error for a missing permission.
 
-        If the command's author lacks the right when the command is applied, the future fails with the error that
+        If the command's author lacks a permission when the command is applied, the future fails with the error that
         `denied` returns. Without `denied`, the future's outcome contains a Failure instead.
         """
         ...

@@ -100,7 +100,7 @@ log = structlog.get_logger()
 
 
 class _Setup(NamedTuple):
-    """The arguments of `MemberNode` that are needed later, most of them by the parts that `attach` creates."""
+    """The arguments of `MemberNode` that are needed later, mostly by the components that `attach` creates."""
 
     disk_free: Callable[[], int] | None
     expiry_policy: ExpiryPolicy
@@ -137,7 +137,7 @@ class MemberNode:
         probe_disk: Callable[[], None] | None = None,
         disk: Disk | None = None,
     ) -> None:
-        """Creates the parts that don't need the consensus engine.
+        """Creates the components that don't need the consensus engine.
 
         `disk_free` returns the free bytes on the data directory's disk, and is called on another thread. If it is None,
         free space is not checked.
@@ -190,8 +190,11 @@ class MemberNode:
             self.state, limits, self._raised_alarms, self._refuses_growth, self._admission
         )
         self._recovered_index = sys.maxsize
-        """The last log index on disk at the start. Entries up to it are replayed, so their effects aren't logged."""
-        # `attach` creates the parts below, as they need the consensus engine.
+        """The last log index on disk at the start.
+
+        Entries up to this index are only replayed, so no log messages are written about their effects.
+        """
+        # `attach` creates the components below, as they need the consensus engine.
         self._consensus: Consensus
         self.clock: ClusterClock
         self.ages: Ages
@@ -232,7 +235,7 @@ class MemberNode:
         self._sessions = sessions = SessionManager(
             self, consensus, state, self.measures, self._offer_own, setup.expiry_policy
         )
-        # `Node.keep_alive`. It is bound directly, which saves a call for each keep-alive.
+        # This implements `Node.keep_alive`. Assigning the bound method saves one function call for each keep-alive.
         self.keep_alive = sessions.keep_alive
         self._administration = Administration(consensus, me, timing)
         polls = MemberPolls(
@@ -292,8 +295,8 @@ class MemberNode:
 
     def _progress_asked(self, member: int, message: ProgressQuestion) -> None:
         if message.overloads:
-            # This is an overload poll, after which the leader may expire sessions. So the leader must first get this
-            # member's report of its sessions.
+            # The leader asks about overload just before it expires sessions. So delay the reply until this member has
+            # told the leader which sessions were renewed through it.
             self._sessions.after_reports(partial(self._health.polls.asked, member, message))
         elif message.ages:
             progress = replace(self._health.polls.own(message), ages=self.ages.report())
@@ -305,7 +308,7 @@ class MemberNode:
         self._health.polls.answered(member, message)
         self._sessions.overload_reported(member, message)
         self.clock.answered(member, message)
-        self._proposals.ready()  # A new leader may have waited for this clock.
+        self._proposals.ready()  # A new leader may have waited to learn the sender's clock.
         if message.ages is not None:
             self.ages.learn(message.ages)
         if message.vitals is not None:
@@ -324,8 +327,9 @@ class MemberNode:
     def _refusal(self, deadline: float) -> NotCurrent | None:
         """Returns the error with which a stale member refuses a write or a linearizable read, or None to let it wait.
 
-        A request is refused if it would wait in vain here, while another member may be able to serve it. It is not
-        refused while a new cluster waits for its members, as no other member can serve it then either.
+        A stale member is one that has been out of date for longer than elections take. It refuses a request that would
+        wait in vain here, while another member may be able to serve it. It does not refuse requests while a new cluster
+        waits for its members, as no other member can serve them then either.
         """
         if not self.freshness.stale.is_set():
             return None
@@ -348,7 +352,8 @@ class MemberNode:
         if not self._failed:
             self._failed = True
             self.give_up()
-            # Consensus is told in a later turn, as this method may be running inside a call from consensus.
+            # Consensus is told in a later turn of the event loop, as this method may be running inside a call from
+            # consensus.
             self._loop.call_soon(self._consensus.fail, error)
 
     async def start(self) -> None:
@@ -378,7 +383,10 @@ class MemberNode:
             return False
 
     def drain(self) -> None:
-        """Stops reporting ended streams as lost connections, as this member is about to end them itself. Idempotent."""
+        """Stops reporting ended keep-alive streams to the leader as lost connections. Idempotent.
+
+        Called when this member is about to end its clients' streams itself.
+        """
         self._draining = True
 
     def give_up(self) -> None:
@@ -547,7 +555,8 @@ class MemberNode:
         return self._sessions.explain_expiry(revision)
 
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
-        # A draining member has ended the stream itself. The client is then alive, and connects to another member.
+        # A member that is shutting down has ended the stream itself. The client is then alive, and connects to another
+        # member.
         if not self._draining:
             self._sessions.connection_lost(attachments)
 
@@ -573,7 +582,10 @@ class MemberNode:
 
     @property
     def founding(self) -> bool:
-        """Whether the cluster is new, and still refuses some kinds of writes because not all members have answered."""
+        """Whether the cluster is new and still uses the oldest data format, so that it refuses some kinds of writes.
+
+        It switches to the newest format once all members have reported that they support it.
+        """
         return self._upkeep.state_version.founding
 
     async def finalize_upgrade(self, deadline: float) -> None:

@@ -39,7 +39,7 @@ class Refused(msgspec.Struct, frozen=True, array_like=True, tag="r"):
 
 NOT_ATTACHED = -1
 ONLY_LOOK = -2
-"""Special values of `KeepAlive.attachments`."""
+"""Special values of `KeepAlive.attachments`, which `KeepAlive` explains."""
 
 
 class KeepAlive(msgspec.Struct, frozen=True, array_like=True, tag="k"):
@@ -56,9 +56,11 @@ class KeepAlive(msgspec.Struct, frozen=True, array_like=True, tag="k"):
 
 
 class ConfirmingKeepAlive(KeepAlive, frozen=True, tag="K"):
-    """A `KeepAlive` that also confirms the leader's term: `term` is the sender's `Consensus.confirming_term`.
+    """A `KeepAlive` that also confirms to the leader that the sender knows no newer term.
 
-    It is only sent once the version of the state guarantees that all members know this message.
+    `term` is the sender's `Consensus.confirming_term`.
+
+    This message is only sent once the cluster has switched to a data format that guarantees that all members know it.
     """
 
     term: int
@@ -70,7 +72,7 @@ class Renewal(msgspec.Struct, frozen=True, gc=False, array_like=True):
     ttl_ms: int
     """The TTL for which the session was renewed; 0 if the session does not exist."""
     attachment: int = 0
-    """The number that the leader gave to the session's keep-alive stream. Later attachments get higher numbers."""
+    """The number that the leader gave to the session's keep-alive stream. Later streams get higher numbers."""
     left_ms: int = 0
     """How long the session has left, unless it is renewed again."""
 
@@ -97,7 +99,10 @@ class ConnectionLost(msgspec.Struct, frozen=True, array_like=True, tag="l"):
     Members of earlier releases ignore it.
     """
     ended: tuple[int, ...] = ()
-    """The sessions passed to `Node.call_ended`; sent to all members. Members of earlier releases ignore it."""
+    """The sessions for which a call that kept them alive has ended (`Node.call_ended`); sent to all members.
+
+    Members of earlier releases ignore this field.
+    """
 
 
 class ChangeMembers(msgspec.Struct, frozen=True, array_like=True, tag="m"):
@@ -139,15 +144,15 @@ class AdministrationReply(msgspec.Struct, frozen=True, array_like=True, tag="d")
 
 
 class SubscriberQuestion(msgspec.Struct, frozen=True, array_like=True):
-    """Asks a member which of its clients follow `service`. An empty name asks about all services."""
+    """Asks a member which of its clients watch `service` in the service catalog. An empty name means all services."""
 
     service: str
     user: str
-    """The user who asks. The scheduler charges the work on the report to this user."""
+    """The user who asks. The time spent on the report counts against this user's fair share."""
 
 
 class SubscriberRow(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """A client that follows a service. `service` is empty if the client follows several services, or all."""
+    """A client that watches a service. `service` is empty if the client watches several services, or all."""
 
     service: str
     user: str
@@ -173,9 +178,9 @@ class ProgressQuestion(msgspec.Struct, frozen=True, array_like=True, tag="p"):
 
     number: int
     figures: bool = False
-    """Whether to reply with `Figures`, too."""
+    """Whether to reply with the member's statistics (`Figures`), too."""
     vitals: bool = False
-    """Whether to reply with `Vitals`, too."""
+    """Whether to reply with the facts about the member's health (`Vitals`), too."""
     overloads: bool = False
     """Whether to reply with `Progress.overloads`, `Progress.lags` and `Progress.left_ms`, too."""
     subscribers: SubscriberQuestion | None = None
@@ -228,9 +233,10 @@ class LargeRange(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SkippedKey(msgspec.Struct, frozen=True, kw_only=True):
-    """A key that the catalog skips, with the reason.
+    """A key that the service catalog can't use and therefore skips, with the reason.
 
-    The key either belongs to a service registry that is built on etcd, or is an entry that names such a registry.
+    The key either belongs to a third-party service registry that stores its data through etcd's API, or is the entry
+    that tells the catalog to read such a registry.
     """
 
     key: str = ""
@@ -301,19 +307,22 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
     number: int
     applied_index: int
     state_version: int = 1
-    """The newest version of the state that the sender knows."""
+    """The newest version of the state's data format that the sender supports."""
     figures: Figures | None = None
     messages_version: int = 1
     """The sender's `MESSAGES_VERSION`."""
     holds_format: bool = False
-    """Whether the sender has the setting `hold_format`."""
+    """Whether the sender has the setting `hold_format`, which keeps the old data format after an upgrade."""
     vitals: Vitals | None = None
     overloads: tuple[tuple[int, int], ...] = ()
     """How many milliseconds ago each recent overload of the sender began and ended."""
     lags: tuple[tuple[int, int], ...] | None = None
-    """How many milliseconds ago each period in the sender's `Load.lags` began and ended; None from earlier releases."""
+    """How many milliseconds ago each recent lag of the sender (`Load.lags`) began and ended.
+
+    It is None if the sender runs an earlier release.
+    """
     left_ms: int | None = None
-    """The time since clients may last have left the sender for other members; see `Load.left_at`."""
+    """How many milliseconds ago clients may last have moved from the sender to other members; see `Load.left_at`."""
     subscribers: SubscriberReport | None = None
     time_s: Seconds | None = None
     """The sender's wall clock, in seconds since 1970; None from earlier releases."""
@@ -323,7 +332,7 @@ class Progress(msgspec.Struct, frozen=True, array_like=True, tag="g"):
 
 
 class Finalize(msgspec.Struct, frozen=True, array_like=True, tag="z"):
-    """Asks the leader to switch to the newest version of the state, even if `hold_format` pins the old version."""
+    """Asks the leader to switch to the newest data format, even if the setting `hold_format` pins the old format."""
 
 
 class DigestReport(msgspec.Struct, frozen=True, array_like=True, tag="i"):
@@ -344,14 +353,18 @@ class DiskReport(msgspec.Struct, frozen=True, array_like=True, tag="s"):
 
 
 class Published(msgspec.Struct, frozen=True, array_like=True, tag="u"):
-    """Messages that clients of the sender published, in order; see `channels.exchange.encode_run`."""
+    """Messages that the sender's clients published to channels, in order; see `channels.exchange.encode_run`."""
 
     number: int
     runs: tuple[msgspec.Raw, ...]
 
 
 class Delivered(msgspec.Struct, frozen=True, array_like=True, tag="v"):
-    """Replies to a `Published`. `receivers` says, for each run of messages, how many subscribers the sender reached."""
+    """Replies to a `Published`.
+
+    `receivers` has a number for each run (consecutive messages to one channel): how many subscribers the sender
+    reached.
+    """
 
     number: int
     receivers: tuple[int, ...]
@@ -366,7 +379,10 @@ class ChannelQuestion(msgspec.Struct, frozen=True, array_like=True, tag="c"):
     used: bool = False
     """Whether to report only the channels to which a client has subscribed by name."""
     sharded: bool = False
-    """Whether to report shard channels instead. A member knows only the shard channels that have subscribers."""
+    """Whether to report shard channels (Redis's separate namespace of channels) instead of ordinary channels.
+
+    A member knows only the shard channels that have subscribers.
+    """
 
 
 class ChannelFigures(msgspec.Struct, frozen=True, array_like=True):
@@ -380,7 +396,7 @@ class ChannelFigures(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ChannelReport(msgspec.Struct, frozen=True, array_like=True, tag="n"):
-    """Replies to a `ChannelQuestion`. The counters begin when the member starts."""
+    """Replies to a `ChannelQuestion`. Its counters count from the start of the member's process."""
 
     number: int
     channels: tuple[ChannelFigures, ...]

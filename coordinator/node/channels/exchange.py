@@ -1,11 +1,12 @@
-"""Sends messages of channels to the other members, without delaying Raft's own messages.
+"""Sends the messages of publish/subscribe channels to the other members, without delaying Raft's own messages.
 
 The connection between two members also carries Raft's messages. So at most `WINDOW_BYTES` are in flight to a member,
 and further messages wait in a queue here. If a member is so slow that its queue is full, it misses messages.
 
 Members of earlier releases don't know these messages, so each member is asked for its version before anything is sent
 to it. A member that does not support channels can have no subscribers, and is sent no messages. In the same way,
-messages to shard channels go only to members that support shard channels.
+messages to shard channels (Redis's `SPUBLISH`, a separate namespace of channels) go only to members that support shard
+channels.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ WINDOW_BYTES = 256 << 10
 """No further batch is sent to a member while this many bytes are in flight to it. One batch may overshoot the limit."""
 BATCH_BYTES = 64 << 10
 ANSWER_TIMEOUT_S = 0.5
-"""Publishers don't wait for a member that answered nothing for this long, until it answers again."""
+"""How long publishers wait for a member that answers nothing. They then ignore that member until it answers again."""
 RETRY_S = 0.01
 """The pause before the next attempt to send, if the connection to a member was full."""
 CHANNELS_VERSION = 2
@@ -59,7 +60,10 @@ _decoder = msgspec.msgpack.Decoder(_EncodedRun)
 
 
 def encode_run(run: Run) -> msgspec.Raw:
-    """Returns a run of messages, encoded for other members. The encoding is cached, so that all members share it."""
+    """Returns a run (consecutive messages to one channel), encoded for other members.
+
+    The encoding is cached, so that it is made only once for all members.
+    """
     encoded = run.rendered.get("members")
     if encoded is None:
         # Members that don't support shard channels accept exactly two fields, so the third is only sent if needed.
@@ -123,7 +127,7 @@ class Publication:
 
 
 class _Link:
-    """Another member, and the messages that wait for it."""
+    """The link to one other member: the messages that are queued for it, or that it has yet to acknowledge."""
 
     __slots__ = (
         "answers",
@@ -147,7 +151,7 @@ class _Link:
         self.asked = False
         """Whether the member has been asked for its version."""
         self.notes: deque[bytes] = deque()
-        """Encoded answers and questions for the member. They are sent before the publications in `queue`."""
+        """Encoded control messages for the member, such as acknowledgements. They are sent ahead of `queue`."""
         self.queue: deque[Publication] = deque()
         self.queued_bytes = 0
         self.sent: dict[int, tuple[list[Publication], int]] = {}
@@ -218,7 +222,7 @@ class _Link:
 
 
 class Exchange:
-    """The links to all other members."""
+    """Exchanges published messages, and questions about channels, with all other members."""
 
     def __init__(
         self, consensus: Consensus, member_id: int, limits: Limits, measures: Measures
@@ -253,7 +257,7 @@ class Exchange:
         return link
 
     def note_version(self, member: int, version: int) -> None:
-        """Records a member's `MESSAGES_VERSION`, and sends or drops the messages that waited for the version."""
+        """Records a member's `MESSAGES_VERSION`. Sends its queued messages, or drops them if it can't read them."""
         link = self._link(member)
         if link.version is not None:
             return
@@ -328,7 +332,7 @@ class Exchange:
         return True
 
     def _check(self, link: _Link, answers: int) -> None:
-        """Stops waiting for a member that has answered nothing since the timer was set."""
+        """Stops waiting for a member if it has acknowledged no batch since the timer for `ANSWER_TIMEOUT_S` was set."""
         link.timer = None
         if link.answers == answers and link.waiting:
             link.late = True

@@ -8,11 +8,11 @@ steps, and the hub yields to the event loop after `STEPS_PER_TURN` steps. A publ
 receivers, only after the delivery. So publishers can't publish faster than the members deliver.
 
 Before a message is delivered, the hub looks up the patterns that match its channel. Messages wait for this lookup in
-separate queues, one for each user and one for each other member. The queues take turns, so expensive patterns delay
-only the publishers whose channels have to be matched against them.
+separate queues, one for each user and one for each other member. The queues take turns, so patterns that are slow to
+match delay only the publishers whose channels have to be matched against them.
 
-Shard channels are Redis's second set of channels. They are delivered in the same way, but they are separate from
-channels of the same name, and no pattern matches them.
+Shard channels are Redis's second set of channels (`SPUBLISH`, `SSUBSCRIBE`). They are delivered like ordinary channels,
+but they are separate from ordinary channels of the same name, and no pattern matches them.
 """
 
 from __future__ import annotations
@@ -46,17 +46,21 @@ ADDED_PER_STEP = 50
 PATTERNS_PER_STEP = 10
 """Looking up the subscribers of this many patterns counts as one step."""
 ROUND_SIZE_BYTES = 1 << 20
-"""The size of one round of delivery: about this many bytes of messages are queued before subscribers are notified."""
+"""The size of one round of delivery.
+
+In a round, about this many bytes of messages are added to the subscribers' queues, and then the subscribers are
+notified.
+"""
 RUN_SIZE_BYTES = 64 << 10
 RATE_PERIOD_S = 10.0
 """The message rate of a channel is a moving average over about this time."""
 RATE_MIN = 0.02
-"""A channel without subscribers is left out of reports once it has fewer messages per second than this."""
+"""The lowest message rate, per second, at which a channel without subscribers is still included in reports."""
 SILENT_MAX = 1_000
 """The maximum number of channels without subscribers whose message rates are tracked."""
 REPORTED_MAX = 5_000
 REPORTED_SIZE_BYTES = 2 << 20
-"""The limits of one member's report: the number of channels and patterns, and the total size of their names."""
+"""The limits of a member's report about its channels: the number of channels and patterns, and their names' size."""
 
 log = structlog.get_logger()
 
@@ -69,11 +73,11 @@ class _Channel:
     def __init__(self) -> None:
         self.subscribers: dict[Subscriber, None] = {}
         self.rate = 0.0
-        """Messages per second that clients of this member publish, at `updated_at`."""
+        """The messages per second that clients of this member publish, as of the time `updated_at`."""
         self.updated_at = 0.0
 
     def rate_at(self, now: float) -> float:
-        """Returns the rate, which decreases while there are no messages."""
+        """Returns the message rate at the time `now`. The rate decreases while there are no messages."""
         return self.rate * math.exp((self.updated_at - now) / RATE_PERIOD_S)
 
     def count(self, messages: int, now: float) -> None:
@@ -117,7 +121,7 @@ class _Lane:
 
 
 class ChannelHub:
-    """This member's part of all channels: its subscribers, and the messages that it has yet to deliver."""
+    """Holds this member's subscribers of all channels, and the messages that the member has yet to deliver."""
 
     def __init__(
         self,
@@ -141,16 +145,19 @@ class ChannelHub:
         self._by_shard: dict[bytes, dict[Subscriber, None]] = {}
         self._subscribers: dict[Subscriber, None] = {}
         self._inbox: deque[Publication | _Received] = deque()
-        """The messages that are ready for delivery, because their matching patterns have been looked up."""
+        """The inbox: the messages that are ready for delivery, because their matching patterns have been looked up."""
         self._unmatched: dict[str | int, _Lane] = {}
         """The messages that still wait for the lookup of their patterns, by the user or member that sent them."""
         self._newest: Publication | None = None
-        """The open publication, to which further messages of the same user to the same channel are added; or None."""
+        """The open publication; None if there is none.
+
+        A publication is a batch of one user's messages to one channel. While it is open, further such messages join it.
+        """
         self._newest_user = ""
         self._waiting_bytes = 0
         """The total size of the messages whose publishers still wait for the delivery."""
         self._notified: deque[Subscriber] = deque()
-        """Subscribers to notify."""
+        """The subscribers that have received new messages, and have yet to be notified of them."""
         self._unchecked: dict[Subscriber, None] = {}
         """Subscribers whose rights have to be checked before the next round of messages."""
         self._steps: Iterator[int] | None = None
@@ -320,7 +327,7 @@ class ChannelHub:
     def _note_silent(self, name: bytes) -> None:
         """Marks a channel without subscribers as just used.
 
-        Beyond `SILENT_MAX`, forgets the least recently used one.
+        If there are more than `SILENT_MAX` such channels, the least recently used channel is forgotten.
         """
         self._silent.pop(name, None)
         self._silent[name] = None
@@ -402,7 +409,10 @@ class ChannelHub:
             yield 1
 
     def _match_some(self, source: str | int) -> int:
-        """Looks up patterns for the queue of one user or member, for about one turn's steps. Returns the steps done."""
+        """Looks up the matching patterns for the queued messages of one user or member. Returns the steps done.
+
+        It stops after about `STEPS_PER_TURN` steps.
+        """
         done = 0
         for steps in self._unmatched[source].steps:
             if (done := done + steps) >= STEPS_PER_TURN:
@@ -417,8 +427,8 @@ class ChannelHub:
             for run in _runs_of(entry):
                 if not run.sharded:
                     run.patterns = yield from self._patterns.matching(run.channel)
-                    # Charge the steps of the later delivery now, so that a round contains only a few messages that
-                    # match very many patterns.
+                    # Count now the steps that the delivery will take later. That slows down the lookup, so that a round
+                    # of delivery contains only a few messages that match very many patterns.
                     yield len(run.patterns) // PATTERNS_PER_STEP
             self._inbox.append(entry)
 
@@ -434,7 +444,10 @@ class ChannelHub:
         return entries
 
     def _distribute(self, run: Run) -> Generator[int, None, int]:
-        """Adds a run of messages to the queues of its subscribers. Returns the number of subscriptions that got it."""
+        """Adds a run (consecutive messages to one channel) to the queues of the channel's subscribers.
+
+        Returns the number of subscriptions that received the run.
+        """
         receivers = 0
         channel = self._channels.get(run.channel)
         if run.sharded:
@@ -475,7 +488,7 @@ class ChannelHub:
         report_closed(subscriber.peer, excess)
         subscriber.fail(too_slow(most))
 
-    # --- figures --------------------------------------------------------------------------------------
+    # --- statistics -----------------------------------------------------------------------------------
 
     @property
     def subscriber_count(self) -> int:
@@ -573,7 +586,7 @@ class _Room:
         """Whether something had to be left out."""
 
     def take(self, name: bytes) -> bool:
-        """Takes the room for another name, and returns whether the name fits."""
+        """Subtracts a name from the room that is left, and returns whether the name fits."""
         self._count -= 1
         self._size_bytes -= len(name)
         if self._count < 0 or self._size_bytes < 0:

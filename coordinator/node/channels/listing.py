@@ -1,4 +1,4 @@
-"""The channels of the whole cluster, added up from the reports of its members."""
+"""Lists the publish/subscribe channels of the whole cluster, by adding up the reports of its members."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@
 backslash escapes the next character. As in Redis, a set that is not closed extends to the end of the pattern, and only
 the empty pattern matches the empty name.
 
-The matcher reads the pattern from left to right. It keeps an integer with one bit for each position in the name, which
+The matcher reads the pattern from left to right. It keeps an integer with one bit for each position in the name. A bit
 is set if the part of the pattern read so far can end at that position. So each character of a pattern costs a few
 operations on that integer, and neither compilation nor backtracking is needed.
 """
@@ -20,7 +20,7 @@ MATCHED_MAX = 100_000
 NAME_SIZE = 10
 """How much each cached channel name counts towards `MATCHED_MAX`."""
 CHARACTERS_PER_STEP = 8
-"""Matching this many characters of a pattern counts as one step of work; see `hub.STEPS_PER_TURN`."""
+"""Matching this many characters of a pattern counts as one step, the unit in which `hub.py` limits its work."""
 LOOKUPS_PER_STEP = 32
 
 _LITERAL = re.compile(rb"(?:[^*?[\\]++|\\.|\\\Z)*", re.DOTALL)

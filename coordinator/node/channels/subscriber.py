@@ -1,4 +1,4 @@
-"""A client's subscriptions to channels, and its queue of unread messages."""
+"""A client's subscriptions to publish/subscribe channels, and its queue of unread messages."""
 
 from __future__ import annotations
 
@@ -11,13 +11,16 @@ from coordinator.errors import RequestError, Status
 MESSAGE_OVERHEAD_BYTES = 64
 """The bytes that are added to the size of each queued message, so that size limits also bound many small messages."""
 STREAM_COST = 3
-"""The steps of work that it takes to send a message to one stream; see `node.channels.hub.STEPS_PER_TURN`."""
+"""The cost of sending a message to one streaming call, in steps of work.
+
+The hub (`hub.py`), which delivers the messages, yields to the event loop after `STEPS_PER_TURN` steps.
+"""
 
 
 class Run:
     """A run of messages: consecutive messages that were published to the same channel.
 
-    All subscribers share the same object, and so also its cached encodings.
+    All subscribers share the same `Run` object, and so they also share its cached encodings.
     """
 
     __slots__ = ("channel", "patterns", "payloads", "rendered", "sharded", "size_bytes")
@@ -30,7 +33,7 @@ class Run:
         self.payloads: list[bytes] = []
         self.size_bytes = len(channel)
         self.rendered: dict[Hashable, bytes] = {}
-        """A cache for the APIs: encoded messages, for all subscribers that get the same bytes."""
+        """A cache in which the APIs keep encoded messages, to reuse them for subscribers that get the same bytes."""
 
     def add(self, payload: bytes) -> None:
         """Adds a message."""
@@ -107,7 +110,7 @@ class Subscriber:
         self._queue: deque[Delivery] = deque()
         self.queued_bytes = 0
         self.ready = False
-        """Whether `notify` will be called soon."""
+        """Whether the hub has already queued a call of `notify` for this subscriber."""
         self.closed = False
         self.failure: RequestError | None = None
         """The error with which the member ended the subscriptions; None if it has not ended them."""
@@ -118,7 +121,10 @@ class Subscriber:
         return len(self.channels) + len(self.patterns) + len(self.shards)
 
     def names(self, *, pattern: bool = False, sharded: bool = False) -> dict[bytes, None]:
-        """Returns the subscriptions of one kind."""
+        """Returns the subscribed channels or, with `pattern` or `sharded`, the subscribed patterns or shard channels.
+
+        Shard channels are Redis's separate namespace of channels (`SSUBSCRIBE`).
+        """
         return self.patterns if pattern else self.shards if sharded else self.channels
 
     def subscribe(self, name: bytes, *, pattern: bool = False, sharded: bool = False) -> None:
@@ -148,7 +154,7 @@ class Subscriber:
         self.queued_bytes += run.size_bytes
 
     def take(self, size_bytes: int) -> list[Delivery]:
-        """Removes about `size_bytes` of messages from the queue and returns them. The list is empty if the queue is."""
+        """Removes about `size_bytes` of messages from the queue and returns them; an empty list if none are queued."""
         taken: list[Delivery] = []
         while self._queue and size_bytes > 0:
             delivery = self._queue.popleft()
@@ -158,7 +164,10 @@ class Subscriber:
         return taken
 
     def check_rights(self) -> Iterator[int]:
-        """Ends all subscriptions if the user has lost the right to any of them. Yields one step of work for each."""
+        """Ends all subscriptions if the user has lost the right to any of them.
+
+        Yields one step of work for each subscription that it checks.
+        """
         if self._refuses is None:
             return
         for names, pattern in ((self.channels, False), (self.shards, False), (self.patterns, True)):

@@ -1,1 +1,1 @@
-"""Detects whether this member is stale, overloaded, unhealthy or corrupted, and polls the other members."""
+"""Detects whether this member is out of date, overloaded, unhealthy or corrupted, and polls the other members."""

@@ -1,5 +1,8 @@
 """Lower bounds for the ages of revisions, which the members measure with their monotonic clocks.
 
+The age of a revision is the time since it was written. Ages are computed from *marks*: a mark is a revision, together
+with an event loop time at which that revision already existed.
+
 An action that can't be undone, such as deleting old data, waits until the revision has reached the required age. So a
 wrong wall clock can't make the action happen early. See "Ages" in `../DESIGN.md`.
 """
@@ -25,21 +28,21 @@ FILE = "ages"
 It contains a checksum and a length, of four bytes each, followed by a log index and an `AgeReport` in MessagePack.
 """
 PRECISION = 0.01
-"""Thinning out the marks may lower a revision's age by this fraction. A few thousand marks then cover years."""
+"""The fraction by which a revision's age may be underestimated, because marks that lie close together are dropped.
+
+With this precision, a few thousand marks cover years.
+"""
 PERIOD_S_MIN, PERIOD_S_MAX = 1.0, 60.0
 """The bounds of the interval at which a member saves its ages and asks the voters for theirs.
 
-The interval is shortest after a start, so that ages still grow if every process runs only briefly.
+The interval is shortest after a start, so that the saved ages keep growing even if the member restarts often.
 """
 STOP_S = 0.5
 """How long a stopping member waits for its ages to be written to disk."""
 
 
 class Ages:
-    """Computes ages from *marks*.
-
-    A mark is a revision, and an event loop time at which that revision already existed.
-    """
+    """Computes the ages of revisions from marks, saves them, and merges the ages that other members report."""
 
     def __init__(self, consensus: Consensus, state: StateMachine, disk: Disk | None) -> None:
         """`disk` is the data folder. If it is None, the ages are not saved."""
@@ -51,7 +54,7 @@ class Ages:
         """The marks, in ascending order of both the revision and the time."""
         self._cluster_id = 0
         self._index = 0
-        """The marks refer to the log of the cluster `_cluster_id`, up to the entry `_index`."""
+        """The marks describe the revisions of the cluster `_cluster_id`, up to the log entry with index `_index`."""
         self._began_at = self._loop.time()
         self._next_at = self._began_at + PERIOD_S_MIN
         self._question_due = False
@@ -65,7 +68,7 @@ class Ages:
         return int((self._loop.time() - self._marks[position][1]) * 1000)
 
     def check(self, now: float) -> None:
-        """Marks the current revision, and saves the ages when that is due. Must be called regularly, after `start`."""
+        """Adds a mark for the current revision, and saves the ages if due. Must be called regularly, after `start`."""
         state = self._state
         if state.cluster_id <= 0:
             return

@@ -1,8 +1,8 @@
-"""The cluster's time: the median of the voters' wall clocks, so that no single one is trusted.
+"""The cluster's time: the median of the voters' wall clocks, so that no single clock is trusted.
 
 A member regularly asks the voters for their wall clocks, and advances each answer by its own monotonic clock until the
-next one arrives. So a wall clock that jumps is outvoted at once, even if it is the member's own. `../DESIGN.md` lists
-the features that depend on the time.
+next one arrives. So if one wall clock jumps, even the member's own, the other clocks outvote it at once. `../DESIGN.md`
+lists the features that depend on the time.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from coordinator.node.messages import Progress, ProgressQuestion, encode_message
 from coordinator.state.machine import StateMachine
 
 PERIOD_S = 5.0
-"""How often the voters are asked."""
+"""How often the voters are asked for their wall clocks."""
 RETRY_S = 0.5
 """How soon the voters are asked again after this machine's clock has jumped, or after a slow answer."""
 TOLERANCE_S = 1.0
@@ -29,7 +29,7 @@ An answer that takes longer than this is too imprecise to replace an earlier ans
 """
 WARN_S = 2 * TOLERANCE_S
 FIRST_ANSWERS_WAIT_S = 1.0
-"""How long a new leader waits for the clocks of a majority, before it goes on with the clocks that it has."""
+"""How long a new leader waits for the clocks of a majority. After that, it uses the clocks that it knows."""
 JUMP_S_MIN = 60.0
 """A jump of the cluster's time is logged if it is at least this large."""
 
@@ -50,9 +50,9 @@ class ClusterClock:
         member_id: int,
         wants_ages: Callable[[], bool],
     ) -> None:
-        """`wants_ages` returns whether the next round of questions should also ask for the ages of revisions.
+        """`wants_ages` returns whether the voters should also be asked how old their revisions are (`ages.py`).
 
-        The ages (`ages.py`) then need no messages of their own.
+        These ages then travel with the next questions about the clocks, and need no messages of their own.
         """
         self._wants_ages = wants_ages
         self._consensus = consensus
@@ -73,9 +73,10 @@ class ClusterClock:
         self._agreed_s: float | None = None
         """The last base on which a majority of the voters agreed; None if they have not agreed since the start."""
         self._by_state = False
-        """Whether the two middle clocks disagree, so that the time of the state has to break the tie.
+        """Whether the median is ambiguous: the two middle clocks disagree, and no majority has agreed on a time yet.
 
-        That time changes with writes, so the choice must then be made again on each reading.
+        The clock that is closer to the state's time (the timestamp of the last write) is then chosen. The state's time
+        changes with writes, so the choice must be made again whenever the cluster's time is read.
         """
         self._known = False
         self._awaited_until: float | None = None
@@ -102,14 +103,14 @@ class ClusterClock:
 
     @property
     def known(self) -> bool:
-        """Whether a majority of the voters has answered the question for their clocks since this member started."""
+        """Whether this member has learned the clocks of a majority of the voters since it started."""
         if not self._known:
             self._decide()
         return self._known
 
     @property
     def disputed(self) -> bool:
-        """Whether the known clocks are tied, while a voter that has not answered yet could still break the tie."""
+        """Whether the median of the known clocks is ambiguous, and a voter that could settle it has yet to answer."""
         self._decide()
         others = (p.id for p in self._consensus.members if p.voter and p.id != self._member_id)
         return self._by_state and any(member not in self._bases for member in others)
@@ -122,7 +123,7 @@ class ClusterClock:
 
     @property
     def stamps_ahead_s(self) -> float:
-        """How far the time with which the state stamps changes is ahead of the cluster's time.
+        """How many seconds the state's time, which gives changes their timestamps, is ahead of the cluster's time.
 
         It is 0 if the difference is too small to be corrected, or if the cluster's time is not known yet.
         """
@@ -147,7 +148,8 @@ class ClusterClock:
     def ask(self, member: int, *, ages: bool = False) -> None:
         """Asks a member for its clock.
 
-        If this is called as soon as a connection is made, the answer arrives before any vote of that member.
+        If this is called as soon as a connection is made, the answer arrives before any vote of that member. So a newly
+        elected leader normally knows the clocks of the members that voted for it.
         """
         self._number += 1
         question = encode_message(ProgressQuestion(self._number, ages=ages))
@@ -157,8 +159,8 @@ class ClusterClock:
     def awaits_answers(self) -> bool:
         """Returns whether a new leader must still wait for the clocks of a majority. Asks again for missing clocks.
 
-        A leader can be elected without knowing these clocks: a connection whose window is full drops a question or its
-        answer, but may carry a vote a moment later.
+        A leader can be elected without knowing these clocks: a congested connection drops a question or its answer, but
+        may carry a vote a moment later.
         """
         if self.known:
             return False
@@ -185,8 +187,8 @@ class ClusterClock:
         wall_s = message.time_s
         self._bases[member] = None if wall_s is None else wall_s - (asked_at + now) / 2
         self._decide()
-        # Only judge this machine's clock once at least half of the answers are new. All clocks may have been set at the
-        # same time, and old answers would then make this machine's clock look wrong.
+        # Only warn about this machine's clock once at least half of the voters' answers are new. All clocks may have
+        # been set at the same time, and old answers would then make this machine's clock look wrong.
         if 2 * len(self._asked) <= len(self._bases):
             self._log_offset(self._own_s - self._base_s)
 
@@ -197,7 +199,7 @@ class ClusterClock:
         self._bases = {member: base for member, base in self._bases.items() if member in voters}
         heard = self._bases | ({self._member_id: self._own_s} if self._member_id in voters else {})
         bases = sorted(base for base in heard.values() if base is not None) or [self._own_s]
-        # An even number of clocks has two in the middle. Choose the one that is closer to the time used so far.
+        # With an even number of clocks, there are two medians. Choose the one that is closer to the time used so far.
         last_s = self._state.time.time_ms / 1000 - now if self._agreed_s is None else self._agreed_s
         middle = bases[(len(bases) - 1) // 2], bases[len(bases) // 2]
         self._by_state = self._agreed_s is None and middle[1] - middle[0] > TOLERANCE_S

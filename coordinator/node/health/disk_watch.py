@@ -11,9 +11,9 @@ from coordinator.metrics.measures import DiskLatency
 from coordinator.thresholds import DISK_SLOW_S
 
 PROBE_PAUSE_S = 3.0
-"""A disk is probed after it has been idle for this long.
+"""How long a disk must have been idle before it is probed with a small write and sync.
 
-After a slow sync, it is probed without a pause, until it has either recovered or counts as slow.
+After a slow sync, the disk is probed without a pause, until it has either recovered or is classified as slow.
 """
 
 

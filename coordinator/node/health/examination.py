@@ -62,8 +62,8 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
 
 async def examine(node: Node, progress: MemberPolls, timeout_s: float) -> Examination:
     """Asks all members for their vitals; see `Node.examine`."""
-    # Each member's lag is measured against the commit index from before the question, so that writes that are committed
-    # meanwhile don't count as lag.
+    # Each member's lag is measured against the commit index from before the members are asked, so that writes that are
+    # committed meanwhile don't count as lag.
     commit_index = node.consensus_status.commit_index
     applied: list[int] = []
 

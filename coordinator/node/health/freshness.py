@@ -1,7 +1,10 @@
-"""Decides for all interfaces whether this member is current or stale, and ends requests that need a current member.
+"""Decides whether this member is current or stale, and fails the requests that need a current member.
 
-A stale member is *behind* if it knows that the other members make progress without it. It then fails all such requests
-at once, because the others can serve its clients.
+A member is *current* at a moment when it has applied everything that is committed. It becomes *stale* when it has not
+been current for longer than elections take.
+
+A stale member is *behind* if it knows that the other members make progress without it. It then immediately fails all
+requests that need a current member, because the others can serve its clients.
 
 A stale member that merely hears nothing from the others can't tell whether it alone is cut off, or all members are. So
 it holds a request for a while if an error would harm the client, for example by costing it a lock. This is the *stale
@@ -45,7 +48,7 @@ class StaleWaitDeadline(float):
 
     A write or linearizable read with such a deadline waits even on a stale member, unless the member is behind.
 
-    A keep-alive waits as long as `Node.stale_wait_s` allows.
+    A keep-alive with such a deadline waits as long as `Node.stale_wait_s` allows.
     """
 
     __slots__ = ()
@@ -59,7 +62,7 @@ It is only called while the member is stale.
 
 
 class Freshness:
-    """Tracks whether this member's state is recent enough to stand for the state of the cluster."""
+    """Tracks whether this member's state is recent enough to answer clients on behalf of the cluster."""
 
     def __init__(self, timing: Timing, lateness: Lateness) -> None:
         self.stale = asyncio.Event()
@@ -70,16 +73,19 @@ class Freshness:
         self.behind = False
         """Whether this member is stale while the others make progress, so that they can offer a newer state."""
         self.stale_wait_over = False
-        """Whether the stale wait has ended for all requests: this member is behind, or stale for `STALE_WAIT_S`."""
+        """Whether the stale wait has ended for all requests.
+
+        It ends when this member is behind, or has been stale for `STALE_WAIT_S`.
+        """
         self.known_current = False
         """If True, `may_have_missed_changes` would return False, so callers can save that call.
 
-        After a start, it may become True a little later than it could.
+        After a start, this flag may stay False for a moment although the member is already current.
         """
         self._election_s = timing.election_timeout_ms_max / 1000
         self._heartbeat_s = timing.heartbeat_ms / 1000
         self.limit_s = STALE_ELECTIONS * self._election_s
-        """This member counts as stale once its staleness (`age_s`) reaches this limit."""
+        """The staleness (`age_s`), in seconds, at which this member becomes stale."""
         self._hang_s = DISK_HANGS_ELECTIONS * self._election_s
         self._loop = asyncio.get_running_loop()
         self._consensus: Consensus | None = None
@@ -90,7 +96,7 @@ class Freshness:
         self._paused_at = -math.inf
         """When this process last resumed from a pause that was longer than an election timeout."""
         self._spared_until: float | None = None
-        """After a pause of this process, the time until which it may catch up without counting as stale; else None."""
+        """The time until which this member may catch up after a pause without counting as stale; None otherwise."""
         self._others_index, self._others_at = 0, 0.0
         """A log index that another member has applied, and the time at which this member learned of it."""
         self._problem = "it knows no leader"
@@ -98,7 +104,7 @@ class Freshness:
         self._callbacks: list[Callable[[], None]] = []
         self._requiring: dict[_Required, None] = {}
         self._kept: dict[_Required, asyncio.TimerHandle] = {}
-        """The `required` blocks that are in their stale wait, each with the timer at which it is checked again."""
+        """The blocks of code under `required` that are in their stale wait, each with the timer for its next check."""
 
     def start(self, consensus: Consensus) -> None:
         """Begins to track the staleness that `consensus` reports. The consensus engine must have started."""
@@ -113,7 +119,7 @@ class Freshness:
 
     @property
     def age_s(self) -> float | None:
-        """The staleness: how long ago this member had last applied everything that was committed.
+        """The staleness: how many seconds ago this member was last known to be current.
 
         None if the member has not been current since it started.
         """
@@ -147,8 +153,8 @@ class Freshness:
     def offers_last_state(self) -> bool:
         """Returns whether this member is stale, but its state may still be the best that clients can get.
 
-        That is never so for a member that has not been current since its start, as it may have applied only a part of
-        its journal.
+        This is never true of a member that has not been current since its start, as that member may have applied only a
+        part of its journal.
         """
         return self.is_stale() and not self.behind and self.age_s is not None
 
@@ -173,7 +179,7 @@ class Freshness:
     def stale_wait_s(self) -> float:
         """Returns the staleness at which the stale wait ends at the latest.
 
-        This is the `StaleWait` for requests that have no earlier limit, such as a TTL or a lock delay.
+        This method is the `StaleWait` of requests whose wait is not limited further by a TTL or a lock delay.
         """
         return self.limit_s + STALE_WAIT_S
 
@@ -204,7 +210,8 @@ class Freshness:
         Raises NotCurrent if this member is already stale, unless `may_begin_stale` is set. If the member becomes stale
         while the block runs, the block is interrupted with NotCurrent.
 
-        With `stale_wait`, both errors are postponed until the stale wait ends, unless this member is behind.
+        With `stale_wait`, NotCurrent is in both cases postponed until the stale wait ends, unless this member is
+        behind.
         """
         block = _Required(self, stale_wait)
         if not may_begin_stale and self.is_stale():
@@ -260,10 +267,10 @@ class Freshness:
         out = condition.dropped_out or (
             condition.overtaken and condition.sync_running_s > self._hang_s
         )
-        # Recovery needs a staleness well below the limit. Otherwise a member that lags by about the limit would
-        # alternately accept clients and send them away. The threshold is more lenient if the member has applied all
-        # entries that it knows of: on a slow cluster, most of its staleness is then the time that the measurement
-        # takes.
+        # A stale member only counts as current again once its staleness is well below the limit. Otherwise a member
+        # that lags by about the limit would alternately accept clients and send them away. The threshold is more
+        # lenient if the member has applied all entries that it knows of: on a slow cluster, most of its staleness is
+        # then only the time that it takes to measure the staleness.
         recovered_s = self._election_s * (1 if condition.behind else 2)
         if status.role is Role.LEADER:
             # No member is more current than the leader, so its clients have nowhere better to go.

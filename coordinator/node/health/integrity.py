@@ -1,7 +1,8 @@
 """Compares the states of all members; a member that differs from a majority stops serving.
 
-The leader regularly proposes a `DigestCheck`. Each member that applies it sends the digest of its state at that index
-to all others. Once a majority of the voters has the same digest, all members know which states are right.
+The leader regularly proposes a `DigestCheck`. Each member that applies it sends the digest (a hash) of its state at
+that log index to all others. Once a majority of the voters has the same digest, all members know which states are
+right.
 """
 
 from __future__ import annotations
@@ -25,11 +26,11 @@ from coordinator.state.machine import StateMachine
 REPORTS_MAX = 16
 """The number of digest reports that are kept for each member. The reports with the highest indices are kept."""
 GRACE_S = 5.0
-"""How long a member waits for more reports before it reports a disagreement."""
+"""How long a member waits for further digests, before it raises the alarm that no majority agrees."""
 SKIPPED_MAX = 10
-"""The most periods in a row in which the leader skips the comparison because its own state has not changed.
+"""How often in a row the leader may skip the periodic comparison because its own state has not changed.
 
-It still compares now and then, as the state of another member may have changed.
+The leader still compares now and then, as another member's state may have been corrupted meanwhile.
 """
 REPAIR_STEPS = f"It must not serve its data: {REPLACEMENT_STEPS}; see docs/operate/members.md"
 
@@ -58,14 +59,14 @@ class Integrity:
         self._next_at = self._loop.time() + self._period_s
         self._checked_digest = ""
         self._skipped = 0
-        # member -> index -> digest
+        # The reported digests, by member id and then by log index.
         self._reports: dict[int, dict[int, str]] = {}
-        # The indices at which this member has reported a digest, and no majority has agreed yet -> the time until which
-        # it waits for the reports of others.
+        # For each log index at which this member has reported a digest and no majority has agreed yet: the time until
+        # which this member waits for the reports of the others.
         self._undecided: dict[int, float] = {}
-        # member -> the highest index at which its digest differed from that of a majority.
+        # For each member, the highest log index at which its digest differed from the digest of a majority.
         self._diverged: dict[int, int] = {}
-        # member -> the highest index at which it was compared with a majority.
+        # For each member, the highest log index at which its digest was compared with the digest of a majority.
         self._judged: dict[int, int] = {}
         self._agreed_at = 0
         self._disagreed_at = 0
@@ -188,7 +189,7 @@ class Integrity:
         return next((p.name for p in self._consensus.members if p.id == member), str(member))
 
     def alarms(self) -> list[Alarm]:
-        """Returns the alarms about the members' states and logs: differing digests, and the incidents of consensus."""
+        """Returns the alarms about differing digests, and about faults that consensus has detected (`Incident`)."""
         incidents = self._consensus.condition.incidents
         found = [Alarm(AlarmKind(each.kind), each.member, each.message) for each in incidents]
         return [*self._differences(), *found]

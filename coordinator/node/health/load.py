@@ -1,8 +1,11 @@
 """Records when this member could not keep up with its clients, and advises clients how to spread their reconnects.
 
 The member *lags* while its event loop is late, or while connections or keep-alives pile up. It is *overloaded* while it
-lags, while it delays requests, and during a reconnect storm. The leader extends the TTLs of sessions by these periods;
-see "Overload and expiry" in `../DESIGN.md`.
+lags, while its scheduler delays requests, and during a reconnect storm (when many clients connect at once). The leader
+extends the TTLs of sessions by these periods; see "Overload and expiry" in `../DESIGN.md`.
+
+The member has *paused*, or stalled, if its event loop was late by at least `PAUSE_S`. A pause of at least `OUTAGE_S` is
+an *outage*.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from coordinator.work.lateness import Lateness
 from coordinator.work.scheduler import current_scheduler
 
 BACKLOG_MIN = 16
-"""The member lags while at least this many connections wait to be accepted."""
+"""A threshold: the member lags while at least this many connections wait to be accepted."""
 WINDOW_S = 60.0
 """How long an overload is remembered. This is also the most by which overloads can extend the TTL of a session."""
 PERIODS_MAX = 512
@@ -29,7 +32,7 @@ ARRIVAL_S = 1.0
 ARRIVING_S = 5.0
 """How long the member counts as overloaded after `STORM_CLIENTS_MIN` clients have arrived within `ARRIVAL_S`.
 
-More clients are probably still on their way then.
+The reason is that more clients are probably about to connect.
 """
 SPREAD_MS_PER_CLIENT = 1
 SPREAD_MS_MAX = 5_000
@@ -47,9 +50,9 @@ class Load:
         lateness.on_tick(self._tick)
         self._scheduler = current_scheduler()
         self.connections: Callable[[], int] = lambda: 0
-        """Returns the number of clients; set by the server."""
+        """A function that returns the number of connected clients. The server sets it."""
         self.backlog: Callable[[], int] = lambda: 0
-        """Returns how many connections wait to be accepted; set by the server."""
+        """A function that returns how many connections wait to be accepted. The server sets it."""
         self._overloads: deque[Period] = deque(maxlen=PERIODS_MAX)
         self._lags: deque[Period] = deque(maxlen=PERIODS_MAX)
         self._left_at = self._outage_ended_at = -math.inf
@@ -81,8 +84,9 @@ class Load:
 
     def _lagged(self, start: float, end: float) -> None:
         self._add_lag(start, end)
-        # An outage may be noticed before the late timer runs, and the timer then reports the same delay again. Count
-        # only the time since the last outage ended, so that the work done since then comes after that outage.
+        # One delay can be reported twice: first by a caller that measures the lateness, and again when the late timer
+        # finally runs. So count only the time since the last outage ended. Otherwise the second report would move the
+        # end of the outage past work that was done after the outage.
         late_s = end - max(start, self._outage_ended_at)
         if late_s >= PAUSE_S:
             self._stall_ended_at = self._left_at = end
@@ -92,7 +96,7 @@ class Load:
     def kept_waiting(self, since: float, now: float) -> None:
         """Records a lag if keep-alives waited too long in the leader's queue, which they entered at `since`.
 
-        The leader calls it when it begins to process them.
+        The leader calls this method when it begins to process these keep-alives.
         """
         if now - since > LAG_S:
             self._add_lag(since, now)
@@ -102,10 +106,12 @@ class Load:
         _add(self._overloads, start, end)
 
     def refusing(self, now: float) -> None:
-        """Records that this member sends its clients to other members. Called after each tick while it does.
+        """Records that this member is refusing clients, so that they go to other members.
 
-        If the member has lagged within the last `PAUSE_S`, the lag is taken to be the reason. All of that time then
-        counts as overload, because no keep-alive gets through while the member refuses clients.
+        Must be called in each periodic check while the member refuses clients.
+
+        If the member has lagged within the last `PAUSE_S`, the lag is taken to be the reason. The last `PAUSE_S` then
+        count as overload, because no keep-alive gets through while the member refuses clients.
         """
         self._left_at = now
         if self._lags and now - self._lags[-1][1] < PAUSE_S:
@@ -127,13 +133,14 @@ class Load:
     def left_at(self, now: float) -> float:
         """Returns the last time at which clients may have left this member for other members.
 
-        That is after a pause, while this member refuses clients, or when many clients disconnect at once.
+        Clients may leave after a pause, and while this member refuses them. They are also assumed to leave when many of
+        them disconnect at once.
         """
         self._lateness.measure(now)
         return self._left_at
 
     def outage_ended_at(self, now: float) -> float:
-        """Returns when the last stall of at least `OUTAGE_S` ended."""
+        """Returns when this member's last outage (a pause of at least `OUTAGE_S`) ended."""
         self._lateness.measure(now)
         return self._outage_ended_at
 
@@ -153,7 +160,7 @@ def _add(periods: deque[Period], start: float, end: float) -> None:
 
 
 class Overloads:
-    """The union of some periods within the last `WINDOW_S`. Time in which periods overlap counts only once."""
+    """The union of the given periods, limited to the last `WINDOW_S`. Overlapping time counts only once."""
 
     def __init__(self, periods: Iterable[Period], now: float) -> None:
         self._starts: list[float] = []
@@ -172,7 +179,7 @@ class Overloads:
     def since(self, moment: float) -> float:
         """Returns how many seconds of the periods lie after `moment`.
 
-        The leader calls this for each session that is due, so it must be fast.
+        The leader calls this for each session whose deadline has passed, so it must be fast.
         """
         first = bisect_right(self._ends, moment)
         if first == len(self._ends):

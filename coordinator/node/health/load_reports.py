@@ -1,6 +1,7 @@
 """Puts a member's periods of overload into its reply to the leader's overload poll, and reads them from the reply.
 
-The members' monotonic clocks can't be compared, so each time is sent as its age in milliseconds.
+The leader sends this poll before it expires sessions, because overload extends their TTLs. The members' monotonic
+clocks can't be compared, so each time is sent as its age in milliseconds.
 """
 
 from __future__ import annotations

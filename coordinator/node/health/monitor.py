@@ -1,4 +1,4 @@
-"""Groups the parts with which a member checks its own health, and asks the other members about theirs."""
+"""Groups the components with which a member checks its own health, and asks the other members about theirs."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class HealthMonitor:
         self._scrubbing = Scrubbing(state, node.limits, timing, fail)
 
     def start(self) -> None:
-        """Starts the continuous check of the state in memory."""
+        """Starts the continuous check of the state in memory for corruption."""
         self._scrubbing.start()
 
     def stop(self) -> None:

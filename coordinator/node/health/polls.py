@@ -1,4 +1,9 @@
-"""Polls the other members: for their applied index, version, figures, vitals, load and subscribers."""
+"""Asks the other members for facts about themselves, and answers their questions.
+
+Every reply (`Progress`) contains the member's applied index and versions. A question can also ask for the member's
+*figures* (statistics for operators), its *vitals* (facts about its health), its periods of overload, or its
+*subscribers* (the clients that watch a service of the service catalog).
+"""
 
 from __future__ import annotations
 
@@ -71,7 +76,7 @@ class MemberPolls:
         self._number = secrets.randbits(62)
         self._waiting: dict[int, tuple[int, asyncio.Future[Progress]]] = {}
         self.report: Callable[[SubscriberQuestion], Awaitable[SubscriberReport]] | None = None
-        """The function that reports which clients of this member follow a service; None until the server sets it."""
+        """The function that reports which clients of this member watch a service; None until the server sets it."""
         self._reporting: set[asyncio.Task[None]] = set()
 
     async def ask(self, timeout_s: float) -> Mapping[int, int]:
@@ -80,7 +85,7 @@ class MemberPolls:
         return {member: progress.applied_index for member, progress in found.items()}
 
     async def replies(self, timeout_s: float) -> Mapping[int, Progress]:
-        """Returns the progress of this member, and of all others that reply in time."""
+        """Returns the `Progress` replies of this member and of all others that reply in time, by member id."""
         others = await self._ask(timeout_s, figures=False)
         return {self._member_id: self.own(), **others}
 

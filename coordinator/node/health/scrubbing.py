@@ -19,8 +19,8 @@ SPEEDUP_MAX = 8
 """The highest speed of a scrub, as a multiple of the normal speed.
 
 While a scrub runs, `StateMachine.tidy` can't free compacted history. If too much history piles up, the scrub is
-cancelled, and the next scrub runs twice as fast. Each faster scrub is followed by a pause, whether it was completed or
-cancelled, so that the average cost of scrubbing stays the same.
+cancelled, and the next scrub runs twice as fast. Each faster scrub, whether completed or cancelled, is followed by a
+pause, so that the average cost of scrubbing stays the same.
 """
 
 log = structlog.get_logger()
@@ -57,7 +57,7 @@ class Scrubbing:
             self._timer = self._loop.call_later(pause_s, self._turn)
 
     def stop(self) -> None:
-        """Stops for good. Idempotent."""
+        """Stops scrubbing permanently. Idempotent."""
         if self._timer is not None:
             self._timer.cancel()
         self._cancel()

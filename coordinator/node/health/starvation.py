@@ -8,13 +8,14 @@ from collections.abc import Callable
 from coordinator.thresholds import STARVED_RUNNING_SHARE, STARVED_WAITING_SHARE, STARVED_WINDOW_S
 
 WAITS_MIN = 3
-"""The measuring window is extended if necessary, so that it contains at least this many waits."""
+"""The minimum number of measured waits for a CPU. The measuring window is extended until it contains this many."""
 
 
 class Starvation:
     """Measures how long this process waits for a CPU.
 
-    A wait is the part of a regular timer's delay that the process's own CPU time does not explain.
+    A regular timer is late either because this process was busy, or because it had to wait for a CPU. So the wait is
+    the timer's delay minus the CPU time that the process has used since the previous tick.
     """
 
     def __init__(self, processor_s: Callable[[], float] | None) -> None:

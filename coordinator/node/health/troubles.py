@@ -51,7 +51,11 @@ class Troubles:
 
     @property
     def current(self) -> Trouble | None:
-        """This member's trouble; None if it is healthy. If several apply, a cause takes precedence over its effects."""
+        """This member's trouble; None if it is healthy.
+
+        If several troubles apply, the cause is reported instead of its effects, such as "disk-hangs" instead of
+        "behind".
+        """
         condition, stale = self._consensus.condition, self._freshness.is_stale()
         running_s, latency = max(condition.sync_running_s, self._disk.probing_s), self._disk.latency
         if running_s > DISK_HANGS_ELECTIONS * self._election_s:
@@ -112,7 +116,7 @@ class Troubles:
         return True
 
     async def _vitals_of(self, members: list[int], timeout_s: float) -> dict[int, Vitals]:
-        """Asks members for their vitals, and returns the vitals that arrive in time, by member id."""
+        """Asks members for their vitals (facts about their health). Returns the timely replies, by member id."""
         replies = await asyncio.gather(
             *(self._progress.ask_for_vitals(member, timeout_s) for member in members)
         )
@@ -133,15 +137,15 @@ class Troubles:
             for member, vitals in found.items()
             if not vitals.trouble and vitals.waiting_share < share_max
         ]
-        # Resign only if the fitter members are a majority. Otherwise the next leader's writes would have to wait for a
-        # slow member, too.
+        # Give up the leadership only if the members that are healthy and get clearly more CPU time are a majority.
+        # Otherwise the next leader's writes would have to wait for a slow member, too.
         if 2 * len(fitter) > len(others) + 1:
             self._consensus.resign("it gets too little CPU time", fitter)
 
     async def _look_for_unfit(self) -> None:
         """Tells `Space` which voters are connected, but can't store entries.
 
-        A member whose disk is nearly full must not drop out if the others can't commit without it.
+        A member whose disk is nearly full must not stop storing entries if the others can't commit without it.
         """
         found = await self._vitals_of([p.id for p in self._consensus.members if p.voter], PERIOD_S)
         self._space.note_unfit([m for m, vitals in found.items() if vitals.trouble in UNFIT])

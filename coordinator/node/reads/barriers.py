@@ -62,7 +62,8 @@ class Barriers:
 
         If the deadline passes first, the future fails with RequestError.
 
-        Reads that were confirmed together are released as the scheduler has time for their users.
+        Reads that were confirmed together don't all complete at once: each waits until the scheduler, which divides the
+        member's time fairly among users, gives its user a turn.
         """
         future: Turn[ValueT] = Turn(loop=self._loop)
         if not self._gathered:
@@ -77,7 +78,7 @@ class Barriers:
         self._leader_known.set()
 
     def give_up(self) -> None:
-        """Ends all reads after their current attempt, as this member stops."""
+        """Makes all reads fail after their current attempt, because this member is stopping."""
         self._stopping = True
         self._leader_known.set()
 

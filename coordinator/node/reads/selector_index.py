@@ -13,7 +13,7 @@ Item = TypeVar("Item")
 
 _Point = tuple[int, bytes]
 _END: _Point = (1, b"")
-"""Sorts after all keys."""
+"""The end of a range that has no upper bound. It sorts after all keys."""
 
 
 def is_prefix(selector: Selector) -> bool:

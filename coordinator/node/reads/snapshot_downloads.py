@@ -27,7 +27,10 @@ Step = Callable[[], object]
 INDICES_MAX = 64
 """The number of recent snapshots whose revision is remembered."""
 SIZE_FACTOR = 2
-"""An export file is at most this many times as large as the state, because its pages can be half empty."""
+"""The assumed upper bound of an export file's size, as a multiple of the state's size.
+
+An export is the state in another system's database format, whose pages can be half empty.
+"""
 SYNC_SIZE_BYTES = 4 * MIB
 """An export file is synced each time it has grown by this much.
 
@@ -45,7 +48,7 @@ class SnapshotDownload:
 
 @dataclass(frozen=True)
 class _Copy:
-    """A copy of a snapshot with another secret, in an anonymous temporary file."""
+    """A copy of a snapshot in which the secret that signs tokens was replaced. It is in an anonymous temporary file."""
 
     index: int
     term: int
@@ -88,7 +91,7 @@ class _Scratch:
 
 
 class StateExport:
-    """A frozen copy of the state, which a client downloads in a foreign format."""
+    """A frozen copy of the state, which a client downloads in another system's format."""
 
     def __init__(self, state: FrozenState, scratch: _Scratch) -> None:
         self.state = state
@@ -113,7 +116,7 @@ class StateExport:
 
 
 class SnapshotDownloads:
-    """The downloads from this member."""
+    """Manages the downloads of snapshots and exports from this member."""
 
     def __init__(
         self,
@@ -175,7 +178,10 @@ class SnapshotDownloads:
 
     @asynccontextmanager
     async def export(self) -> AsyncIterator[StateExport]:
-        """Freezes the applied state. Raises RequestError if the disk has no room for it."""
+        """Freezes a copy of the applied state for an export.
+
+        Raises RequestError if the disk has no room for the file.
+        """
         with self._counted():
             async with self._scratch(SIZE_FACTOR * self._state.size_bytes) as scratch:
                 state = self._state.freeze()

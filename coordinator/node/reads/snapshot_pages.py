@@ -1,4 +1,4 @@
-"""The initial snapshots of watches, in pages. Watches of the same keys share a page, so it is read and encoded once."""
+"""Reads the initial snapshots of watches in pages. Watches of the same keys share each page and its encoding."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ PAGE_KEYS = 500
 """The maximum number of keys in a page. Reading and encoding this many keys takes a few milliseconds."""
 KEY_OVERHEAD_BYTES = 48
 PAGE_OVERHEAD_BYTES = 512
-"""Estimates of the overhead: of an encoded key besides its name and value, and of a page besides its keys."""
+"""The estimated overhead of an encoded key beyond its name and value, and of a page beyond its keys."""
 
 
 class Page:

@@ -1,15 +1,19 @@
 """Watches of this member's clients, served from its own applied history.
 
+A *batch* is all events of one revision. A *watcher* is the object that represents one watch.
+
 A watcher is *synced* if its queue holds all events that it has not delivered: new batches are matched once for all
 watchers with the same filter, and added to their queues. A watcher that starts at an old revision, or whose queue has
 grown too long, is *unsynced*: it has no queue, and reads history in slices until it has caught up. So a slow client
 takes a limited amount of memory, and does not delay others. If history that a watch needs is compacted, the watch ends
 with an error that names the compacted revision.
 
-Streams with something to deliver continue as the scheduler has time for them.
+A stream with something to deliver waits until the scheduler, which divides the member's time fairly among users, gives
+it a turn.
 
-After a change of rights, or a snapshot that skips revisions, every watcher has to be *reviewed*. That is done in steps.
-A watcher that was not reviewed yet delivers nothing, so it is reviewed early if it has something to deliver.
+After a change of rights, or a Raft snapshot that skips revisions, every watcher has to be *reviewed*: its user's rights
+are checked again, and it continues from history if it has missed revisions. The watchers are reviewed a few at a time.
+A watcher must not deliver before its review, so a watcher that has something to deliver is reviewed at once.
 """
 
 from __future__ import annotations
@@ -39,7 +43,7 @@ from coordinator.work.scheduler import Kind, Turn, current_scheduler
 REPLAY_BATCHES = 256
 """The number of batches that one watcher reads from history before other watchers get their turn."""
 KEYS_PER_BATCH = 4
-"""Looking at the revisions of this many keys takes less time than reading a batch."""
+"""The number of keys whose revisions can be looked up in less time than it takes to read one batch from history."""
 REVIEW_WORK = 2
 """The cost of reviewing one watcher, in the unit of `work/jobs.py`: the time that it takes to look at one session."""
 _FIRST_KEY = attrgetter("key")
@@ -57,7 +61,7 @@ class Filter:
         no_delete: bool = False,
         parts: tuple[Selector, ...] = (),
     ) -> None:
-        """If `parts` is not empty, only these ranges within the selector pass; see `WatchStream.readable_parts`."""
+        """If `parts` is not empty, only the keys in these ranges match; see `WatchStream.readable_parts`."""
         self.selector = selector
         self.parts = parts
         self.no_put = no_put
@@ -69,7 +73,7 @@ class Filter:
         return lacking(Need(Access.READ, *bounds(self.selector)))
 
     def match(self, batch: Batch) -> tuple[Event, ...]:
-        """Returns the events of a batch that pass, in order."""
+        """Returns the events of a batch that match this filter, in order."""
         key, end = self.selector.key, self.selector.end
         events = batch.events
         if self.parts:
@@ -110,7 +114,7 @@ class MatchedBatch:
         self.stamp = stamp
         self.events = events
         self.rendered: dict[Hashable, object] = {}
-        """A cache for the APIs: encoded responses, for all watchers that get the same bytes."""
+        """A cache in which the APIs keep encoded responses, to reuse them for watchers that get the same bytes."""
 
 
 def _matched(batch: Batch, events: tuple[Event, ...]) -> MatchedBatch:
@@ -122,7 +126,7 @@ def _from(revision: int, matched: list[MatchedBatch]) -> list[MatchedBatch]:
 
 
 class Snapshot:
-    """A part of the matching keys at one revision."""
+    """One page of a watch's initial snapshot: some of the matching keys at one revision."""
 
     __slots__ = ("kvs", "last", "page", "revision")
 
@@ -208,7 +212,7 @@ class Watcher:
 
 
 def _kind_of(watcher: Watcher) -> Kind:
-    """Returns the kind of work that the next delivery is."""
+    """Returns the kind of work, for the scheduler, that the watcher's next delivery counts as."""
     return Kind.EVENTS if watcher.synced and not watcher.snapshot_revision else Kind.LONG
 
 
@@ -244,9 +248,9 @@ class WatchHub:
         self.reviews = 0
         """How often all watchers have become due for a review."""
         self.gaps: list[int] = []
-        """For each snapshot that has replaced the state, the last revision that was published before that snapshot."""
+        """For each Raft snapshot that has replaced the state, the last revision that was published before it."""
         self._skipped_to = 0
-        """The revision of the last snapshot."""
+        """The revision of the last Raft snapshot that replaced the state."""
         self._jobs = Jobs()
         self._review_waits = False
         self.pages = SnapshotPages(state, limits)
@@ -333,7 +337,7 @@ class WatchHub:
             yield 1
 
     def review(self, watcher: Watcher) -> None:
-        """Applies to a watcher the changes of rights and the snapshots since its last review."""
+        """Catches a watcher up with the changes of rights and the Raft snapshots since its last review."""
         gaps, watcher.gaps, watcher.reviewed = watcher.gaps, len(self.gaps), self.reviews
         if gaps < watcher.gaps and watcher.synced:
             if watcher.queue:
@@ -386,13 +390,13 @@ class WatchStream:
     def __init__(
         self, hub: WatchHub, limits: Limits, allows: Allows | None = None, user: str = SYSTEM
     ) -> None:
-        """`allows` is None for a stream of the node itself, which may read everything.
+        """`allows` is None for a stream that the member uses internally, which may read everything.
 
         The watches count against the limits of `user`.
         """
         self.user = user
         self.interface = self.peer = ""
-        """Set by an API whose clients count as subscribers of the services that they watch."""
+        """The API's name and the client's address. Only set by APIs whose clients are listed as watching a service."""
         self._hub = hub
         self._allows = allows
         self._limits = limits
@@ -408,7 +412,8 @@ class WatchStream:
     def allows_filter(self, filter_: Filter) -> bool:
         """Returns whether the user may read the keys of a filter now.
 
-        If the filter has parts, they must still be exactly the ranges of its selector that the user may read.
+        If the filter is limited to some ranges (`parts`), these must still be exactly the ranges of its selector that
+        the user may read.
         """
         if filter_.parts and filter_.parts != self.readable_parts(filter_.selector):
             return False
@@ -443,9 +448,10 @@ class WatchStream:
     ) -> Watcher:
         """Begins a watch at `start_revision`, or with a snapshot of the current state.
 
-        Watches with the same `variant` can get the same encoded responses; see `take_alike`. Must be called in the same
-        turn of the event loop in which the caller chose the revision. Raises RequestError if the user may not read the
-        keys, or has reached its fair-share limit or quota of watches.
+        `variant` identifies the options that affect the encoding of responses, so that watches with the same `variant`
+        can share encoded responses; see `take_alike`. Must be called in the same turn of the event loop in which the
+        caller chose the revision. Raises RequestError if the user may not read the keys, or has reached its fair-share
+        limit or quota of watches.
         """
         if not self.allows_filter(filter_):
             raise filter_.refusal()
@@ -466,7 +472,8 @@ class WatchStream:
         if watcher is None:
             return False
         self._hub.remove(watcher)
-        watcher.ready = True  # So that `wake` does not queue it again. _ready may still contain it.
+        # This keeps `wake` from queuing the watcher again. `_ready` may still contain the watcher.
+        watcher.ready = True
         return True
 
     def close(self) -> None:
@@ -530,10 +537,10 @@ class WatchStream:
         return watcher, watcher.queue.pop()
 
     def take_alike(self) -> list[tuple[Hashable, list[MatchedBatch], list[int]]]:
-        """Takes the new events of all synced watches, grouped by equal deliveries.
+        """Takes the new events of all synced watches, and groups the watches that get the same delivery.
 
         Returns for each group the variant, the batches and the ids of the watches. Each watch is in one group at most.
-        Watches that are behind are left for `take`.
+        All other watches, such as unsynced ones, are left for `take`.
         """
         alike: dict[Hashable, tuple[Hashable, list[MatchedBatch], list[int]]] = {}
         ready, behind = self._ready, deque[Watcher]()
@@ -565,8 +572,8 @@ class WatchStream:
     def take(self) -> tuple[Watcher, Delivery] | None:
         """Returns the next delivery for the client; None if there is none now.
 
-        The list of batches is empty if a slice of history had no event for the watcher. The caller must then `wait`
-        before the next call.
+        The delivery is an empty list of batches if a slice of history had no event for the watcher. The caller must
+        then `wait` before the next call.
         """
         while self._ready:
             watcher = self._ready.popleft()
@@ -617,7 +624,7 @@ class WatchStream:
     def _skip_unchanged(self, watcher: Watcher) -> None:
         """Skips the replay of history if the watch covers only a few keys, and none has changed since its position.
 
-        That is true of most watches when many clients reconnect at once.
+        Most watches meet this condition when many clients reconnect at once.
         """
         state, start = self._hub.state, watcher.next_revision
         keys_max = KEYS_PER_BATCH * min(state.revision + 1 - start, REPLAY_BATCHES)
@@ -635,7 +642,7 @@ class WatchStream:
             if events:
                 found.append(_matched(batch, events))
             watcher.next_revision = batch.revision + 1
-        # `not batches`: the store is empty, so there is no history to read.
+        # If there are no batches, the store is empty, so there is no history to read.
         watcher.synced = not batches or watcher.next_revision > self._hub.state.revision
         self._hub.measures.watches_behind -= watcher.synced
         return found

@@ -35,7 +35,7 @@ class SessionChange(NamedTuple):
 
 
 def new_session_id() -> int:
-    """Returns a random id."""
+    """Returns a random session id."""
     return secrets.randbits(62) + 1
 
 

@@ -41,8 +41,8 @@ _STATUS = {
 def error_of(failure: Failure) -> RequestError:
     """Returns the exception for a failure of the state machine."""
     if failure.code is Code.REQUEST_FORGOTTEN:
-        # The detail `session` tells the client that its session has ended. An OutcomeUnknown without this detail means
-        # that the write may still be in progress, and that the client may send it again.
+        # The entry `session` in the error's details tells the client that its session has ended. An OutcomeUnknown
+        # without this entry means that the write may still be in progress, and that the client may send it again.
         return OutcomeUnknown(failure.message, {"session": str(failure.value)})
     if failure.code is Code.REQUEST_ACKNOWLEDGED:
         return OutcomeUnknown(

@@ -1,8 +1,8 @@
-"""Delivers the changes of some keys as they happen, from this member's history. It wraps a single watch.
+"""Delivers the changes of some keys as they happen, by wrapping a single watch on this member's history.
 
-History may be compacted before it was read. With `follow`, which is for clients that need every change, that is an
-error. With `follow_prefix`, which is for parts of the node that only have to stay current, the caller is told to read
-the keys again.
+History may be compacted before the watch has read it. The function `follow` is for clients that need every change, and
+treats that as an error. The function `follow_prefix` is for components of the server that only have to stay current,
+and tells its caller to read the keys again.
 """
 
 from __future__ import annotations
@@ -121,11 +121,11 @@ def follow(
 class Reload:
     """Tells the caller that the watch has started anew, at the current state.
 
-    Whatever the caller knew of the keys before may be outdated.
+    Whatever the caller knew about the keys before may be outdated.
     """
 
     missed: bool
-    """Whether changes were lost; False at the start."""
+    """Whether changes were lost. It is False for the first `Reload` of a watch."""
 
 
 class Follower:
@@ -143,13 +143,13 @@ class Follower:
         return None if self._feed is None else self._feed.seen
 
     async def next(self) -> Reload | Snapshot | list[MatchedBatch]:
-        """Returns the next item: a `Reload`, a part of a snapshot, or a list of changes.
+        """Returns the next item: a `Reload`, a page of a snapshot of the keys, or a list of changes.
 
-        A `Reload` comes first, and again whenever changes were lost. It is followed by the parts of a snapshot, if one
+        A `Reload` comes first, and again whenever changes were lost. It is followed by the pages of a snapshot, if one
         was requested, and then by changes.
 
-        A list of changes is empty if only `seen` may have changed. Nothing is lost if the call is cancelled. Raises
-        RequestError if the user of the node may not read the keys.
+        A list of changes can be empty, in which case `seen` may still have advanced. Nothing is lost if the call is
+        cancelled. Raises RequestError if the user on whose behalf the `Node` object acts may not read the keys.
         """
         missed = self._feed is not None
         if self._feed is not None:
@@ -183,12 +183,12 @@ class Follower:
 def follow_prefix(
     node: Node, selector: Selector, *, snapshot: bool = False
 ) -> AbstractContextManager[Follower]:
-    """Watches keys for a part of the node itself, and starts again if the history that it needs is compacted.
+    """Watches keys for a component of the server, and starts again if the history that the watch needs is compacted.
 
     The member's limit of watches does not apply.
 
-    With `snapshot`, each `Reload` is followed by the current keys, in parts. That is for callers that can't read all
-    keys in one turn of the event loop.
+    With `snapshot`, each `Reload` is followed by the current keys, in pages. That option is for callers that can't read
+    all keys in one turn of the event loop.
     """
     return closing(Follower(node, selector, snapshot))
 

@@ -17,6 +17,8 @@ from coordinator.state.digest import hash_of_encoded
 def nonce_of(message: Any) -> int:
     """Derives a nonce from the content of a write whose client has sent no nonce.
 
+    The nonce tells a retry apart from a different write that has the same number.
+
     The hash leaves out `acknowledged_below`, the only field that differs between attempts of the same write.
     """
     request = message.request
@@ -27,12 +29,12 @@ def nonce_of(message: Any) -> int:
 
 
 def check_window(node: Node, request: RequestId | None) -> None:
-    """Raises RequestError if the session of a numbered write keeps too many results, or too large ones.
+    """Raises RequestError if the state already keeps too many results, or too large ones, for the write's session.
 
-    The check may use this member's applied state even if that is behind: refusing is always safe, as nothing has been
-    proposed yet. All other checks are made when the write is applied. They can't be made here, because this member may
-    not have applied the opening of the session yet, and a session that has room for another result now may be full by
-    then.
+    This check may use this member's applied state even if that state is out of date: refusing is always safe, as
+    nothing has been proposed yet. All other checks of a numbered write are made when it is applied, because an outdated
+    state could give the wrong answer. For example, this member may not have applied the opening of the session yet. And
+    a session that has room for another result now may be full by the time the write is applied.
     """
     failure = None if request is None else node.state.foresee(request)
     if failure is not None:

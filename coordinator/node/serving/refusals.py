@@ -1,4 +1,4 @@
-"""The error for a missing right, which names the grant that would allow the call."""
+"""Builds the error for a missing permission. The error names the grant that would allow the call."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def lacking(need: Need, *, has_other: bool = False) -> RequestError:
     if high == low + b"\0":
         keys = Keys(low, False)
     else:
-        # The longest prefix that all keys of the range have.
+        # Suggest a grant for the longest prefix that all keys of the range share.
         pairs = zip(low, high or b"", strict=False)
         shared = bytes(each for each, _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
         longer = low[: len(shared) + 1]
@@ -33,7 +33,7 @@ def lacking(need: Need, *, has_other: bool = False) -> RequestError:
 def how_to_grant(access: str, keys: Keys) -> str:
     """Returns the end of an error message, with the `coordctl` command that grants the access.
 
-    It is empty if the keys can't be typed on a command line.
+    The result is empty if the keys can't be typed on a command line.
     """
     grant = grant_for(access, keys)
     return f"; `coordctl role grant ROLE {grant}` gives it" if grant else ""

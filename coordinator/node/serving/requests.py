@@ -59,7 +59,8 @@ def check_operation_count(limits: Limits, count: int) -> None:
 def check_reply(limits: Limits, result: TxnResult | DeleteResult) -> None:
     """Raises RequestError if the reply to a transaction or a delete, which has been carried out, would be too large.
 
-    The reply to a range request can be cut short and marked with `more`, but these replies can't.
+    The reply to a range request can be cut short and marked with `more`, but the replies to transactions and deletes
+    can't.
     """
     size, size_max = _reply_size(result), limits.txn_reply_size_bytes_max
     if size > size_max:

@@ -1,12 +1,12 @@
-"""Distributes work among the nodes by *slots*.
+"""Distributes background work among the nodes (the members of the cluster) by *slots*.
 
-Each item of work, such as an instance with its health checks, hashes to a slot. Each slot is held by one node, which is
-chosen by rendezvous hashing. Each kind of work has its own slots, which are stored as keys below /system/.
+Each item of work, such as a service instance with its health checks, hashes to a slot. Each slot is held by one node,
+which is chosen by rendezvous hashing. Each kind of work has its own slots, which are stored as keys below /system/.
 
 A node announces that it takes part by creating a key (`node_key`), and holds a slot by creating the slot's key
-(`slot_key`). Both keys belong to the node's session. The node deletes the keys of slots that now belong to other nodes,
-and creates the keys of free slots that belong to itself (`share_of`). When the node crashes or is cut off, its session
-expires, which releases all its slots at once.
+(`slot_key`). Both keys belong to the node's session. The hashing assigns each node its *share* of the slots
+(`share_of`). The node deletes the keys of the slots that it holds outside its share, and creates the keys of the free
+slots within its share. When the node crashes or is cut off, its session expires, which releases all its slots at once.
 
 The results of the work are written in transactions that compare the revision of the slot's key. So a node that has lost
 a slot without knowing it writes nothing.
@@ -45,12 +45,12 @@ SLOTS = 64
 """The number of slots. It is not a setting, as it must be the same on all nodes."""
 
 ROOT = b"/system/checks/"
-"""The prefix of the keys for health checks."""
+"""The key prefix of the slots for health checks, which are the default kind of work."""
 ROOT_END = b"/system/checks0"
 
 RETRY_S = 0.25
 CLOSE_S = 0.5
-"""How long a node that stops tries to release its slots; otherwise they are released when its session expires."""
+"""How long a stopping node tries to release its slots. If it fails, they are released when its session expires."""
 
 log = structlog.get_logger()
 
@@ -137,7 +137,7 @@ class SlotAssignment:
         off.clear()
 
     async def run(self) -> None:
-        """Holds slots while that is needed, until it is cancelled. A lost session is replaced by a new one."""
+        """Holds slots whenever there is work, until the task is cancelled. A lost session is replaced by a new one."""
         while True:
             await self._needed.wait()
             try:
@@ -147,7 +147,7 @@ class SlotAssignment:
             await asyncio.sleep(RETRY_S)
 
     async def _hold_session(self) -> None:
-        """Opens a session and holds slots until it is lost or no longer needed. Raises RequestError."""
+        """Opens a session, and holds slots until the session is lost or no longer needed. Raises RequestError."""
         session = secrets.randbits(62) + 1
         began = self._loop.time()
         metadata = (("member", self._node.member.name), ("purpose", self._purpose))

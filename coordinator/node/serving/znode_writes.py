@@ -30,7 +30,7 @@ OPS_MAX = 10_000
 
 
 async def mount(node: Node, prefix: bytes, deadline: float) -> None:
-    """Makes the keys below a prefix the tree of znodes, unless there are znodes below another prefix.
+    """Stores the tree of znodes below a key prefix from now on, unless znodes already exist below another prefix.
 
     Raises RequestError.
     """
@@ -61,8 +61,8 @@ class ZnodeWriter:
         self._session = session
         self._sequence = sequence
         self._loop = asyncio.get_running_loop()
-        # Each open write is in exactly one of these three collections. Concatenated in this order, they list the writes
-        # in the order of the calls of `write`.
+        # Each unfinished write is in exactly one of these three collections. Concatenated in this order, they list the
+        # writes in the order of the calls of `write`.
         self._refused: list[_Write] = []
         self._proposed: deque[_Write] = deque()
         self._waiting: deque[_Write] = deque()
@@ -115,7 +115,7 @@ class ZnodeWriter:
             write.future.cancel()
 
     def _advance(self, _: object = None) -> None:
-        """Settles finished proposals in the order of the writes, and proposes as many waiting writes as possible."""
+        """Handles finished proposals in the order of the writes, and proposes as many waiting writes as possible."""
         proposed = self._proposed
         while True:
             self._propose_waiting()

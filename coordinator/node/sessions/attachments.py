@@ -1,12 +1,13 @@
 """Tells the leader about the keep-alive streams of this member's clients, for sessions with a disconnect grace.
 
-A session is attached to the stream that renewed it last. The leader gives each attachment a number, and the numbers
-keep rising across terms. A new leader knows no attachments, so each member reports its open streams to it, and the
-streams that broke during the election. Otherwise a client that crashes around an election would only be noticed after
-its TTL.
+The disconnect grace is how long a session survives after its stream has broken. A session is *attached* to the stream
+that renewed it last. The leader gives each attachment a number, and the numbers keep rising across terms. A new leader
+knows no attachments, so each member reports to it both its open streams and the streams that broke during the election.
+Otherwise a client that crashes around an election would only be noticed after its TTL.
 
-A broken stream is reported only once. By the time of a second report, the client might have moved to another member,
-which has failed and so can't report the client's new stream.
+A broken stream is reported only once, because a second report could end the session of a live client. By then, the
+client might have moved to another member, and if that member has failed, the leader would not learn of the client's new
+stream.
 
 Each member also tells a new leader which sessions were renewed through it, with or without a disconnect grace. The
 leader needs that to decide whose overload extends a session's TTL (`extensions`).
@@ -55,7 +56,10 @@ class Attachments:
         self._expirer = expirer
         self._jobs = jobs
         self._terms = 0
-        """The number of terms that this member has seen opened. A report that is under way stops when it changes."""
+        """The number of `LeaderElected` commands that this member has applied.
+
+        When the number changes, a report to the previous leader that is still being sent stops.
+        """
         self._loop = asyncio.get_running_loop()
         self._open: dict[int, int] = {}
         """The number of the newest stream, by session."""
@@ -83,22 +87,23 @@ class Attachments:
             self._renewed_at.pop(session_id, None)
 
     def stale_wait_s(self, session_id: int, age_s: float) -> float:
-        """Returns the staleness up to which this member may keep a session's client waiting (`Node.stale_wait_s`).
+        """Returns how many seconds this member may be out of date before it must fail a session's waiting requests.
 
-        `age_s` is the present staleness of this member.
+        `age_s` is how many seconds ago this member was last up to date. See also `Node.stale_wait_s`.
         """
         if (session := self._state.session(session_id)) is None:
             return 0.0
         ttl_s = session.ttl_ms / 1000
-        # `before_s` is how long before this member was last current the session was renewed. It is at most a third of
-        # the TTL, the usual interval of keep-alives, as the client may be renewing through other members.
+        # `before_s` is the time from the session's last renewal to the moment at which this member was last up to date.
+        # The client may be renewing through other members, so the time is capped at the usual interval of keep-alives,
+        # a third of the TTL.
         before_s = ttl_s / 3
         if (at := self._renewed_at.get(session_id)) is not None:
             before_s = min(before_s, self._loop.time() - age_s - at)
         return PROMISE_SHARE * ttl_s - before_s
 
     def broke(self, attachments: Sequence[Attachment]) -> None:
-        """Reports a broken stream. If no leader gets the report, the TTL applies."""
+        """Reports a broken stream. If no leader gets the report, the stream's sessions only expire after their TTL."""
         now = self._loop.time()
         self._drop_old(now)
         for start in range(0, len(attachments), REPORT_LENGTH_MAX):
@@ -111,7 +116,7 @@ class Attachments:
                         self._broken.append((now, (session_id, number)))
 
     def call_ended(self, session_id: int) -> None:
-        """Tells all members, including this one, that a call which kept a session alive has ended."""
+        """Tells all members, including this one, that a streaming call which kept a session alive has ended."""
         payload = encode_message(ConnectionLost((), ended=(session_id,)))
         for peer in self._consensus.members:
             if peer.id != self._member_id:
@@ -158,7 +163,7 @@ class Attachments:
             yield len(part)
 
     def reported(self, member: int, message: ConnectionLost) -> None:
-        """Handles a member's report. Ended calls concern every member; the rest is ignored unless this member leads."""
+        """Handles a member's report. A member that does not lead only reads which streaming calls have ended."""
         for session_id in message.ended:
             self._announce_end(session_id)
         self._expirer.reports.renewed_before(member, message.renewed)

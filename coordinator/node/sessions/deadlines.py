@@ -4,8 +4,12 @@ A leader starts the deadlines only after it has applied the `LeaderElected` that
 its full TTL again, minus its silence: the time without a keep-alive that earlier leaders have noted in the log
 (`silences`).
 
-While a member that a session depends on is overloaded, the session's TTL and disconnect grace stand still
-(`extensions`, `overload_poll`). After an outage of the cluster, all sessions get their full TTL again.
+A session's *disconnect grace* is how long it survives after its keep-alive stream has broken. Its *route* is the member
+through which its keep-alives arrive. While a member that a session depends on is overloaded, the session's TTL and
+disconnect grace don't run down (`extensions`, `overload_poll`). After an *outage*, in which the leader was paused or
+there was no leader for `OUTAGE_S`, all sessions get their full TTL again.
+
+A *job* is a generator that does long work in small steps, between which the event loop runs (`work/jobs.py`).
 """
 
 from __future__ import annotations
@@ -26,7 +30,10 @@ from coordinator.state.model import Session, is_system
 from coordinator.work.jobs import PART_SESSIONS, Job, Jobs
 
 OVERDUE_SHARE = 1 / 2
-"""A session is overdue after this share of its TTL without a keep-alive. Clients send one after a third."""
+"""The share of its TTL without a keep-alive after which a session counts as overdue.
+
+Clients send a keep-alive after a third of the TTL, so an overdue session has missed one.
+"""
 
 
 class Deadlines:
@@ -94,7 +101,7 @@ class Deadlines:
         outage: bool,
         now: float,
     ) -> None:
-        """Starts all deadlines, as this member has opened its term."""
+        """Starts all deadlines. Called when this member has applied the `LeaderElected` that opens its own term."""
         self.term, self.notes = term, notes
         self.started_at, self.started_for = now, "outage" if outage else "leader_change"
         self._opened_at, self._silent_s = now, silent_s
@@ -108,7 +115,7 @@ class Deadlines:
     def renewed(self, session: Session, number: int, member: int, now: float) -> int:
         """Restarts a session's TTL for a keep-alive that `member` received. Returns the number of its stream, or 0.
 
-        `number` is the attachment that came with the keep-alive (`messages.KeepAlive`).
+        `number` is the stream number that came with the keep-alive; see `messages.KeepAlive.attachments`.
         """
         self.ends[session.id] = now + session.ttl_ms / 1000
         self._extended.discard(session.id)
@@ -122,7 +129,7 @@ class Deadlines:
         """A job that records `member` as the route of sessions that an earlier leader renewed through that member."""
         only, several = Route(member, False), Route(member, False, math.inf)
         for session_id in ids:
-            # All sessions were adopted by an earlier job.
+            # An earlier job (`_adopt_all`) has already added all sessions of earlier terms to `notes`.
             if self.notes is not None and self.notes.unheard(session_id):
                 other = self._routes.get(session_id, NO_ROUTE).member not in (0, member)
                 self._routes[session_id] = several if other else only
@@ -131,7 +138,7 @@ class Deadlines:
     def attached(self, streams: Iterable[tuple[int, int]], ending: Collection[int]) -> Job:
         """A job that records open streams, as pairs of session and stream number, and stops their sessions' grace.
 
-        The sessions in `ending` were already found due, so it is too late to stop their grace.
+        The sessions in `ending` are already being expired, so it is too late to stop their grace.
         """
         for session_id, number in streams:
             yield 1
@@ -146,7 +153,7 @@ class Deadlines:
     def broke(self, streams: Iterable[tuple[int, int]], ending: Collection[int], now: float) -> Job:
         """A job that starts the disconnect grace of the sessions on one client's broken stream.
 
-        `streams` has pairs of session and stream number. The sessions in `ending` were already found due, and are
+        `streams` has pairs of session and stream number. The sessions in `ending` are already being expired, and are
         skipped. `now` is the time at which the report arrived.
         """
         any_lost = False
@@ -199,7 +206,7 @@ class Deadlines:
             self._jobs.add(self.while_leading(self.notes, job))
 
     def while_leading(self, notes: SilenceNotes, job: Job) -> Job:
-        """Wraps a job, so that it stops early when the term ends to which `notes` belongs."""
+        """Wraps a job, so that it stops early at the end of the term to which `notes` belongs."""
         while self.notes is notes and (count := next(job, None)) is not None:
             yield count
 
@@ -265,8 +272,9 @@ class Deadlines:
             return end
         began_at, grace_s = self._broke_at(session_id), (session.disconnect_grace_ms or 0) / 1000
         if extension is not None:
-            # After many streams broke at once, their clients need a while to reconnect. That time must not use up the
-            # grace, as a client may still have to wait for its renewal after it has reconnected.
+            # After many streams broke at once, their clients need a while to reconnect. So the grace is shifted, in
+            # order not to end before they are expected back. The extension for overload is added on top, as a client
+            # may still have to wait for its renewal after it has reconnected.
             began_at = max(began_at, self._streams.scattered_until - grace_s)
             grace_s += extension.since(began_at)
         return min(end, began_at + grace_s)
@@ -276,7 +284,7 @@ class Deadlines:
         return self.ends[session.id] - session.ttl_ms / 1000
 
     def overdue(self, session_id: int) -> Silence | None:
-        """Returns since when a session is overdue, if its grace runs or it has missed a keep-alive; else None."""
+        """Returns since when a session is overdue, if its stream broke or it has missed a keep-alive; else None."""
         session = self.renewable(session_id)
         if session is None or self.notes is None or session_id not in self.ends:
             return None
@@ -288,7 +296,8 @@ class Deadlines:
         elif overdue_at > now:
             return None
         else:
-            # An earlier leader may have renewed it long before this one started its TTL.
+            # If this leader has never renewed the session, its last keep-alive may have come up to a TTL before this
+            # leader restarted the TTL.
             contact_at = self.heard_at(session) - ttl_s * self.notes.unheard(session_id)
         base_ms = self._now_ms() - 1000 * now
         contact_ms, overdue_ms = (round(base_ms + 1000 * at) for at in (contact_at, overdue_at))

@@ -1,7 +1,8 @@
 """Proposes the `SessionExpire` commands that end expired sessions.
 
-The command carries the leader's term, and has no effect in a later term. Until the command is proposed, a keep-alive
-still renews a session that is due. From then on, keep-alives of its sessions wait for the command's outcome.
+The command carries the leader's term, and has no effect in a later term. A session is *due* once the leader has found
+that its deadline has passed. Until the command is proposed, a keep-alive still renews a session that is due. From then
+on, keep-alives of the command's sessions wait for its outcome.
 """
 
 from __future__ import annotations
@@ -33,7 +34,10 @@ EXPIRE_KEYS_MAX = 1_000
 """The most keys that the sessions of one command own. A session with more is ended by a command of its own."""
 
 UNDER_WAY_MAX = 2
-"""The most `SessionExpire` commands in flight. While one is applied and sent to watchers, the next is replicated."""
+"""The most `SessionExpire` commands in flight.
+
+With two, the next command is replicated while the previous one is applied and its deletions are sent to watchers.
+"""
 
 CAUSES = {Cause.SESSION_EXPIRED: "silent", Cause.CONNECTION_LOST: "connection_lost"}
 """The label in the metrics for each cause of expiry."""
@@ -106,7 +110,11 @@ class Endings:
         self._wake_keep_alives()
 
     def end(self, silent: list[int], lost: list[int]) -> Job:
-        """A job that ends sessions in `due`. The TTL of the `silent` sessions is over, and the grace of the `lost`."""
+        """A job (a generator that works in small steps) that ends sessions in `due`.
+
+        `silent` lists the sessions whose TTL is over. `lost` lists the sessions whose keep-alive stream broke, and was
+        not replaced within their disconnect grace period.
+        """
         if silent or lost:
             due = filter(self.due.__contains__, chain(silent, lost))
             with _policy_may_fail():
@@ -121,7 +129,7 @@ class Endings:
             self._end_next()
 
     def _end_next(self) -> None:
-        """Proposes the end of one group, unless too many commands are in flight, and schedules the next group."""
+        """Proposes to end one group of sessions, unless too many commands are in flight. Schedules the next group."""
         self._end_scheduled = False
         if self._groups_due and len(self._under_way) < UNDER_WAY_MAX:
             group, cause = self._groups_due.popleft()
@@ -169,7 +177,10 @@ class Endings:
             future.add_done_callback(lambda f: self._ended(term, ids, cause, f, repeated))
 
     def _propose_explained(self, command: SessionExpire) -> asyncio.Future[Outcome] | None:
-        """Adds explanations to a command, and proposes it. Returns None on failure; the caller then omits them."""
+        """Proposes a command with explanations, for operators, of why its sessions expired.
+
+        Returns None if that fails. The caller then proposes the command without explanations.
+        """
         try:
             explained = replace(command, explanations=self._explain(command.ids))
         except Exception:
@@ -183,7 +194,11 @@ class Endings:
             )
 
     def _refused(self, ids: Sequence[int], cause: Cause, repeated: bool) -> None:
-        """After a refusal, retries if an earlier command may still be applied; otherwise restores the deadlines."""
+        """Handles a refused proposal.
+
+        If an earlier command for these sessions may still be applied, the proposal is repeated. Otherwise the sessions'
+        deadlines are restored.
+        """
         if repeated:
             pause_s = self._timing.session_check_ms / 1000
             self._loop.call_later(pause_s, self._end, self._deadlines.term, ids, cause, True)
@@ -204,7 +219,7 @@ class Endings:
             return
         error = future.exception()
         if self._deadlines.term != term:
-            return  # The deadlines were dropped since.
+            return  # This member has stopped leading in that term.
         if error is None:
             self._measures.sessions_expired[CAUSES[cause]] += len(ids)
             self.finish(ids)
@@ -225,7 +240,7 @@ class Endings:
 
 @contextlib.contextmanager
 def _policy_may_fail() -> Iterator[None]:
-    """Logs an error of the expiry policy, which must not keep sessions from ending."""
+    """Logs and suppresses an error of the `ExpiryPolicy`, as such an error must not keep sessions from ending."""
     try:
         yield
     except Exception:

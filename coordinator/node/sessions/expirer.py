@@ -4,9 +4,10 @@
 `reports` for the members' reports about streams. `endings` ends the sessions that are found due here, and `survey`
 counts the sessions whose expiry is postponed.
 
-Work on many sessions runs as jobs, which are spread over turns of the event loop (`work/jobs.py`). Keep-alives have a
-job queue of their own. Before it ends sessions, the leader polls all members for their overload (`overload_poll`), and
-then processes all keep-alives and reports that arrived before the end of that poll.
+Work on many sessions runs as *jobs*: generators that are spread over turns of the event loop (`work/jobs.py`).
+Keep-alives have a job queue of their own. Before it ends sessions, the leader asks all members when they were
+overloaded (`overload_poll`), because overload extends the TTLs. It then processes all keep-alives and reports that
+arrived before the end of that poll.
 """
 
 from __future__ import annotations
@@ -40,8 +41,9 @@ CHECK_PAUSE_S = 0.005
 """The shortest time between two checks of the deadlines."""
 
 RESEND_S = 0.2
-"""For this long after an election, no session expires if silence from earlier terms has shortened any TTL.
+"""How long after an election no session expires, if the new leader has shortened any TTL.
 
+The new leader shortens a TTL by the time for which earlier leaders had no keep-alive from the session (`silences`).
 Keep-alives may have been waiting for the election, and need this time to reach the new leader.
 """
 
@@ -86,7 +88,7 @@ class SessionExpirer:
         # Since when this member has known no leader.
         self._leaderless_since: float | None = -math.inf
         # The term of the last `LeaderElected` that this member applied, and the first term with a leader after the last
-        # outage.
+        # outage (at least `OUTAGE_S` without a leader).
         self._opened_term = self._term_after_outage = 0
         # Whether a check is under way. It lasts from the search for due sessions until they are passed to `Endings`.
         self._checking = False
@@ -94,7 +96,7 @@ class SessionExpirer:
         """A timer for an extra check, which is set if a deadline comes before the next regular check."""
 
     def term_opened(self, term: int, silent_s: Mapping[int, float]) -> None:
-        """Called after applying a LeaderElected: starts all deadlines if it is from this member, else drops them.
+        """Called after applying a `LeaderElected`. Starts all deadlines if this member was elected, else drops them.
 
         `silent_s` says for how long earlier leaders had no keep-alive from each session (`SilenceLedger`).
         """
@@ -133,7 +135,7 @@ class SessionExpirer:
             self._drop()
 
     def peer_connected(self) -> None:
-        """Repeats this term's notes about silent sessions, as a member that has just connected may lack them."""
+        """Repeats the log entries that list sessions without keep-alives, as a newly connected member may lack them."""
         if self._deadlines.notes is not None:
             self._deadlines.notes.repeat()
 
@@ -142,7 +144,10 @@ class SessionExpirer:
         self._drop()
 
     def state_replaced(self, term: int) -> None:
-        """Drops all deadlines: a snapshot of this term has replaced the state, so this member is a follower."""
+        """Drops all deadlines, as a snapshot has replaced the state, which only happens on a follower.
+
+        `term` is the snapshot's term.
+        """
         self._opened_term = term
         self._drop()
 
@@ -216,7 +221,8 @@ class SessionExpirer:
     def _end_check(self) -> Job:
         """A job that ends the check, and sets a timer if a session may expire before the next regular check.
 
-        Sessions that were renewed are moved to their current deadline in the heap, so that they cause no timer.
+        The heap of deadlines still has the old deadlines of renewed sessions. These entries are updated first, so that
+        they don't cause a needless timer.
         """
         next_at = self._loop.time() + self._timing.session_check_ms / 1000
         if self._timer is None:
@@ -244,9 +250,10 @@ class SessionExpirer:
             )
 
     def _end_due(self, suspects: Iterable[int], due_at: float) -> Job:
-        """A job that runs after the overload poll, and expires the suspects that are still due as of `due_at`.
+        """A job that runs after the overload poll, and expires the `suspects` that are still due as of `due_at`.
 
-        `due_at` is a time before the poll began, so the members' replies cover all overload up to that time.
+        The suspects are the sessions that were due before the poll. `due_at` is a time before the poll began, so the
+        members' replies cover all overload up to that time.
         """
         silent, lost = list[int](), list[int]()
         for part in parts(suspects):

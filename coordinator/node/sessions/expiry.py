@@ -1,7 +1,7 @@
-"""The interface of the policy that decides which keys of expired sessions are kept. The leader asks it.
+"""The interface of the policy that the leader asks which keys of expired sessions are kept instead of deleted.
 
 A policy can't keep a session from ending. It can only name keys that outlive the session for a while. These keys move
-to a successor session, which belongs to the cluster, so that no client can keep it alive.
+to a new session, the *successor session*. It belongs to the cluster, so no client can keep it alive.
 """
 
 from __future__ import annotations
@@ -17,17 +17,20 @@ from coordinator.work.jobs import Job
 
 
 class Silence(NamedTuple):
-    """The times of a session that has missed a keep-alive or lost its stream, comparable with keys' timestamps."""
+    """Describes a session that has missed a keep-alive or lost its keep-alive stream.
+
+    The times are in the cluster's time, so they can be compared with the timestamps of keys.
+    """
 
     contact_ms: int
     """When its client was last known to reach the cluster."""
     overdue_ms: int
-    """When the session became overdue."""
+    """When the session became overdue: when its stream broke, or half of its TTL had passed without a keep-alive."""
     ttl_ms: int
 
 
 Overdue = Callable[[int], Silence | None]
-"""Returns the silence of a session that is likely to expire soon, or is expiring; None for all others."""
+"""A function that returns the `Silence` of a session that is expiring or likely to expire soon; else None."""
 
 
 @dataclass(frozen=True)
@@ -45,7 +48,9 @@ class ExpiryPolicy(Protocol):
     """
 
     def judge(self, state: StateMachine, ids: Iterable[int], now_s: float, overdue: Overdue) -> Job:
-        """A job that looks at all sessions that expire together, before `keep` is called for any of them.
+        """Examines all sessions that expire together, before `keep` is called for any of them.
+
+        It returns a job: a generator that yields wherever it may be paused.
 
         `now_s` is the time of the event loop. While the job pauses, `settled` may be called for some of the sessions.
         The job is abandoned if this member stops leading.
@@ -53,11 +58,14 @@ class ExpiryPolicy(Protocol):
         ...
 
     def keep(self, state: StateMachine, ids: Sequence[int], cause: Cause) -> Inheritance:
-        """Returns the keys to keep for a group of judged sessions. Called again if the command's outcome is unknown."""
+        """Returns the keys to keep for a group of sessions that `judge` has examined.
+
+        It is called again for the same group if the outcome of the command that ends them is unknown.
+        """
         ...
 
     def settled(self, state: StateMachine, id: int) -> None:
-        """Called when a judged session has ended, or when it turns out not to expire now."""
+        """Called when a session that `judge` has examined has ended, or turns out not to expire now."""
         ...
 
 

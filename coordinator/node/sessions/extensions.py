@@ -1,9 +1,13 @@
 """Computes by how much the overload of members extends a session's TTL and disconnect grace.
 
+The disconnect grace is how long a session survives after its keep-alive stream has broken. A member *lags* while its
+event loop is late or its queues pile up. It is *overloaded* while it lags, delays requests, or is flooded with new
+connections (`health/load.py`).
+
 A keep-alive needs the member that receives it, the leader, and a majority that confirms the leader. So the overload of
-these members extends the TTL, and the overload of other members does not. But a client may be moving to any other
-member if its own member has failed, or may have kept it waiting for a second. Then the overload of every member extends
-the TTL.
+these members extends the TTL, and the overload of other members does not. But if a client's own member has failed, or
+may have kept the client waiting for a second, the client may be moving to any other member. Then the overload of every
+member extends the TTL.
 
 For example, A is the leader, and B and C are followers. A session with a TTL of 10 s gets its last keep-alive at 0 s,
 through B:
@@ -11,9 +15,13 @@ through B:
     2 to 2.5 s  B is overloaded. That extends the TTL: the end moves from 10 s to 10.5 s.
     5 to 9 s    C lags. A and B are a majority without it, so the end stays at 10.5 s.
 
-If the stream to B had broken at 1 s, and the session had no disconnect grace, the client might have tried C. Then 3 s
-of C's 4 s would count (`UNSURE_S_MAX`), and the session would end at 13.5 s. If B had been overloaded until 4 s, the
-client might have left B. Then both overloads would count in full, and the session would end at 16 s.
+Two variations of the example:
+
+If the stream to B had broken at 1 s, and the session had no disconnect grace, the client might have tried C. Then C's
+lag of 4 s would count too, but only up to 3 s (`UNSURE_S_MAX`), and the session would end at 13.5 s.
+
+If B had been overloaded until 4 s, the client might have left B. Then both B's 2 s and C's 4 s would count in full, and
+the session would end at 16 s.
 """
 
 from __future__ import annotations
@@ -35,15 +43,16 @@ After this time, the client has moved on from a lagging member to the next one.
 """
 
 ANSWER_S = 2.0
-"""Clients leave a member that has not answered for this long.
+"""How long clients wait for a member's answer before they move to another member.
 
 So a keep-alive that was delayed may come from a client that has already left the member.
 """
 
 ROAMING_TTLS = 3
-"""For this many TTLs after a session's keep-alives changed members, any member may receive the next keep-alive.
+"""For how many TTLs a session counts as roaming after one of its keep-alives came through a different member.
 
-This applies to keep-alives that are sent as single requests, for example through a load balancer, not over a stream.
+Any member may receive the next keep-alive of a roaming session. Only keep-alives that are sent as single requests, for
+example through a load balancer, make a session roam. Keep-alives over a stream don't.
 """
 
 
@@ -72,15 +81,22 @@ class Report(NamedTuple):
     left_at: float = -math.inf
     """The last time at which clients may have left the member; infinite while the member counts as failed."""
     forgot_at: float = -math.inf
-    """The member may not have told the leader about the sessions that were renewed through it before this time."""
+    """The last time at which the member may have lost track of the sessions that were renewed through it.
+
+    The leader may not have been told about renewals before this time.
+    """
 
 
 class Extension(NamedTuple):
     """The periods of overload that extend the TTL of one session."""
 
     certain: Overloads
+    """The periods that count in full."""
     possible: Overloads
-    """The periods in `certain`, and the lag of members that the client may have tried (at most `UNSURE_S_MAX`)."""
+    """The periods in `certain`, plus the lag of members that the client may have tried.
+
+    That lag extends the TTL by at most `UNSURE_S_MAX`.
+    """
 
     def since(self, moment: float) -> float:
         """Returns the extension in seconds for a TTL or grace that began at `moment`."""
@@ -106,7 +122,10 @@ class Extensions:
         self._causes: dict[tuple[int, bool], Overloads] = {}
 
     def moving(self, route: Route, heard_at: float) -> bool:
-        """Returns whether a client may be moving to another member. Its last keep-alive came at `heard_at` or later."""
+        """Returns whether a client may be moving to another member.
+
+        `heard_at` is the earliest time at which its last keep-alive may have arrived.
+        """
         if heard_at < route.roams_until:
             return True
         if not route.member:
@@ -147,7 +166,7 @@ class Extensions:
 
 
 def _overlaps(members: Iterable[Sequence[Period]], count: int) -> Iterator[Period]:
-    """Yields the periods that are covered by the periods of at least `count` members at once."""
+    """Yields the periods during which at least `count` members were lagging, given each member's periods of lag."""
     edges = sorted(
         edge for periods in members for start, end in periods for edge in ((start, 1), (end, -1))
     )

@@ -1,8 +1,8 @@
 """Sends the keep-alives of this member's clients to the leader.
 
 The keep-alives that arrive in one turn of the event loop travel as one message, and the leader confirms its term once
-for all of them. That round trip costs more than the renewals do, so periodic keep-alives wait a moment in order to
-share it with other clients.
+for all of them. That round trip costs more than the renewals do, so periodic keep-alives (those that a client sends on
+its regular schedule) wait a moment in order to share it with other clients' keep-alives.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from coordinator.node.sessions.expirer import SessionExpirer
 from coordinator.state.machine import StateMachine
 
 ATTEMPT_S = 1.0
-"""How long one attempt may take, before the leader is looked up again."""
+"""How long one attempt to renew sessions through the leader may take, before the leader is looked up again."""
 
 PAUSE_S = 0.1
 """The longest pause before the next attempt."""
@@ -34,19 +34,26 @@ PAUSE_S = 0.1
 GATHER_SHARE = 1 / 40
 GATHER_S_MIN = 0.05
 GATHER_S_MAX = 0.5
-"""A periodic keep-alive waits until `GATHER_SHARE` of its TTL has passed since the last batch was sent.
+"""These three constants determine how long a periodic keep-alive waits for others, to be sent in one batch.
 
-That time is kept between `GATHER_S_MIN` and `GATHER_S_MAX`. For comparison, clients wait for the answer for a fifth of
-the TTL, and at most for 2 s.
+It waits until `GATHER_SHARE` of its TTL has passed since the last batch was sent. That time is kept between
+`GATHER_S_MIN` and `GATHER_S_MAX`. For comparison, clients wait for the answer for a fifth of the TTL, and at most for 2
+s.
 """
 
 IDS_MAX = 10_000
 """The maximum number of sessions in one message to the leader."""
 GROUP_IDS_MAX = 2_000
-"""Calls share a message only up to this many sessions, as all its calls are answered in one turn of the event loop."""
+"""The most sessions in a message that combines several calls of `keep_alive`.
+
+The limit is needed because all calls of one message are answered in the same turn of the event loop.
+"""
 
 ANSWERS_MAX = 1_000
-"""The most messages from other members that are processed at once. Further messages are dropped, and sent again."""
+"""The most keep-alive messages from other members that the leader processes at once.
+
+It drops further messages, and their senders repeat them.
+"""
 
 Renewals = tuple[Renewal, ...]
 
@@ -83,7 +90,8 @@ class KeepAlives:
         self._flushed_at = -math.inf
         self._due_at = math.inf
         """When the timer fires."""
-        # Random, so that a reply to a previous process of this member is not mistaken for a current one.
+        # Message numbers start at a random value, so that a reply to a previous process of this member is not mistaken
+        # for a current reply.
         self._number = secrets.randbits(61)
         self._asked: dict[int, asyncio.Future[Renewals | None]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
@@ -120,7 +128,7 @@ class KeepAlives:
             self._due_at, self._timer = math.inf, None
 
     def leadership_changed(self) -> None:
-        """Sends open keep-alives again, as there may be another leader."""
+        """Sends the unanswered keep-alives again, as there may be another leader."""
         self._changed.set()
         for future in self._asked.values():
             if not future.done():
@@ -141,7 +149,7 @@ class KeepAlives:
             task.add_done_callback(self._tasks.discard)
 
     async def _renew(self, group: list[_Waiting]) -> None:
-        """Asks the leader for a group of calls, until each has its part of the reply or an error."""
+        """Sends a group of calls to the leader, and retries until each call has received its renewals or an error."""
         try:
             while group := self._still_waiting(group):
                 with contextlib.suppress(TimeoutError):
@@ -200,8 +208,9 @@ class KeepAlives:
         finally:
             del self._asked[number]
         if term and self._consensus.term != term:
-            # The leader may have counted this request as a confirmation of its term, instead of asking a majority.
-            # As the term has changed, the leader may have been deposed before it renewed the sessions.
+            # The leader may have counted this request as a confirmation of its term, instead of asking a majority. This
+            # member's term has changed since, so the leader may have been deposed before it renewed the sessions, and
+            # its reply can't be trusted.
             return None
         return renewals if renewals is None or len(renewals) == len(ids) else None
 

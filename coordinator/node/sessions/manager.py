@@ -89,12 +89,14 @@ class SessionManager:
             attachments = [NOT_ATTACHED] * len(ids)
         sent = attachments
         if self._load.just_stalled(self._loop.time()):
-            # The client may have moved to another member during the stall. Its old stream must not take the session
-            # back from the new stream.
+            # This member has just been paused, and the client may have moved to another member meanwhile. So send the
+            # keep-alive without its stream number. Otherwise the leader would attach the session to this old stream
+            # again, instead of the client's new stream.
             sent = [NOT_ATTACHED if number > 0 else number for number in attachments]
         waits_while_stale = isinstance(deadline, StaleWaitDeadline)
         try:
-            # A stale member fails keep-alives, as it could not tell the clients what happens to their locks.
+            # A stale (out-of-date) member fails keep-alives, as it could not tell the clients what happens to their
+            # locks.
             with self._freshness.required(
                 partial(self.stale_wait_s, *ids) if waits_while_stale else None
             ):
@@ -117,16 +119,19 @@ class SessionManager:
         return renewals
 
     def stale_wait_s(self, *ids: int) -> float:
-        """Returns the staleness up to which this member may keep the clients of these sessions waiting."""
+        """Returns how many seconds this member may be out of date before it must fail these sessions' requests."""
         age_s = self._freshness.age_s_min
         return min((self._attachments.stale_wait_s(id, age_s) for id in ids), default=0.0)
 
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
-        """Tells the leader that a client's keep-alive stream broke, which starts the disconnect grace."""
+        """Tells the leader that a client's keep-alive stream broke.
+
+        A session with a disconnect grace then ends after that grace period, unless it is renewed.
+        """
         self._attachments.broke(list(attachments.items()))
 
     def call_ended(self, session: int) -> None:
-        """Tells all members that a call has ended which kept a session alive, possibly together with other calls."""
+        """Tells all members that one of the streaming calls that kept a session alive has ended."""
         self._attachments.call_ended(session)
 
     def on_call_ended(self, callback: Callable[[int], None]) -> None:
@@ -160,7 +165,7 @@ class SessionManager:
         self._attachments.term_opened(silent_s)
 
     def applied(self, index: int, applied: Applied, *, news: bool) -> None:
-        """Called after applying an entry that opened or ended sessions, or that noted their silence.
+        """Called after applying an entry that opened or ended sessions, or listed sessions without keep-alives.
 
         `news` is False if the entry is only replayed after a start. Its expiries are then not logged again.
         """
@@ -175,7 +180,10 @@ class SessionManager:
             self._explanations.applied(applied.expired, self._consensus.members, news)
 
     def state_replaced(self, index: int, term: int) -> None:
-        """Called after a snapshot has replaced the state. Drops all deadlines and all noted silences."""
+        """Called after a snapshot has replaced the state.
+
+        Drops all deadlines, and forgets for how long sessions have been without keep-alives (`silences`).
+        """
         self._expirer.state_replaced(term)
         self._silences.state_replaced(index)
 
@@ -188,11 +196,14 @@ class SessionManager:
         self._keep_alives.leadership_changed()
 
     def peer_connected(self) -> None:
-        """On the leader, declares the silent sessions again, as a member that has just connected may not know them."""
+        """On the leader, repeats the log entries that list the sessions without keep-alives (`silences`).
+
+        A member that has just connected may lack these entries.
+        """
         self._expirer.peer_connected()
 
     def peer_lost(self, member: int) -> None:
-        """Stops waiting for the reply of a disconnected member to the overload poll."""
+        """Stops waiting for a disconnected member to tell the leader when it was overloaded (`overload_poll`)."""
         self._overload_poll.peer_lost(member)
 
     # --- Messages from other members ------------------------------------------------------------------

@@ -1,9 +1,9 @@
-"""Before the leader ends sessions, it asks the members when they were overloaded.
+"""The overload poll: before the leader ends sessions, it asks the members when they were overloaded.
 
-An overloaded member may have keep-alives that it has not read yet, and it can't say so until it runs again. So the
-leader waits for its reply. A member that does not reply in time counts as failed: its clients are assumed to move to
-other members, and later polls don't wait for it until it replies again. Members before 0.2.0 reply, but report no
-overloads.
+Overload extends the TTLs of sessions, because an overloaded member may have keep-alives that it has not read yet. Such
+a member can't report its overload until it runs again. So the leader waits for its reply. A member that does not reply
+in time counts as failed: its clients are assumed to move to other members, and later polls don't wait for it until it
+replies again. Members of releases before 0.2.0 reply, but report no overloads.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ from coordinator.node.messages import Progress, ProgressQuestion, encode_message
 from coordinator.node.sessions.extensions import Extensions, Report
 
 REPLY_S = 2.0
-"""How long a member may take to reply. Elections don't restart this time."""
+"""How long a member may take to reply, counted from the first question that it has not replied to.
+
+An election does not restart this time.
+"""
 
 
 class OverloadPoll:
@@ -31,7 +34,8 @@ class OverloadPoll:
         self._member_id = member_id
         self._load = load
         self._loop = asyncio.get_running_loop()
-        # Random, so that replies to other questions are not mistaken for these.
+        # Question numbers start at a random value, so that replies to other kinds of `ProgressQuestion` are not
+        # mistaken for replies to this poll.
         self._first = self._number = secrets.randbits(62)
         self._reported: dict[int, Report] = {}
         self._awaited: set[int] = set()
@@ -49,7 +53,7 @@ class OverloadPoll:
         return self._done is not None
 
     def restarted(self) -> None:
-        """Called if this member has run before, and so has forgotten which sessions it renewed."""
+        """Called after a restart, as this member has then forgotten which sessions were renewed through it."""
         self._restarted_at = self._loop.time()
 
     def slowest(self) -> int:
@@ -102,7 +106,8 @@ class OverloadPoll:
             overloads,
             overloads if message.lags is None else periods_of(message.lags, now),
             -math.inf if message.left_ms is None else now - max(message.left_ms, 0) / 1000,
-            math.inf if message.lags is None else -math.inf,  # Earlier releases report no routes.
+            # Members of earlier releases never report which sessions were renewed through them.
+            math.inf if message.lags is None else -math.inf,
         )
         self._asked_at.pop(member, None)
         if message.number == self._number:

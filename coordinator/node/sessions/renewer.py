@@ -1,7 +1,11 @@
 """Renews sessions on the leader.
 
 A keep-alive is recorded when it arrives. Then a majority must confirm that this member still leads in the same term,
-and only then is it answered. So no later leader can have started its deadlines earlier than the reply assumes.
+and only then is the keep-alive answered. So any later leader takes over after the keep-alive arrived, and the session
+gets at least the TTL that the reply promises.
+
+Work on many sessions runs as *jobs*: generators that are spread over turns of the event loop, with a budget of work for
+each turn (`work/jobs.py`).
 """
 
 from __future__ import annotations
@@ -22,14 +26,17 @@ from coordinator.state.model import is_system
 from coordinator.work.jobs import Job, Jobs
 
 RENEWAL_SHARES = 3
-"""Keep-alives may do this many times as much work in one turn of the event loop as other jobs."""
+"""The budget of keep-alives in one turn of the event loop, as a multiple of the budget of other jobs."""
 RENEWAL_WAIT_S_MAX = 0.5
-"""Keep-alives that have been queued for longer are refused: their answers would be late, and delay all later ones."""
+"""How long keep-alives may be queued. Older ones are refused, as their late answers would delay all later ones."""
 STEADY_PER_SESSION = 8
-"""In a job's budget, this many keep-alives that only move a deadline count as the work for one session."""
+"""How many keep-alives that only move a deadline count as one unit of a job's budget (the work for one session)."""
 
 _ENDING = -1
-"""Stands in for a stream number if the session was not renewed, because its expiry has been proposed."""
+"""Used instead of the number of a session's keep-alive stream if the session's expiry has already been proposed.
+
+Such a session is not renewed.
+"""
 
 
 class Renewer:
@@ -56,7 +63,7 @@ class Renewer:
         self._renewals = Jobs(RENEWAL_SHARES)
 
     def then(self, call: Callable[[], object]) -> None:
-        """Calls a function when all keep-alives that have arrived are recorded."""
+        """Calls a function once all keep-alives that have arrived so far are recorded."""
         self._renewals.then(call)
 
     async def keep_alive(

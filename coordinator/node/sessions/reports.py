@@ -1,4 +1,4 @@
-"""Handles, on the leader, the members' reports about their clients' streams (`attachments`)."""
+"""Handles, on the leader, the members' reports about their clients' keep-alive streams (`attachments`)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from coordinator.node.sessions.endings import Endings
 
 
 class Reports:
-    """Applies reports as jobs, in the order of their arrival. A member that does not lead ignores them."""
+    """Applies reports in the background, in the order of their arrival. A member that does not lead ignores them."""
 
     def __init__(self, deadlines: Deadlines, endings: Endings) -> None:
         self._deadlines = deadlines
@@ -23,12 +23,18 @@ class Reports:
             self._deadlines.run(self._deadlines.renewed_before(member, ids))
 
     def still_attached(self, attachments: Sequence[tuple[int, int]]) -> None:
-        """Records open streams that an earlier leader numbered, so that the end of an older stream is ignored."""
+        """Records each session's open stream, with the number that an earlier leader gave to the stream.
+
+        A later report that an older stream of the session has broken is then ignored.
+        """
         if attachments:
             self._deadlines.run(self._deadlines.attached(attachments, self._endings.due))
 
     def connection_lost(self, attachments: Sequence[tuple[int, int]]) -> None:
-        """Starts the disconnect grace of sessions whose stream broke, if they have a grace and no newer stream."""
+        """Starts the disconnect grace of sessions whose stream broke, if they have a grace and no newer stream.
+
+        The disconnect grace is how long a session survives without a stream.
+        """
         if attachments:
             self._deadlines.run(
                 self._deadlines.broke(attachments, self._endings.due, self._loop.time())

@@ -1,12 +1,13 @@
-"""Passes on to the next leader how long sessions have been silent, so that elections don't restart their TTLs for ever.
+"""Tells the next leader how long sessions have been silent, so that frequent elections can't keep them alive.
 
 A session is silent while no keep-alive arrives for it. A leader does not know when its predecessor last renewed a
-session, but it knows which sessions it has not renewed itself. It declares these sessions silent in a note in the log,
-and writes further notes that say how much time has passed. The next leader deducts that silence from their TTLs.
+session, but it knows which sessions it has not renewed itself. It declares these sessions silent in a *note*, which is
+an entry in the Raft log. Further notes say how much time has passed on the leader's *clock*, which starts at 0 with its
+term. The next leader deducts that silence from their TTLs.
 
-A keep-alive of a declared session is answered only after a note in the log says that the session was heard, so that
-every later leader knows it. That happens at most once for each session and term. When all sessions were heard, no more
-notes are written.
+A keep-alive of a declared session is answered only after a note in the log says that the session was *heard*, so that
+no later leader deducts its silence. This delay occurs at most once for each session and term. Once all sessions have
+been heard, no more notes are written.
 
 The notes are not part of the state. A member that has loaded a snapshot lacks the earlier notes, and would give those
 sessions their full TTL if it became leader. So the leader repeats its declarations when a member connects.
@@ -41,25 +42,34 @@ DECLARED_IDS_MAX = 2_000
 HEARD_IDS_MAX = 5_000
 """The maximum numbers of sessions that one note declares silent, and that it reports as heard."""
 DECLARED_BESIDE_HEARD_MAX = 250
-"""The most sessions that a note declares while keep-alives wait for it. Most sessions will soon be heard anyway."""
+"""The most sessions that a note declares silent if it also reports sessions as heard.
+
+Keep-alives wait for such a note, so it is kept small. Most of the remaining sessions will soon be heard anyway.
+"""
 
 NOTE_PAUSE_S = 0.1
 NOTE_PAUSE_SHARE = 1 / 8
 NOTE_PAUSE_S_MAX = 30.0
-"""The time between two notes is `NOTE_PAUSE_SHARE` of the term's length so far, within the other two limits.
+"""These three constants determine the time between two notes.
 
-The silence since the last note is lost in an election.
+The time is `NOTE_PAUSE_SHARE` of the term's length so far, but at least `NOTE_PAUSE_S` and at most `NOTE_PAUSE_S_MAX`.
+The next leader does not learn of the silence since the last note.
 """
 
 FIRST_NOTE_SYNCS = 3
-"""The first note of a term waits as long as this many disk syncs take, so that live sessions are heard before it.
+"""The delay of a term's first note, as a multiple of the duration of a disk sync.
 
-On a slow disk, their keep-alives would otherwise wait for two commits, after an election that has used up much of their
-TTL.
+The delay lets live sessions be heard before they are declared silent. Otherwise their keep-alives would wait for two
+commits: the declaration, and the note that they were heard. On a slow disk, that is too long after an election that has
+used up much of their TTL.
 """
 
 COUNTED_SHARE_MIN = 0.1
-"""Time in which the leader lags does not count as silence. But this share of all time does, so silence always grows."""
+"""The minimum rate of the leader's clock, as a share of real time.
+
+Time in which the leader lags (can't keep up with its clients) does not count as silence. The minimum rate ensures that
+silence still grows on a leader that lags all the time.
+"""
 
 
 class _SilentSeconds(Mapping[int, float]):
@@ -112,7 +122,10 @@ class SilenceLedger:
                 self._silent_from_ms.pop(session_id, None)
 
     def close_term(self) -> Mapping[int, float]:
-        """Returns each session's silence in seconds, and clears the ledger, as the next leader may write no notes."""
+        """Returns each session's silence in seconds at the end of a term, and clears the ledger.
+
+        The ledger must be cleared because the next leader may renew the sessions without writing any notes.
+        """
         silent_from_ms, self._silent_from_ms, self._opened_at = self._silent_from_ms, {}, {}
         return _SilentSeconds(silent_from_ms, self._clock_ms)
 
@@ -134,7 +147,7 @@ class SilenceNotes:
         load: Load,
         sync_s: float = 0.0,
     ) -> None:
-        """`any_silent` is whether earlier leaders have noted silence. If so, the first note repeats it without delay.
+        """`any_silent` is whether earlier leaders have noted silence. If so, the first note is written without delay.
 
         `sync_s` is how long a sync of the journal takes.
         """
@@ -146,14 +159,14 @@ class SilenceNotes:
         self._began_at = self._read_at = self._loop.time()
         self._clock_s = 0.0
         self._restarted_ms: int | None = None
-        """The clock's reading after this leader's last outage. Earlier silence does not count."""
+        """The clock's reading after this leader's last outage (a long pause). Earlier silence does not count."""
         self._unheard: dict[int, int] = {}
         """The sessions that were not renewed in this term, with the clock's reading when their silence began."""
         self._to_declare: set[int] = set()
         self._declared: set[int] = set()
         """The sessions that the log may list as silent."""
         self._to_retract: set[int] = set()
-        """The declared sessions that have been heard since, which a note must still report."""
+        """The sessions that were declared silent and have been heard since. A note must still report them as heard."""
         pause_s = min(max(FIRST_NOTE_SYNCS * sync_s, NOTE_PAUSE_S), OUTAGE_S)
         self._due_at = self._began_at + (0 if any_silent else pause_s)
         self._writing = self._stopped = False
@@ -227,7 +240,10 @@ class SilenceNotes:
         return math.floor(1000 * self._clock_s)
 
     def write(self) -> None:
-        """Proposes a note if one is due. The proposals of a leader enter its log in order."""
+        """Proposes a note if one is due.
+
+        Notes can't overtake each other, as a leader's proposals enter its log in order.
+        """
         now = self._loop.time()
         due = bool(self._unheard) and now >= self._due_at
         if self._writing or self._stopped or not (due or self._to_retract):

@@ -1,4 +1,8 @@
-"""The leader's record of the streams that keep sessions alive: their numbers, and which streams have broken."""
+"""The leader's record of the streams that keep sessions alive: their numbers, and which streams have broken.
+
+When a session's stream breaks, its *disconnect grace* begins, if it has one. The session ends when that period is over,
+unless it is renewed before.
+"""
 
 from __future__ import annotations
 
@@ -11,17 +15,21 @@ from coordinator.state.model import Session
 from coordinator.work.jobs import Jobs
 
 RETURN_S = 0.005
-"""The time for reconnecting that each broken stream adds before any disconnect grace ends.
+"""The time that the leader allows for each client with a broken stream to reconnect.
 
-This matters when many streams break at once, for example because a proxy fails.
+These times add up, and no disconnect grace ends before their sum has passed. This matters when many streams break at
+once, for example because a proxy fails.
 """
 RETURNS_FREE = 20
-"""This many streams may break at once before any grace is delayed."""
+"""The number of streams that may break at once without delaying the end of any grace."""
 RETURNS_S_MAX = 10.0
 
 
 class Steady(msgspec.Struct, frozen=True, gc=False):
-    """The last keep-alive of a session over a stream. A further keep-alive over that stream only moves the deadline."""
+    """A session's last keep-alive over a stream, cached for a fast path.
+
+    A further keep-alive over the same stream only has to move the session's deadline.
+    """
 
     member: int
     ttl_s: float
@@ -36,18 +44,18 @@ class Streams:
         # The number of the stream over which each session was last renewed.
         self._attachments: dict[int, int] = {}
         self._attachment_count = 0
-        # Sessions to which nothing has happened since they were renewed over a stream.
+        # The sessions on the fast path: nothing has happened to them since they were renewed over a stream.
         self.steady: dict[int, Steady] = {}
         # For each session whose disconnect grace is running, the time at which its stream broke.
         self._lost: dict[int, float] = {}
         # Until when the clients of broken streams are expected to be reconnecting.
         self._returning_until = -math.inf
-        # When many streams last broke at once, and until when their clients were expected.
+        # When many streams last broke at once, and until when their clients were expected to be reconnecting.
         self._scattered_at = self.scattered_until = -math.inf
 
     @property
     def returned_at(self) -> float:
-        """No disconnect grace ends before this time."""
+        """The time by which the clients of broken streams should have reconnected. No grace ends before it."""
         return self._returning_until - RETURNS_FREE * RETURN_S
 
     def number_of(self, session_id: int) -> int:
@@ -67,7 +75,10 @@ class Streams:
         return moment <= self._scattered_at
 
     def renewed(self, session: Session, number: int, member: int, term: int) -> int:
-        """Records a keep-alive with its attachment (`messages.KeepAlive`). Returns the number of its stream, or 0."""
+        """Records a keep-alive, and returns the number of its stream, or 0 if it has no stream.
+
+        `number` is the stream number that came with the keep-alive; see `messages.KeepAlive.attachments`.
+        """
         self._lost.pop(session.id, None)
         if number < 0:
             self.unsettle(session.id)
@@ -85,7 +96,7 @@ class Streams:
         self.steady.pop(session_id, None)
 
     def attached(self, session_id: int, number: int) -> None:
-        """Takes the newest stream of a session from a member's report."""
+        """Records the number of a session's newest stream, as a member has reported it."""
         self._attachments[session_id] = number
         self.unsettle(session_id)
 

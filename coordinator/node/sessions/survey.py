@@ -1,4 +1,4 @@
-"""Counts the sessions whose end is postponed, for metrics and `coordctl doctor`."""
+"""Counts the sessions whose expiry the leader postpones, for example due to overload, for metrics and diagnosis."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SURVEY_SESSIONS_MAX = 250
 
 
 class Survey:
-    """The postponed sessions, by cause and member."""
+    """Counts the postponed sessions, by the cause of the postponement and the member that is responsible for it."""
 
     def __init__(
         self,
@@ -38,7 +38,8 @@ class Survey:
         self._streams = streams
         self._endings = endings
         self._loop = asyncio.get_running_loop()
-        # The sessions that are due, and wait for the end of the overload poll.
+        # The sessions whose deadline has passed, and which only remain until the members have told the leader when they
+        # were overloaded (`overload_poll`).
         self.suspects: dict[int, None] = {}
         self._surveyed_at = -math.inf
         self._survey: tuple[PostponedSessions, ...] = ()
@@ -84,8 +85,9 @@ class Survey:
                 heard_at = self._deadlines.deadline_of(session) - session.ttl_ms / 1000
                 member = extensions.cause(*self._deadlines.way_of(session, extensions), heard_at)
                 yield "overload", member, delay_s, count
-        # The sessions that this leader has never renewed have no known original deadline. They count as postponed after
-        # half their TTL, as live clients would have renewed them by then.
+        # A new leader restarts all TTLs, so it does not know the original deadline of a session that it has never
+        # renewed. Such a session counts as postponed after half its TTL, as a live client would have renewed it by
+        # then.
         for session_id, count in _sample(self._deadlines.notes.all_unheard()):
             session = self._deadlines.renewable(session_id)
             if session is None or session_id in extended or session_id in suspects:

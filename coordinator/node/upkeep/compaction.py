@@ -17,13 +17,17 @@ from coordinator.state.commands import Compact
 from coordinator.state.machine import StateMachine
 
 SLACK = 10
-"""History may exceed a limit by 1/SLACK before it is compacted, so that this happens rarely."""
+"""History may exceed a limit by 1/SLACK of that limit before it is compacted, so that compactions are rare."""
 NOTES_MAX = 100
-"""The number of notes within `history_age_ms_max`. History may be older than that by 1/NOTES_MAX."""
-FULL_SHARE, EASED_SHARE, LEAST_SHARE = 0.9, 0.8, 0.05
-"""Shares of the quota. A state above `FULL_SHARE` has its history compacted until it is down to `EASED_SHARE`.
+"""How many times within `history_age_ms_max` the leader notes the current revision.
 
-But history of up to `LEAST_SHARE` is kept, as far as whole revisions fit into that size.
+So history may exceed that age by 1/NOTES_MAX of it.
+"""
+FULL_SHARE, EASED_SHARE, LEAST_SHARE = 0.9, 0.8, 0.05
+"""Shares of the state's quota, which determine the compaction of a nearly full state.
+
+If the state is larger than `FULL_SHARE`, history is compacted until the state is down to `EASED_SHARE`. But the newest
+revisions are kept, as far as they fit into `LEAST_SHARE`.
 """
 
 
@@ -44,7 +48,7 @@ class Compaction:
         self._age_s_max = timing.history_age_ms_max / 1000
         self._proposer = InternalProposer(offer, "compact history")
         self._term = 0
-        # (time, revision at that time), ascending.
+        # Pairs of a time and the revision at that time, in ascending order.
         self._notes: deque[tuple[float, int]] = deque()
 
     def check(self, now: float) -> None:
@@ -65,10 +69,10 @@ class Compaction:
                 self._proposer.propose(Compact(revision))
 
     def _last_revision_blocks_writes(self) -> bool:
-        """Returns whether history has only the last revision left, and its size alone may make members refuse writes.
+        """Returns whether only the last revision is left in history, and it may be large enough to block writes.
 
-        The history of that revision holds all values that it deleted or replaced. While writes are refused, no newer
-        revision follows that would allow it to be compacted.
+        The history of that revision holds all values that it deleted or replaced. The last revision is normally not
+        compacted. But while the state is over its quota, writes are refused, so no newer revision would follow.
         """
         state, eased = self._state, space.EASED_SHARE * self._limits.state_size_bytes_max
         alone = state.compacted_revision == state.revision - 1
@@ -100,7 +104,11 @@ class Compaction:
 
 
 def room_for(state: StateMachine, limits: Limits, rest_size_bytes: int) -> int:
-    """Returns how many bytes the quota leaves for history or the archive, beside data that can't be dropped."""
+    """Returns how many bytes the quota leaves for history, or for the archive of old document and flag versions.
+
+    `rest_size_bytes` is the size of the data that can't be dropped. While the state is not nearly full, the result is
+    the whole quota.
+    """
     quota = limits.state_size_bytes_max
     if state.size_bytes <= FULL_SHARE * quota:
         return quota

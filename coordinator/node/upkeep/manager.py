@@ -24,9 +24,15 @@ from coordinator.state.machine import StateMachine
 from coordinator.work.lateness import Lateness
 
 CHECKS_BEFORE_REST = 20
-"""A member rests after this many checks in a row that found no work. Checks are then this many times rarer."""
+"""The number of checks in a row without work after which a member *rests*, which means that it checks rarely.
+
+During a rest, the interval between checks is also multiplied by this number.
+"""
 RESTING_SHARE = 0.05
-"""A member that uses more than this share of a core does not rest, as it would miss the stalls that reads cause."""
+"""The share of a CPU core above which a member does not rest.
+
+Such a member is probably busy with reads, and rare checks would miss the stalls of the event loop that reads cause.
+"""
 
 
 class Upkeep:
@@ -74,7 +80,7 @@ class Upkeep:
         self._znode_sweeps = ZnodeSweeps(consensus, state, timing, offer, node.ages)
         self._tidying = Tidying(state)
         self.state_version = StateVersion(consensus, state, node.member.id, health.polls)
-        """Raises the version of the state after an upgrade. The member passes events and requests on to it."""
+        """Switches to a newer data format after an upgrade. `MemberNode` passes events and requests on to it."""
 
     def start(self) -> None:
         """Runs the checks for the first time, and starts the timer."""
@@ -91,7 +97,7 @@ class Upkeep:
         self._tidying.schedule()
 
     def waits_for_clocks(self) -> bool:
-        """Returns whether the first leader of a restored cluster must delay its term, as the members' clocks differ."""
+        """Returns whether the first leader after a restore from backup must wait, as the members' clocks differ."""
         return self._clock_wait.lasts()
 
     def restored_cluster_began(self, revision_before: int) -> None:
@@ -132,7 +138,9 @@ class Upkeep:
         self.state_version.check(now)
         health.troubles.check(now)
         if self._state.untidy:
-            self._tidying.schedule()  # A capture or scrub that kept memory from being freed may have ended.
+            # Memory can't be freed while a snapshot is written or the state is checked for corruption. That work may
+            # have ended by now.
+            self._tidying.schedule()
         if self.resting and self._has_work():
             self.wake()
 

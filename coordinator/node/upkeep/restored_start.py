@@ -1,4 +1,4 @@
-"""The start of a restored cluster, whose first leader raises the revision to a value derived from the time."""
+"""Starts a cluster that was restored from a backup. Its first leader raises the revision, based on the time."""
 
 from __future__ import annotations
 
@@ -22,10 +22,12 @@ log = structlog.get_logger()
 
 
 class ClockWait:
-    """Delays the first term while the members' clocks disagree, as a revision from a wrong time can't be corrected.
+    """Delays the first term while the members' clocks disagree.
 
-    Restored nodes start one after the other, so the first leader often knows only two clocks. The time of the backup
-    is too old to decide between them.
+    A revision that was derived from a wrong time can't be corrected later.
+
+    Restored nodes start one after the other, so the first leader often knows only two clocks. The time of the backup's
+    last write is too far in the past to show which of the two is right.
     """
 
     def __init__(self, state: StateMachine, clock: ClusterClock) -> None:
@@ -34,7 +36,7 @@ class ClockWait:
         self._until: float | None = None
 
     def lasts(self) -> bool:
-        """Returns whether this leader must not open its term yet."""
+        """Returns whether this leader must still wait before it appends the first entry of its term."""
         if self._state.head.cluster_id >= 0 or not self._clock.disputed:
             return False
         now = asyncio.get_running_loop().time()
@@ -49,7 +51,7 @@ class ClockWait:
 
 
 def begin(consensus: Consensus, revision_before: int, revision: int) -> None:
-    """Logs where the revisions begin, and writes a snapshot.
+    """Logs the first revision of the restored cluster, and writes a snapshot.
 
     Earlier releases refuse the snapshot that the restore wrote. They accept the new snapshot, so the member can be
     downgraded again.

@@ -1,9 +1,13 @@
-"""Decides which versions leave the archive (`state/archive.py`); the leader proposes that.
+"""Lets the leader drop old versions from the archive (`state/archive.py`).
 
-A version is dropped when it is neither among the last versions of its key nor was current recently. If the archive is
-still too large, the largest group loses the oldest version of its largest key, repeatedly, until the archive fits. So
-an application loses no versions while another application takes more space. Likewise, a document loses none while
-another document of the same application takes more space.
+The archive keeps earlier versions of configuration documents and feature flags, even after compaction. Its keys are
+divided into *groups*, mainly one for each application. A *record* is either an archived version, or a marker for
+versions of a group that were dropped (`Gap`).
+
+A version *expires*, and is dropped, when it is not among the newest versions of its key and was replaced long enough
+ago. If the archive is still too large, the largest group loses the oldest version of its largest key, repeatedly, until
+the archive fits. So lack of space costs an application no versions while another application takes more space.
+Likewise, it costs a document no versions while another document of the same application takes more space.
 """
 
 from __future__ import annotations
@@ -25,11 +29,11 @@ from coordinator.state.machine import StateMachine
 RECORDS_MAX = 2000
 """The most records that one command drops."""
 DROPPED_BYTES_MAX = 32 * 1024 * 1024
-"""A command takes no more records once it drops this many bytes, as every member has to hash the dropped data."""
+"""The limit for the bytes that one command drops. It is needed because every member has to hash the dropped data."""
 NAMES_BYTES_MAX = 128 * 1024
-"""A command takes no more records once the names of its keys and groups have this many bytes."""
+"""The limit for the total size of the key names and group names in one command."""
 SLACK = 20
-"""An archive that is too large is trimmed to 1/SLACK below its limit, so that this happens rarely."""
+"""An archive that is too large is trimmed to 1/SLACK below its limit, so that trimming is rarely needed."""
 PERIOD_S = 1.0
 PAGE_KEYS = 1000
 """The number of keys that are checked for expired versions in each period."""
@@ -70,7 +74,8 @@ class Retention:
         if now >= self._next_at:
             self._next_at = now + PERIOD_S
             command = trim(self._expired())
-        # History gives way first when the state gets close to its quota.
+        # When the state gets close to its quota, history is compacted before the archive is trimmed. So the size of
+        # history does not reduce the room for the archive.
         others = state.size_bytes - state.history_size_bytes - archive.size_bytes
         size_max = min(self._limits.archive_size_bytes_max, room_for(state, self._limits, others))
         if command is None and archive.size_bytes > size_max:
@@ -138,7 +143,7 @@ def _records_of(archive: Archive, group: bytes) -> Iterator[Record]:
 def _from_the_largest(sources: Iterator[tuple[int, Iterator[RecordT]]]) -> Iterator[RecordT]:
     """Yields records, always from the source that has the most bytes left.
 
-    `sources` yields pairs of a size and its records, the largest first.
+    `sources` yields pairs of a source's size and its records, the largest source first.
     """
     begun: list[tuple[int, int, Iterator[RecordT]]] = []  # a heap of (-size left, number, records)
     numbers = count()

@@ -1,8 +1,8 @@
-"""Raises the version of the state once all members know it, so that a cluster can be upgraded node by node.
+"""Raises the version of the state once all members support it, so that a cluster can be upgraded node by node.
 
-Operators know this version as the format. It also decides the formats of the journal and of snapshots, so until it is
-raised, the previous release can still use the data directory. With the setting `hold_format`, the version is only
-raised when an operator finalizes the upgrade.
+The version determines which commands the cluster may use, and operators know it as the *format*. It also decides the
+formats of the journal and of snapshots, so until it is raised, the previous release can still use the data directory.
+With the setting `hold_format`, the version is only raised when an operator finalizes the upgrade.
 """
 
 from __future__ import annotations
@@ -27,18 +27,21 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import VERSION
 
 PERIOD_S = 1.0
-"""How often the leader asks all members for their newest version, until the state has the leader's newest version."""
+"""How often the leader asks all members for the newest version that they support.
+
+The leader stops asking once the state has the newest version that the leader itself supports.
+"""
 REPLY_S = 2.0
-"""How long a request to finalize the upgrade waits for the replies of the members to the leader."""
+"""How long the leader gets to poll the members, before a request to finalize the upgrade is sent to it again."""
 CONNECT_S = 10.0
-"""How long a request to finalize the upgrade waits for a member to connect, which may just have been restarted."""
+"""How long a request to finalize the upgrade waits for a disconnected member, which may just be restarting."""
 POLL_S = 0.05
 
 log = structlog.get_logger()
 
 
 class StateVersion:
-    """As leader, asks the members which versions they know, and proposes the newest one that all do."""
+    """As leader, asks the members which versions they support, and proposes the newest version that all support."""
 
     def __init__(
         self, consensus: Consensus, state: StateMachine, member_id: int, progress: MemberPolls
@@ -50,17 +53,20 @@ class StateVersion:
         self._first_revision = StateMachine().revision
         self._loop = asyncio.get_running_loop()
         self._next_at = 0.0
-        self._known: dict[int, Progress] = {}  # by member, since the last question
+        self._known: dict[int, Progress] = {}  # The replies to the last poll, by member id.
         self._finalizing = False
-        """Whether an operator has asked for the switch. The next poll resets it, so that no switch comes much later."""
+        """Whether an operator has asked to finalize the upgrade.
+
+        The next poll resets the flag, so that an old request can't raise the version much later.
+        """
         self._told_of_hold = False
         self._elected = 0
         self._origins = {progress.origin}
-        """The data origins (`messages.FOUNDER`) of this member and of all members that have replied to it."""
+        """Where the data of this member and of all members that have replied came from; see `messages.FOUNDER`."""
 
     @property
     def founding(self) -> bool:
-        """Whether this is a new cluster that waits to leave version 1, and not an old cluster during its upgrade."""
+        """Whether this is a new cluster that is still at version 1, and not an old cluster during its upgrade."""
         return self._state.version == 1 and FOUNDER in self._origins and OLDER not in self._origins
 
     def term_opened(self, term: int) -> None:
@@ -69,7 +75,10 @@ class StateVersion:
         self.ask_soon()
 
     def ask_soon(self) -> None:
-        """Polls the members before the next period begins. Called after an election, or when a member connects."""
+        """Polls the members now, without waiting for `PERIOD_S`.
+
+        Called after an election, or when a member connects.
+        """
         if self._state.version < VERSION:
             self._next_at = 0.0
             self._loop.call_soon(lambda: self.check(self._loop.time()))
@@ -96,11 +105,12 @@ class StateVersion:
         self._decide()
 
     def answered(self, member: int, message: Progress) -> None:
-        """Takes a member's reply. A release that knows only version 1 does not name a version in it."""
+        """Records a member's reply. A release that supports only version 1 does not name a version in its reply."""
         if self._state.version < VERSION:
             self._known[member] = message
-            # An earlier release names no origin. Such a member counts as `OLDER` if it knows only version 1, or if it
-            # has `hold_format` set and the cluster has data. The cluster may then have to stay at version 1.
+            # A member of an earlier release does not say where its data came from. It counts as `OLDER` (having older
+            # data) if it knows only version 1, or if it has `hold_format` set and the cluster has data. The cluster may
+            # then have to stay at version 1.
             holds_data = message.holds_format and self._state.revision > self._first_revision
             stays = message.state_version == 1 or (holds_data and not message.origin)
             self._origins.add(OLDER if stays else message.origin)
@@ -133,7 +143,8 @@ class StateVersion:
     def _is_new(self) -> bool:
         """Whether the cluster is new, so that there is no earlier release to go back to.
 
-        The leader must have caught up to tell, as every state has version 1 until its log is replayed.
+        Only a leader that has applied all earlier entries can tell, as even an old cluster's state has version 1 until
+        its log is replayed.
         """
         return self.founding and self._caught_up()
 

@@ -1,4 +1,4 @@
-"""Frees the memory of compacted history and of a replaced state, a little in each turn of the event loop."""
+"""Frees the memory of compacted history, and of a state that a snapshot has replaced, a little at a time."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from coordinator.state.machine import StateMachine
 from coordinator.work.freed_memory import return_freed_memory
 
 TIDY_STEPS = 500
-"""Steps of `StateMachine.tidy` in one turn of the event loop; they take about a millisecond."""
+"""The number of steps of `StateMachine.tidy` in one turn of the event loop. They take about a millisecond."""
 
 TURNS_PER_RETURN = 4
-"""While a replaced state is being freed, its memory is returned to the operating system after this many turns."""
+"""The number of turns between two returns of freed memory to the operating system, while a replaced state is freed."""
 
 
 class Tidying:

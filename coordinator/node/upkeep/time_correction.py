@@ -1,6 +1,7 @@
 """Lets the leader set the state's time back if it is ahead of the cluster's time.
 
-Any write does that too, but an idle cluster has no writes.
+The state's time gives changes their timestamps. The cluster's time is the median of the voters' wall clocks. Any write
+also corrects the state's time, but an idle cluster has no writes.
 """
 
 from __future__ import annotations

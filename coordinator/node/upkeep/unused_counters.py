@@ -1,4 +1,8 @@
-"""Lets the leader free the sequence counters of parents that have no keys, once many counters are in use."""
+"""Lets the leader free unused sequence counters, once many counters exist.
+
+A sequence counter provides the numbers that are appended to sequential keys. There is one counter for each *parent*,
+which is a key prefix up to the last slash. A counter is unused if its parent has no keys.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,10 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import FREE_COUNTERS_VERSION
 
 FULL_SHARE = 0.5
-"""No counter is freed below this share of `sequence_parents_max`. Each parent then counts from 0, without gaps."""
+"""The share of the limit `sequence_parents_max` up to which no counter is freed.
+
+As long as no counter was freed, the numbers of each parent start at 0 and have no gaps.
+"""
 PAGE_PARENTS = 200
 """The number of parents that one check looks at, which takes less than a millisecond."""
 PAUSE_S = 5.0
@@ -18,7 +25,7 @@ PAUSE_S = 5.0
 
 
 class UnusedCounters:
-    """Passes over the counters in pages; see `state/counters.py`."""
+    """Scans the counters a page at a time, and proposes to free the unused ones; see `state/counters.py`."""
 
     def __init__(
         self, consensus: Consensus, state: StateMachine, limits: Limits, offer: Offer

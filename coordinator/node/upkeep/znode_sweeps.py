@@ -14,7 +14,10 @@ PAGE_ZNODES = 250
 
 
 class ZnodeSweeps:
-    """Scans container and TTL znodes regularly, in pages. The state machine checks each again before removing it."""
+    """Scans container and TTL znodes regularly, a page at a time, and proposes to remove the empty or expired ones.
+
+    The state machine checks each znode again before removing it.
+    """
 
     def __init__(
         self,

@@ -1,8 +1,8 @@
 """Write admission: every command of a client is checked here before it enters the log, whatever its interface.
 
-The checks cover sizes, alarms, free space, the version of the state, and fair-share limits. They all work on the
-command's `Description`, which is independent of the protocol. The author's rights were checked earlier, with the same
-description (`access/user_node.py`).
+The checks cover sizes, alarms, free space, the cluster's data format, and the fair-share limits of each user. They all
+work on the command's `Description`, which is independent of the protocol. The rights of the user who sent the command
+were checked earlier, with the same description (`access/user_node.py`).
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ class WriteAdmission:
         return described
 
     def needs_space(self, encoded: bytes) -> bool:
-        """Returns whether the leader must refuse a command that another member forwarded, given that space is short."""
+        """Returns whether the leader must refuse a forwarded command while the state's quota or the disks are full."""
         try:
             described = self._state.describe(decode_command(encoded))
         except UNREADABLE:
@@ -104,8 +104,9 @@ class WriteAdmission:
             return command.grows
         if state.has_result(request):
             return False  # A client that repeats a write must learn that it was applied.
-        # The result of a numbered write is stored, and the result of a delete may contain the deleted keys. Such a
-        # delete counts as growth once the stored results have reached their size limit.
+        # A numbered write is a write whose result the state stores, so that a retry is not applied twice. The result of
+        # a delete may contain the deleted keys. So such a delete counts as growth once the stored results have reached
+        # their size limit.
         full = state.results_size_bytes >= RESULTS_SIZE_BYTES_MAX
         return command.grows or (full and returns_keys(command.effect))
 
@@ -119,7 +120,11 @@ class WriteAdmission:
             self._caps.check(effect, command.puts)
 
     def _check_version(self, command: Description) -> None:
-        """Refuses commands that members of older releases can't decode, and schemas, which they would not enforce."""
+        """Refuses commands that the cluster's current data format does not allow yet.
+
+        These are commands that members of older releases can't decode, and writes of JSON Schemas, which those members
+        would not enforce.
+        """
         version = self._state.version
         if version < command.version and command.too_early is NEEDS_NEWER_VERSION:
             message = NEEDS_NEWER_VERSION.message

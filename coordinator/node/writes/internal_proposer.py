@@ -1,4 +1,7 @@
-"""Proposes commands that no client asked for, such as a compaction. Only the state shows their outcome."""
+"""Proposes commands that no client asked for, such as a compaction.
+
+The caller gets no result. It sees in the state whether a command was applied.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from coordinator.state.commands import Command
 from coordinator.state.results import Outcome
 
 Offer = Callable[[Command], asyncio.Future[Outcome]]
-"""Proposes a command; raises RequestError if too many proposals are open."""
+"""A function that proposes a command. It raises RequestError if too many proposals are waiting for their outcome."""
 
 log = structlog.get_logger()
 
@@ -24,10 +27,10 @@ class InternalProposer:
         self._offer = offer
         self._purpose = purpose
         self.busy = False
-        """Whether the outcome of a command is still open."""
+        """Whether a command was proposed whose outcome is not known yet."""
 
     def propose(self, command: Command) -> None:
-        """Proposes a command, unless the previous one is still open. Logs a failure."""
+        """Proposes a command, unless the outcome of the previous command is not known yet. Logs a failure."""
         if self.busy:
             return
         try:

@@ -30,12 +30,14 @@ from coordinator_common.flags.definitions import SWITCHED_OFF
 GROWTH_BYTES_MAX = 1024
 """How much a flag's definition may grow when the flag is turned off.
 
-This leaves room for the new state, the rule that switches the flag off, the reason why a rollout ended, and numbers
-that are formatted differently.
+This leaves room for the new value of the field `state`, the rule that switches the flag off, the reason why a rollout
+ended, and numbers that are formatted differently.
 """
 
 REPEAT_S = 1.0
-"""After an unconditional write was admitted, further ones for the same revision of the flag are refused this long.
+"""How long after admitting an unconditional write of a flag this member refuses further unconditional writes of it.
+
+Only writes that would replace the same revision of the flag are refused.
 
 The first write may not be applied yet, so the others would be compared with an outdated definition.
 """
@@ -62,7 +64,8 @@ _decode = msgspec.json.Decoder(_Definition).decode
 _ALL_WAYS = frozenset(("programs", "enabled", "default", "rule", "rollout", "schedule"))
 """All ways in which a flag can be on.
 
-`programs` means that programs can fall back to their own default, which may be on. That is so even for a disabled flag.
+`programs` means that the applications which evaluate the flag can fall back to the default value in their own code,
+which may be "on". That is so even for a flag whose state is DISABLED.
 """
 _SWITCH = re.compile(rb'\[\s*"%s"\s*,' % SWITCHED_OFF.encode())
 """Matches the beginning of the arguments of the targeting rule that switches a flag off."""
@@ -114,7 +117,7 @@ class KillSwitches:
         if old is None or len(put.value) > len(old.value) + GROWTH_BYTES_MAX:
             return False
         # The only condition allowed is that the flag is unchanged. With any other condition, the transaction could fail
-        # again and again, and add a stored result each time.
+        # again and again, and each attempt would add its result to the results that the state stores for retries.
         unchanged = Compare(
             Selector(put.key), Operator.EQUAL, Target.MOD_REVISION, old.mod_revision
         )

@@ -1,10 +1,12 @@
 """Brings commands into the log, from any member, and returns their outcomes to the callers.
 
-Each proposal carries the id of the member that made it and a number, so that this member recognises it when it is
-applied, whichever leader appended it. Proposals are gathered for one turn of the event loop, or while the journal is
-being synced, and then travel as one bundle. A member that does not lead sends its proposals to the leader of one term,
-and they can only be in the log with that term. So once an entry of a later term is applied, a proposal that was not
-applied yet is certainly lost, and is proposed again.
+Each proposal carries the id of the member that made it and a number, so that this member recognises the proposal in an
+applied entry, whichever leader appended it. Proposals are gathered for one turn of the event loop, or while the journal
+is being synced, and then travel as one *bundle*, which becomes one log entry. A member that does not lead addresses its
+proposals to the leader of one particular term, and they can only enter the log in that term. So once an entry of a
+later term is applied, a proposal that was not applied yet is certainly lost, and is proposed again.
+
+A proposal is *open* until its outcome is known.
 """
 
 from __future__ import annotations
@@ -47,12 +49,16 @@ FRAME_MARGIN_BYTES = 8 * 1024
 A proposal must fit into the rest of the frame.
 """
 PROOF_MARGIN_S = 0.2
-"""A schema check is aborted this long before the deadline of its write, so that the error can name the cause."""
+"""How long before a write's deadline the check of its documents against their JSON Schemas is aborted.
+
+The write then fails with an error that names the slow check as the cause, instead of with a plain timeout.
+"""
 
 Prove = Callable[[Write], Awaitable[Write]]
 """A function that checks the documents in a write against their schemas.
 
-It returns the write with proofs of that check added, or raises RequestError if a document does not fit.
+It returns the write with *proofs* added, which are hashes that tell the state machine that the check was made. It
+raises RequestError if a document does not fit its schema.
 """
 
 
@@ -132,7 +138,8 @@ class Proposals:
         self._size_max = limits.peer_frame_size_bytes_max - FRAME_MARGIN_BYTES
         self._loop = asyncio.get_running_loop()
         self._incarnation = secrets.randbits(62)
-        # Numbers start at a random value, so that proposals from before a restart are not mistaken for current ones.
+        # Proposal numbers start at a random value, so that proposals from before a restart are not mistaken for current
+        # ones.
         self._number = secrets.randbits(62)
         self._pending: dict[int, _Pending] = {}
         self._pending_size_bytes = 0
@@ -147,7 +154,7 @@ class Proposals:
         self._held_back = False
         """Whether this leader has postponed appending, so that `ready` must try again.
 
-        It waits for a sync of the journal, for the end of a leadership transfer, or because of `opening_waits`.
+        The leader waits for a sync of the journal, for the end of a leadership transfer, or because of `opening_waits`.
         """
         self._stopped = False
         # After a refusal, nothing is sent to the same leader before this time.
@@ -295,7 +302,9 @@ class Proposals:
         return own, foreign
 
     def _prune(self, term: int) -> None:
-        """Removes two kinds of proposals from the queue: abandoned ones, and ones that were sent in an earlier term.
+        """Removes two kinds of proposals from the queue.
+
+        The first kind was abandoned by its caller. The second kind was already sent in an earlier term.
 
         A proposal of the second kind was queued to be sent again over a new connection, but it may already be in the
         log with its earlier term. It stays open until an entry of a later term shows whether it is lost.
@@ -386,8 +395,8 @@ class Proposals:
         """Proposes refused proposals again, or fails them if the leader is overloaded or has no space.
 
         If a proposal was sent twice, a refusal only means that the second copy was not appended, so the proposal stays
-        open. The refusing member no longer leads in that term, so an entry of a later term will show whether the first
-        copy was appended.
+        open. In that case, the refusing member no longer leads in that term, so an entry of a later term will show
+        whether the first copy was appended.
         """
         final = message.overloaded or message.no_space
         if not message.no_space:
@@ -486,8 +495,8 @@ class Proposals:
         if status.role is not Role.LEADER:
             self._refuse_inbox()
         if status.leader is not None:
-            # The leader may be the same as before, and messages to it may have been lost in between. So resend as after
-            # a new connection.
+            # The leader may be the same as before, but messages to it may have been lost meanwhile. So send the
+            # proposals again, as after a new connection.
             self.peer_connected(status.leader)
         self.schedule()
 

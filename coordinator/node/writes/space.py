@@ -26,7 +26,10 @@ from coordinator_common.sizes import size_text
 PERIOD_S = 1.0
 """The time between two checks of the disk."""
 BELIEVED_S = 3.5
-"""How long another member's report of a nearly full disk stays valid. That member repeats the report while it holds."""
+"""How long another member's report of a nearly full disk stays valid.
+
+That member repeats the report for as long as its disk is nearly full.
+"""
 EASED_SHARE = 0.95
 """A state that exceeded its quota may grow again once its size is below this fraction of the quota."""
 
@@ -68,8 +71,8 @@ class Space:
         self._measured_at = -1
         self._unknown = False
         self._short = False
-        # Until this time, the disk is reported even if it has room. Other members may still believe a report of a
-        # nearly full disk from before this member restarted.
+        # Until this time, this member reports its free disk space even if there is enough. Other members may still
+        # believe a report of a nearly full disk from before this member restarted.
         self._tell_until_s = self._loop.time() + BELIEVED_S
         # For each other member whose disk is nearly full: its free bytes, and the time at which its report expires.
         self._others_short: dict[int, tuple[int, float]] = {}
@@ -110,7 +113,8 @@ class Space:
         self._unknown = False
         self.disk_free_bytes = free
         before = self._short
-        # For hysteresis, a nearly full disk only has room again once it is an eighth above the minimum.
+        # For hysteresis, a nearly full disk only counts as having room again once its free space is an eighth above the
+        # minimum.
         self._short = free < self._free_min + (self._free_min // 8 if before else 0)
         if self._short != before:
             report_change = log.error if self._short else log.info
@@ -123,7 +127,7 @@ class Space:
         self._decide()
 
     def peer_changed(self, member: int, connected: bool) -> None:
-        """Called when a connection was made or lost."""
+        """Called when the connection to another member was made or lost."""
         if connected and self._short and self.disk_free_bytes is not None:
             self._consensus.send(member, encode_message(DiskReport(True, self.disk_free_bytes)))
         self._decide()
@@ -134,7 +138,7 @@ class Space:
         return bool(self._short_members())
 
     def note_unfit(self, members: Collection[int]) -> None:
-        """Records which members are connected, but store no log entries.
+        """Records which members are connected, but can't store log entries, for example because their disk hangs.
 
         This only matters while `any_short` is true.
         """

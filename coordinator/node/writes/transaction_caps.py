@@ -12,7 +12,8 @@ from coordinator.state.commands import VISITED_KEYS_MAX, Put, Txn
 INSTANCE_SIZE_BYTES_MIN = 100
 """The smallest size of a service instance, counting its key and its definition.
 
-When a node in Consul's catalog changes, one transaction rewrites as many of its instances as fit into a request.
+This size bounds the number of puts in a transaction. When a Consul client changes a Consul node (a machine with service
+instances), one transaction rewrites as many of that node's instances as fit into a request.
 """
 OPERATION_SIZE_BYTES_MIN = 4
 """The smallest size of an operation in a request of etcd's API."""
@@ -29,11 +30,12 @@ class TransactionCaps:
             znode_writes.OPS_MAX,
             request_bytes // INSTANCE_SIZE_BYTES_MIN,
         )
-        # Removing a node from Consul's catalog takes four operations for each of the node's instances. Two of the four
-        # count towards `VISITED_KEYS_MAX`.
+        # Removing a Consul node takes four operations for each of its service instances. Two of the four count towards
+        # `VISITED_KEYS_MAX`, the limit on the keys that one command may visit. So such a transaction has at most twice
+        # that many operations.
         self._operations_max = max(2 * VISITED_KEYS_MAX, 4 * self._puts_max)
-        # The values may be as large as an import, or as the body of an HTTP request. Keys don't count, as gateways add
-        # prefixes to them. `Proposals` limits the size of the whole encoded command.
+        # Together, the values may be as large as one request of a data import, or as the body of an HTTP request. Keys
+        # don't count, as gateways add prefixes to them. `Proposals` limits the size of the whole encoded command.
         self._values_bytes_max = max(limits.peer_frame_size_bytes_max // 2, 2 * request_bytes)
         self._etcd_path_max = limits.txn_ops_max
         self._etcd_operations_max = request_bytes // OPERATION_SIZE_BYTES_MIN
@@ -64,7 +66,8 @@ def _operations(txn: Txn) -> int:
 def _longest_path(txn: Txn) -> int:
     """Returns the size of a transaction as etcd counts it, along the longest path of nested transactions.
 
-    Sibling transactions don't add up: 64 nested transactions of 64 puts each count as 128.
+    Sibling transactions don't add up. For example, if a transaction contains 64 nested transactions, and each of these
+    has 64 puts, its size is 64 + 64 = 128.
     """
     nested = (_longest_path(op) for op in txn.success + txn.failure if type(op) is Txn)
     return max(map(len, (txn.compares, txn.success, txn.failure))) + max(nested, default=0)
