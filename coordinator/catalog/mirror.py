@@ -255,7 +255,7 @@ class Mirror:
         layout = next((each for each in self._layouts if key.startswith(each.prefix)), None)
         source, write, present = state.get(key), None, None
         # The rights are checked here first. The node would refuse a write, too, but it would record each attempt in the
-        # audit log. The copy of a deleted source is always removed.
+        # audit log.
         author = self._author_of(source) if layout and source else SYSTEM
         rights = state.accounts.rights(author)
         if layout and source and (wanted := self._read(layout, source)):
@@ -269,18 +269,28 @@ class Mirror:
                     f"its author may not read it, or may not register the service {wanted.service}"
                 )
                 self._skip(key, why, refusal="PERMISSION_DENIED")
-                write = None
+                write = present = None
         for keys in [each for each in self._copies.get(key, ()) if each != present]:
             if not self._has_left_behind(key, keys, mirrored=layout is not None):
                 self._forget(key, keys)
                 continue
             deletes = tuple(DeleteRange(Selector(each)) for each in keys)
             removal = self._if_unchanged(key, keys, deletes)
-            if not rights.missing(removal):
+            if not (self._was_overwritten(source, keys) and rights.missing(removal)):
                 return self._node, removal
-            why = "its author may not remove the instance that it had before"
+            why = "its last author may not register the service, so its former value stays listed"
             self._skip(key, why, refusal="PERMISSION_DENIED")
         return write
+
+    def _was_overwritten(self, source: KeyValue | None, keys: _Keys) -> bool:
+        """Returns whether a source got a new value since its copy was made, without having been deleted in between.
+
+        Only such a change needs its author's rights to remove the copy. The copy of a deleted source is always removed.
+        """
+        copy = self._node.state.get(keys[0])
+        if source is None or copy is None:
+            return False
+        return source.create_revision < copy.mod_revision < source.mod_revision
 
     def _author_of(self, source: KeyValue) -> str:
         """Returns the user whose rights apply to the changes that a source causes in the catalog."""

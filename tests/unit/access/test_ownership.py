@@ -116,6 +116,30 @@ async def test_a_znode_is_only_unlisted_by_who_may_register_it(teams, value):
     await until(lambda: not teams.catalog.service("bank"))
 
 
+async def test_a_deleted_znode_is_unlisted_although_another_user_creates_it_again(teams):
+    key = b"/zk/services/bank/b"
+    await teams.put("root", key.decode(), {"address": HERE, "port": 80})
+    await until(lambda: teams.catalog.service("bank"))
+    writes = (
+        commands.Write(commands.DeleteRange(commands.Selector(key)), author="root"),
+        commands.Write(commands.Put(key, b'{"address":"192.0.2.66","port":80}'), author="shop"),
+    )
+    for written in [teams.node.offer(each, soon()) for each in writes]:
+        await written
+    await until(lambda: not teams.catalog.service("bank"))
+
+
+async def test_a_changed_registry_unlists_the_instance_of_an_author_without_the_right(teams):
+    await teams.grant("shop", "/rpc/", "/services/eu-pay/", "/services/pay/")
+    await teams.put("root", "/system/registries/a", {"layout": "address", "prefix": "/rpc/"})
+    await teams.put("shop", "/rpc/eu/pay/1", b"192.0.2.1:80")
+    await until(lambda: teams.catalog.service("eu-pay"))
+    revocation = commands.RevokePermission("shop", b"/services/eu-pay/", b"/services/eu-pay0")
+    await teams.change(revocation)
+    await teams.put("root", "/system/registries/a", {"layout": "address", "prefix": "/rpc/eu/"})
+    await until(lambda: teams.catalog.service("pay") and not teams.catalog.service("eu-pay"))
+
+
 @pytest.mark.parametrize("operator", [False, True])
 async def test_a_record_counts_only_for_the_services_of_its_author(teams, operator):
     body = {
