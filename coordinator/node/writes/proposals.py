@@ -394,9 +394,9 @@ class Proposals:
     def refused(self, message: Refused) -> None:
         """Proposes refused proposals again, or fails them if the leader is overloaded or has no space.
 
-        If a proposal was sent twice, a refusal only means that the second copy was not appended, so the proposal stays
-        open. In that case, the refusing member no longer leads in that term, so an entry of a later term will show
-        whether the first copy was appended.
+        If a proposal was sent twice, a refusal is about one copy only, and the other copy may be appended. If the
+        refusing member no longer leads, the proposal stays open: an entry of a later term will show whether a copy was
+        appended. If the leader is overloaded or has no space, the proposal fails with OutcomeUnknown.
         """
         final = message.overloaded or message.no_space
         if not message.no_space:
@@ -408,7 +408,11 @@ class Proposals:
             self._remove(number)
             if pending.future.done():
                 continue
-            if message.no_space:
+            if pending.resent:
+                why = message.no_space or "the leader has too many open writes"
+                error = f"the write was sent twice, and may be applied although one copy was refused: {why}"
+                self._fail(pending, OutcomeUnknown(error))
+            elif message.no_space:
                 self._fail(pending, refusal(message.no_space))
             elif message.overloaded:
                 self._fail(pending, _too_many("the leader has too many open writes; try again"))

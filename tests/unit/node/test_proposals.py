@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from coordinator.errors import OutcomeUnknown, RequestError, Status
-from coordinator.node.messages import Forward, decode_message, encode_message
+from coordinator.node.messages import Forward, Refused, decode_message, encode_message
 from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     DeleteRange,
@@ -198,6 +198,24 @@ async def test_a_refusal_does_not_mean_that_an_earlier_attempt_failed(bus: Bus) 
     bus.commit()
     await task
     await bus.settle(50)
+    assert version(bus, "/k") == 1
+
+
+@pytest.mark.parametrize("why", [{"overloaded": True}, {"no_space": "the disk is full"}])
+async def test_the_refusal_of_one_copy_leaves_the_outcome_unknown(bus: Bus, why: dict) -> None:
+    """The leader refuses the first copy of a write. It has room again when the second copy arrives."""
+    bus.held = True
+    proposals = bus.nodes[1]._proposals
+    task = asyncio.create_task(bus.nodes[1].propose(put("/k"), soon()))
+    await bus.settle()
+    bus.reconnect(2, 1)
+    await bus.settle()
+    proposals.refused(Refused(tuple(proposals._pending), **why))
+    bus.held = False
+    bus.commit()
+    with pytest.raises(OutcomeUnknown):
+        await task
+    await bus.settle()
     assert version(bus, "/k") == 1
 
 
