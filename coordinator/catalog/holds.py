@@ -169,8 +169,8 @@ class Hold:
         """
         if not (self._open and self.unanswered_s and self.unanswered_s() >= self.ping_s):
             return False
-        # The ping is left out because of the program's silence, not through a fault of this member. So the time is
-        # updated as if the ping had been sent, and `_report` will still start the disconnect grace.
+        # The ping is left out because of the program's silence, not through a fault of this member. So the time of
+        # the last ping is updated as if this ping had been sent. If the call ends, its disconnect grace then starts.
         self._told_at = self._loop.time()
         return True
 

@@ -48,9 +48,9 @@ RIVAL_DIALS = 3
 RIVAL_PAUSE_S = 1.0
 """`RIVAL_DIALS` and `RIVAL_PAUSE_S` are the thresholds for detecting two processes that run as the same member.
 
-Such a clone is reported once a member has dialed `RIVAL_DIALS` times while its existing connection is in use. An
-attempt only counts if data has arrived on the existing connection more than `RIVAL_PAUSE_S` after the last attempt that
-counted.
+Such a clone is reported once a member has dialed `RIVAL_DIALS` times while its existing connection is in use. A
+restarted member also dials, but its old connection is silent. So after each counted attempt, `RIVAL_PAUSE_S` must pass,
+and then data must arrive on the existing connection, before the next attempt counts.
 """
 
 _REMOVED = "it was removed from this cluster"
@@ -200,7 +200,7 @@ class TcpTransport:
     def connected(self, member: int) -> bool:
         return member in self._open
 
-    # connection.ConnectionOwner
+    # The methods below implement `connection.ConnectionOwner`.
 
     def hello_frame(self) -> bytes:
         """Returns the first frame of each connection."""

@@ -3,8 +3,9 @@
 A numbered write (see `numbered_writes`) carries a sequence number, so that it can be sent again safely. A plain write
 does not.
 
-After a jump of the clock, this process may be a clone of the process that opened the client's sessions. The sessions
-are then "unconfirmed" until a keep-alive shows that they belong to this process, and writes wait for that.
+The clock jumps when a virtual machine is resumed from an image. So after a jump, this process may be a clone of the
+process that opened the client's sessions. The sessions are then "unconfirmed" until a keep-alive shows that they belong
+to this process, and writes wait for that.
 """
 
 from __future__ import annotations
@@ -23,7 +24,10 @@ CONFIRMATION_WAIT_S_MAX = 0.25
 
 
 def needs_session(request: Message) -> bool:
-    """Returns whether a write names a session, or may be fenced by a lock or a claim, which depend on a session."""
+    """Returns whether a write names a session, or may depend on one.
+
+    A write depends on a session if it is fenced by a lock, or by the claim on an item of a queue.
+    """
     if not isinstance(request, kv_pb2.TxnRequest):
         return bool(getattr(request, "session", 0))
     return any(each.session or each.create_revision for each in request.compares) or any(

@@ -1,5 +1,5 @@
 # Generated from coordinator_client/_async/cluster_identity.py by scripts/unasync.py; edit that file instead.
-"""Which cluster a client belongs to, and what happens when a node turns out to serve another one."""
+"""Tracks which cluster a client belongs to, and handles a node that turns out to belong to another cluster."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from coordinator_common.logs import log as _log
 from coordinator_common.mixed_clusters import mixed_clusters
 
 FOREIGN_S = 5.0
-"""After an endpoint was found to belong to another cluster, it is not checked again for this time."""
+"""How long an endpoint that was found to belong to another cluster is avoided before it is checked again."""
 
 
 class Endpoints(Protocol):
@@ -28,17 +28,18 @@ class Endpoints(Protocol):
         """Returns the id of the cluster that the endpoint serves now; 0 if it serves none or does not answer."""
 
     def find_connected(self, endpoint: str) -> Sequence[str]:
-        """Returns the client addresses of the members that an endpoint is connected to."""
+        """Returns the client-facing addresses of the members to which the node at `endpoint` is connected."""
 
 
 class ClusterIdentity:
     """The cluster that a client belongs to: the one that answered first, until another one replaces it.
 
     When a node has another cluster id, either the cluster was recreated or restored from a backup, or the endpoints
-    belong to different clusters by mistake. In the second case, the client's own cluster is still served by other
+    belong to different clusters by mistake. In the second case, the client's own cluster still answers at other
     endpoints.
 
-    The client compares its endpoints once, after the first answer, so that such a mistake shows before a failover.
+    The client compares the cluster ids of its endpoints once, after the first answer, so that such a mistake shows
+    before a failover.
     """
 
     def __init__(self, connection: Endpoints) -> None:
@@ -49,7 +50,7 @@ class ClusterIdentity:
         self.foreign: dict[str, float] = {}
         """The endpoints that belong to another cluster, each with the time until which it is not checked again."""
         self.compared = False
-        """Whether the endpoints were compared, or are being compared."""
+        """Whether the cluster ids of the endpoints were compared, or are being compared."""
         self._check = SingleFlight()
 
     @io.shielded
@@ -57,8 +58,8 @@ class ClusterIdentity:
         """Returns whether the cluster that an endpoint serves is the client's cluster.
 
         If no endpoint serves the client's previous cluster any more, the client adopts the new cluster, and the result
-        is True. After False, the caller must ignore the endpoint's answer, because the client's own cluster is still
-        served.
+        is True. After False, the caller must ignore the endpoint's answer, because the client's own cluster still
+        exists.
         """
         while True:
             with self._mutex:
@@ -76,7 +77,7 @@ class ClusterIdentity:
                 continue
             try:
                 if self._connection.find_cluster(endpoint) == self.id:
-                    return False  # an old answer, from before the cluster was replaced
+                    return False  # The answer is outdated: by now, the endpoint belongs to the client's cluster.
                 self._decide(endpoint, cluster_id, self._find_own(endpoint))
             finally:
                 self._check.finish()
@@ -103,7 +104,8 @@ class ClusterIdentity:
                 known = {first, *connection.find_connected(first)}
                 for endpoint in (each for each in connection.endpoints if each not in known):
                     cluster_id = connection.find_cluster(endpoint)
-                    # The cluster may have been replaced meanwhile.
+                    # Ask `first` again, because a different id may also mean that the whole cluster was replaced
+                    # meanwhile.
                     if cluster_id not in (0, own_id) and (
                         connection.find_cluster(first) == own_id == self.id
                     ):
@@ -131,7 +133,7 @@ class ClusterIdentity:
         return None
 
     def _ask(self, endpoint: str, answers: io.Mailbox[tuple[str, int | None]]) -> None:
-        """Asks an endpoint for its cluster id in the background, and puts both into `answers`.
+        """Asks an endpoint for its cluster id in the background, and puts the endpoint and the id into `answers`.
 
         The id is None if the client was closed.
         """
@@ -148,7 +150,7 @@ class ClusterIdentity:
         io.Worker(ask, "coordinator-find-cluster")
 
     def _decide(self, endpoint: str, cluster_id: int, own: str | None) -> None:
-        """Marks `endpoint` as foreign, or adopts its cluster if `own` is None.
+        """Records that `endpoint` belongs to another cluster, or adopts that cluster if `own` is None.
 
         `own` is an endpoint that still serves the client's cluster.
         """

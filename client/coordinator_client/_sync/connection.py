@@ -1,5 +1,8 @@
 # Generated from coordinator_client/_async/connection.py by scripts/unasync.py; edit that file instead.
-"""Sends a client's calls and opens its streams, and tries another node when one fails."""
+"""Sends a client's calls and opens its streams, and tries another node when one fails.
+
+An endpoint is the address of a node, and a link is the client's connection to one endpoint.
+"""
 
 from __future__ import annotations
 
@@ -63,19 +66,22 @@ from coordinator_common.tls import Tls, explain, is_distrust, is_unclear, secure
 Arguments = ParamSpec("Arguments")
 
 FIND_LEADER_TIMEOUT_S = 0.5
-"""How long a node may take to answer which node leads."""
+"""How long the client waits for a node to say which node is the leader."""
 FIND_CLUSTER_TIMEOUT_S = 1.0
-"""How long a node may take to answer which cluster it serves."""
+"""How long the client waits for a node to say which cluster it belongs to."""
 CLOSE_TIMEOUT_S = 1.0
 DIRECT_CALLS, DIRECT_S = 16, 4.0
 """A client that makes `DIRECT_CALLS` calls within `DIRECT_S` sends its calls to the leader, on a second connection."""
 REST_S = 5.0
-"""The period of `tidy`. A pipeline, or a connection to a second node, is closed after one or two unused periods.
+"""The interval at which `tidy` runs.
+
+An unused connection to a second node is closed after one or two intervals. So is an unused pipeline, which is the
+stream that carries the unary calls of a link.
 """
 
 
 def _unless_gone(method: Callable[Arguments, None]) -> Callable[Arguments, None]:
-    """Returns a function that calls a method, and does nothing once the method's object is gone.
+    """Returns a function that calls a method, and does nothing once the method's object has been garbage-collected.
 
     The function holds only a weak reference, because a program may drop a client without closing it.
     """
@@ -137,7 +143,7 @@ class Connection:
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: the child makes its own connections."""
+        """Called in the child process after a fork. Drops the parent's connections, so that the child makes its own."""
         forks.abandon(self._links, self._watch_streams, self.keep_alives.all)
         self._links, self._watch_streams = {}, {}
         self.keep_alives.all, self.keep_alives.held_back = [], set()
@@ -145,7 +151,10 @@ class Connection:
 
     @io.shielded
     def give_up_sessions(self, reason: str) -> None:
-        """Reports all sessions as lost, and goes on with new connections, because another process shares both."""
+        """Reports all sessions as lost, and replaces all connections.
+
+        Called when a copy of this process turns out to use the same sessions and connections.
+        """
         with self._mutex:
             keep_alives, self.keep_alives.all = self.keep_alives.all, []
         self.reconnect()
@@ -175,7 +184,8 @@ class Connection:
 
     @io.shielded
     def _probe_leader(self, leader: str) -> None:
-        """Probes the leader's failed endpoint, so that calls can go there again once it answers.
+        """Sends a test call (a probe) to the leader's failed endpoint, so that calls can go there again once it
+        answers.
 
         The probe runs in the background and no call waits for it, because the leader may be unreachable.
         """
@@ -197,7 +207,7 @@ class Connection:
 
     @property
     def stream_endpoint(self) -> str:
-        """The endpoint that the next stream is opened on: any node, so that the nodes share the streams."""
+        """The endpoint that the next stream is opened on. It need not be the leader, so that streams are spread out."""
         return self.selector.current
 
     @io.shielded
@@ -222,9 +232,9 @@ class Connection:
     def _find_new_leader(self, silent: str) -> None:
         """Asks the other nodes which node leads.
 
-        If the leader is not the silent node, the calls that wait for the silent node are repeated at the leader, as far
-        as that is safe. If the silent node was the previous leader, its watches may move too, without waiting for their
-        own timeout.
+        If the leader is not the silent node, the calls that wait for the silent node are repeated at the leader, if
+        they are safe to repeat. If the silent node was the previous leader, the watches on that node may move to
+        another node too, without waiting for their own timeout.
         """
         led, since_s = silent == self.selector.leader, io.now_s()
         at = self.endpoints.index(silent) if silent in self.endpoints else 0
@@ -254,8 +264,8 @@ class Connection:
         """Called when an endpoint has failed: if it is still the one in use, the next one is used from now on.
 
         `began_s` is the time at which the failed call or stream began; None means that a new connection would not help.
-        `timeout_s` is the timeout of the failed call. If it is longer than the client's timeout, a new connection may
-        take that long.
+        `timeout_s` is the timeout of the failed call. The timeout for making a new connection is capped at `timeout_s`
+        or the client's timeout, whichever is longer.
         """
         with self._mutex:
             now_s = io.now_s()
@@ -289,7 +299,7 @@ class Connection:
             stream.overtaken(since_s, answer_s, elected=elected)
 
     def release_held_back(self) -> None:
-        """Called by a `KeepAlive` that has ended; see `KeepAlivePool.release_held_back`."""
+        """Releases the watches that wait for keep-alives to be answered. Called by a `KeepAlive` that has ended."""
         self.keep_alives.release_held_back()
 
     def tidy(self) -> None:
@@ -324,7 +334,10 @@ class Connection:
         ]
 
     def _settle(self) -> None:
-        """Moves all streams to the first endpoint of `EndpointSelector.preferred` that serves the client's cluster."""
+        """Moves all streams to the best endpoint that answers and belongs to the client's cluster.
+
+        `EndpointSelector.preferred` gives the order in which the endpoints are tried.
+        """
         try:
             for endpoint in self.selector.preferred():
                 if not (streams := self._streams_beside(endpoint)):
@@ -342,15 +355,15 @@ class Connection:
             self._settling.finish()
 
     def liveness(self) -> Liveness:
-        """Returns the schedule for probing the node of a silent stream.
+        """Returns a schedule that says when a silent stream should send a probe, to check that its node still answers.
 
-        HTTP/2 PINGs are not enough, because a proxy answers them even if the node behind it hangs.
+        HTTP/2 PINGs can't detect every hung node, because a proxy answers them even if the node behind it hangs.
         """
         silence_s = SILENCE_S if len(self.endpoints) > 1 else SILENCE_S_ONE_ENDPOINT
         return Liveness(silence_s, PROBE_ANSWER_S, io.now_s())
 
     def shun(self, endpoint: str) -> None:
-        """Like `leave`, for an endpoint that serves another cluster. The endpoint also stops counting as the leader."""
+        """Switches away from an endpoint that belongs to another cluster, and stops treating it as the leader."""
         if self.selector.leader == endpoint:
             self.selector.leader = None
         self.leave(endpoint)
@@ -376,7 +389,7 @@ class Connection:
         return reply.header.cluster_id
 
     def find_connected(self, endpoint: str) -> list[str]:
-        """Returns the client addresses of the members that an endpoint is connected to.
+        """Returns the client-facing addresses of the members to which the node at `endpoint` is connected.
 
         Returns all of the client's endpoints if the call fails.
         """
@@ -385,7 +398,8 @@ class Connection:
                 calls.MEMBER_LIST, cluster_pb2.MemberListRequest(), self.timeout_s, False
             )
         except CallFailed:
-            # The caller then checks no endpoint: an overloaded node is no reason to connect to all the others.
+            # The caller checks the cluster id of each endpoint that is missing from the result. Return all endpoints,
+            # so that it checks none: an overloaded node is no reason to connect to all the others.
             return list(self.endpoints)
         return [each.client_address for each in reply.members if each.connected]
 
@@ -414,7 +428,8 @@ class Connection:
     @io.shielded
     def _make_link(self, endpoint: str) -> io.Link:
         with self._mutex:
-            # Check again: `close` closes only the links that exist when it has the mutex.
+            # Check again under the mutex. `close` may have collected the links meanwhile, and would miss a link that is
+            # added now.
             self.check_open()
             link = self._links.get(endpoint)
             if link is None:
@@ -507,7 +522,7 @@ class Connection:
         backoff = Backoff(len(self.endpoints))
         attempts = 0
         unreachable: Failure | None = None
-        """The last failure of an attempt that did not reach a node, or that a node refused as it can't serve now."""
+        """The last failure with the status UNAVAILABLE: no node was reached, or the node could not handle the call."""
         with_tls_fault: set[str] = set()
         while True:
             sent_s = io.now_s()
@@ -588,7 +603,8 @@ class Connection:
         try:
             accepted = self.cluster.accept(endpoint, cluster_id)
         except errors.Closed as closed:
-            # It is not known which cluster a write was applied in.
+            # The client was closed before it could check whether the answer came from its own cluster. So the outcome
+            # of a write is unknown.
             signals.pass_on()
             raise CallFailed(io.CANCELED) from closed
         if not accepted:

@@ -11,8 +11,8 @@ from coordinator_common import validation
 class Deadline:
     """The time at which a timeout ends. A timeout of None means that there is no limit.
 
-    If the deadline passes while the program is paused, it is extended once by a moment, so that the program can read
-    the answers that have arrived meanwhile.
+    If the deadline passes while the program is paused (by SIGSTOP, for example), it is extended once, briefly, so that
+    the program can read the answers that have arrived meanwhile.
     """
 
     def __init__(self, timeout_s: float | None) -> None:

@@ -1,5 +1,9 @@
 # Generated from coordinator_client/_async/keepalive_pool.py by scripts/unasync.py; edit that file instead.
-"""Assigns the sessions of a client to keep-alive streams, and lets watches wait while these sessions are at risk."""
+"""Assigns the sessions of a client to keep-alive streams, and delays watches while these sessions are at risk.
+
+Sessions are at risk when the nodes have many clients, and keep-alives are unanswered or answered late. Watches that
+want to resume then wait, so that the nodes can handle the keep-alives first.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,10 @@ from coordinator_client._transport import io_sync as io
 
 
 class KeepAlivePool:
-    """All `KeepAlive` objects of a client. Its `Connection` lends it the mutex, and empties it after a fork."""
+    """All `KeepAlive` objects of a client.
+
+    The pool uses the mutex of the client's `Connection`, which also empties the pool after a fork.
+    """
 
     def __init__(self, nodes: Nodes, mutex: io.Mutex) -> None:
         self._nodes = nodes
@@ -47,14 +54,19 @@ class KeepAlivePool:
     def note_opened(self, session_id: int, keep_alive: KeepAlive) -> None:
         """Reports earlier sessions as lost if a new session has their id.
 
-        They would not notice their end otherwise, because a node would take their keep-alives for the new session's.
+        The reuse of the id shows that the earlier sessions have ended. They would not notice that by themselves,
+        because a node would accept their keep-alives as keep-alives of the new session.
         """
         for other in self.all[:]:
             if other is not keep_alive and other.cluster_id == keep_alive.cluster_id:
                 other.note_ended(session_id)
 
     def wait_until_confirmed(self, timeout_s: float) -> bool:
-        """Like `KeepAlive.wait_until_confirmed`, for all sessions."""
+        """Waits until all sessions are confirmed or given up after a jump of the clock; returns False after the
+        timeout.
+
+        See `KeepAlive.wait_until_confirmed`.
+        """
         deadline = Deadline(timeout_s)
         keep_alives = [each for each in self.all[:] if not each.ended]
         resolved = [each.wait_until_confirmed(deadline) for each in keep_alives]

@@ -13,14 +13,18 @@ from coordinator_client._transport.failures import RETRY_TIME_S_MIN, CallFailed,
 from coordinator_client.pb import auth_pb2
 
 REFUSED_S = 1.0
-"""After a wrong password, further calls fail at once for this time, so that a program can't occupy the cluster."""
+"""How long further calls fail at once after the cluster has refused the password.
+
+This keeps a program with a wrong password from loading the cluster with password checks.
+"""
 _NO_TIME = Failure(Code.DEADLINE_EXCEEDED, "the login took too long", metadata={"applied": "no"})
 
 
 class Login:
     """The login of a client, which all its calls and streams share.
 
-    If authentication is off in the cluster, or a member does not know users yet, there is no token, and none is needed.
+    If authentication is off in the cluster, or the node's release does not support users yet, there is no token, and
+    none is needed.
     """
 
     def __init__(self, credentials: Credentials) -> None:
@@ -32,8 +36,8 @@ class Login:
         self.ready = not credentials.password
         """Whether calls can be made without logging in first."""
         self.allow_stale = False
-        """Whether a node that is cut off may check the password. If the node's copy of the password was outdated, other
-        nodes refuse the token that it issued.
+        """Whether a node that has lost contact with the leader may check the password. If the node's copy of the
+        password was outdated, other nodes refuse the token that it issued.
         """
         self._mutex = io.Mutex()
         self._flight = SingleFlight()
@@ -41,7 +45,10 @@ class Login:
         """Why the last login failed; None if it did not fail."""
         self._refused_until_s = 0.0
         self._refused_token = ""
-        """The stored token that the cluster refused last. It is tried again later, as a node may have been behind."""
+        """The stored token that the cluster refused last.
+
+        The client tries it again later, because the refusing node may not have applied the token's creation yet.
+        """
         self._next_password = ""
         """The password that the client is about to set for its own user; empty if none. See `expect_password`."""
 
@@ -52,14 +59,14 @@ class Login:
 
     @property
     def expired(self) -> bool:
-        """Whether the cluster has refused the stored token, and there is no other one yet."""
+        """Whether the cluster has refused the token that `coordctl login` stored, and no newer token is stored yet."""
         return bool(self._refused_token) and not self.token
 
     def expect_password(self, password: str) -> None:
         """Called before the client changes the password of its own user.
 
-        The cluster ends the streams of the user before it reports the change, so reopening these streams may already
-        need the new password.
+        The cluster ends the streams of the user before it answers the request for the change, so reopening these
+        streams may already need the new password.
         """
         self._next_password = password
 
@@ -87,7 +94,8 @@ class Login:
                 return True
             if self.token:
                 self._refused_token, self._refused_until_s = self.token, io.now_s() + REFUSED_S
-            # A stored token that is not valid any more is as good as none.
+            # The client has no password, and its token is not valid any more. Drop the token, and see whether `coordctl
+            # login` has stored a newer one.
             before, self.token = self.token, self._read_stored_token()
             self.number += self.token != before
             return self.token != before
@@ -95,7 +103,8 @@ class Login:
     def _read_stored_token(self) -> str:
         """Returns the token that `coordctl login` has stored by now; empty if there is none to try.
 
-        A running program never becomes another user, who may have more rights.
+        A token of a different user is ignored, so that a running program never switches to a user who may have more
+        rights.
         """
         stored = self._credentials.find_stored()
         if stored is None or self._credentials.user not in ("", stored.user):
@@ -122,7 +131,8 @@ class Login:
 
     @io.shielded
     def ensure(self, link: io.Link, timeout_s: float) -> float:
-        """Logs in on a link if necessary, or waits until another call has done so. Raises CallFailed.
+        """Logs in over `link`, the connection to one node, if necessary, or waits until another call has done so.
+        Raises CallFailed.
 
         Returns how many of the `timeout_s` seconds are left.
         """

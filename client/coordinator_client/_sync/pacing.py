@@ -1,5 +1,8 @@
 # Generated from coordinator_client/_async/pacing.py by scripts/unasync.py; edit that file instead.
-"""Lets many callers start a few at a time, so that other calls of their client don't wait behind all of them."""
+"""Lets many callers start a few at a time, so that other calls of the same client don't wait behind all of them.
+
+The client uses this for new service registrations.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +13,9 @@ from coordinator_client._transport import io_sync as io
 
 AT_ONCE_MAX = 64
 STALL_S = 1.0
-"""If no caller succeeds for this long, all waiting callers start. If no node is reachable, they then fail together
-instead of one after the other.
+"""How long waiting callers wait for any running caller to succeed. After this time, they all start.
+
+So if no node is reachable, the callers fail together instead of one after the other.
 """
 
 
@@ -30,7 +34,7 @@ class Pacing:
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: the callers are in the parent."""
+        """Called in the child process after a fork. Forgets all callers, which exist only in the parent."""
         self._running, self._waiting = 0, {}
 
     def begin(self, limit_s: float = math.inf) -> None:
@@ -55,7 +59,7 @@ class Pacing:
         self._start(turn)
 
     def _start(self, turn: io.Flag) -> None:
-        """Counts a caller as running that has stopped waiting, unless `finish` has just given it a turn."""
+        """Counts a caller as running after it has stopped waiting, unless `finish` has just done so."""
         with self._mutex:
             if turn in self._waiting:
                 del self._waiting[turn]

@@ -21,7 +21,7 @@ class SingleFlight:
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: the caller that was doing the work stays in the parent."""
+        """Called in the child process after a fork. Forgets the work in progress, which stays with the parent."""
         self._running = False
 
     def begin(self) -> bool:
@@ -35,8 +35,8 @@ class SingleFlight:
 
     def finish(self) -> None:
         """Wakes the waiting callers, and lets one of them begin."""
-        # Do both under the mutex. If another caller began in between, its `clear` would come before this `set`, and
-        # nobody would wait for that caller.
+        # Give up the work and set the flag in one step, under the mutex. If another caller began in between, its
+        # `clear` would come before this `set`. The flag would then stay set, and nobody would wait for that caller.
         with self._mutex:
             self._running = False
             self._finished.set()

@@ -15,7 +15,10 @@ Look = Callable[[], float]
 
 
 class Watchdog:
-    """Checks each session at the end of its TTL. It shares no lock with other work, and runs no code of the program."""
+    """Checks each session at the end of its TTL.
+
+    The watchdog shares no lock with other work and runs no code of the program, so neither can make it hang.
+    """
 
     def __init__(self) -> None:
         self._mutex = io.Mutex()
@@ -24,7 +27,7 @@ class Watchdog:
         forks.register(self)
 
     def restart_in_child(self) -> None:
-        """See `forks`: the sessions stay with the parent."""
+        """Called in the child process after a fork. Forgets all sessions, which stay with the parent."""
         self._looks: dict[Look, None] = {}
         self._worker: io.Worker | None = None
         self._wakes_at_s = math.inf
@@ -34,7 +37,8 @@ class Watchdog:
         with self._mutex:
             self._looks[look] = None
             if self._worker is None:
-                # Python 3.12 refuses new threads once the main thread has ended. `lost` still reads the clock then.
+                # Python 3.12 refuses new threads once the main thread has ended. Even without the watchdog,
+                # `Session.lost` checks the clock whenever the program reads it.
                 with signals.suppress(RuntimeError):
                     self._worker = io.LastingWorker(self._run, "coordinator-watchdog")
         if io.now_s() + look() < self._wakes_at_s:
@@ -67,7 +71,7 @@ class Watchdog:
     def _look_at_all(self) -> float:
         """Checks all sessions, and returns the seconds until the first of them can expire.
 
-        This loop is not in `_run`, where its variable would keep a closed session in memory during the wait.
+        This loop is not in `_run`, where the loop variable would keep a closed session in memory during the wait.
         """
         wait_s = math.inf
         for look in list(self._looks):

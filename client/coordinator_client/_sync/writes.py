@@ -1,5 +1,13 @@
 # Generated from coordinator_client/_async/writes.py by scripts/unasync.py; edit that file instead.
-"""Writes without numbers, and the interface that numbered writes share with them."""
+"""Plain writes, and the interface that they share with numbered writes.
+
+A numbered write (see `numbered_writes`) carries a sequence number, so that it can be sent again safely. A plain write
+does not.
+
+The clock jumps when a virtual machine is resumed from an image. So after a jump, this process may be a clone of the
+process that opened the client's sessions. The sessions are then "unconfirmed" until a keep-alive shows that they belong
+to this process, and writes wait for that.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +21,14 @@ from coordinator_client.pb import kv_pb2
 from coordinator_common import validation
 
 CONFIRMATION_WAIT_S_MAX = 0.25
-"""The longest wait for sessions that are unconfirmed after a jump of the clock, if the write needs no session."""
+"""How long a write that needs no session waits at most for unconfirmed sessions."""
 
 
 def needs_session(request: Message) -> bool:
-    """Returns whether a write names a session, or may be a guarded (fenced) write of a lock or a claim."""
+    """Returns whether a write names a session, or may depend on one.
+
+    A write depends on a session if it is fenced by a lock, or by the claim on an item of a queue.
+    """
     if not isinstance(request, kv_pb2.TxnRequest):
         return bool(getattr(request, "session", 0))
     return any(each.session or each.create_revision for each in request.compares) or any(
@@ -38,14 +49,15 @@ class Writes:
     ) -> Reply:
         """Makes a write; raises Unavailable, OutcomeUnknown, and the error for a refusal by the cluster.
 
-        The request must have a field `request`, and must not be used by the caller afterwards.
+        The request message must have a field named `request`, into which a numbered write puts its number. The caller
+        must not use the message afterwards.
         """
         if self._jumps != clock.jumps():
             self._wait_until_confirmed(request, timeout_s)
         return self._connection.call(method, request, safe=False, timeout_s=timeout_s)
 
     def _wait_until_confirmed(self, request: Message, timeout_s: float | None) -> None:
-        """After a jump of the clock, keeps a copy of this process from writing as the holder of a lock."""
+        """Waits until the sessions are confirmed, so that a clone of a process can't write as the holder of a lock."""
         jumps, needed = clock.jumps(), needs_session(request)
         wait_s = (
             validation.timeout(self._connection.timeout_s if timeout_s is None else timeout_s) / 2

@@ -57,7 +57,9 @@ SILENCE_S = 4.0
 ANSWER_S = 3.0
 """How long a node may take to send anything after a PING."""
 SKIPPED_PINGS_MAX = 1
-"""How many PINGs in a row are skipped while no stream relies on PINGs to detect a silent node.
+"""How many PINGs in a row are left out to save work, while no stream needs them.
+
+A stream that is waiting for the node, such as a watch, needs PINGs to notice that the node has fallen silent.
 
 The number is small because the client must notice a dead connection before the node does. When the node drops the
 connection, the cluster may end the client's sessions after a short time, their disconnect grace.

@@ -86,7 +86,7 @@ class Scrubbing:
             self._rest_s = 0.0
             if self._state.unfreed_size_bytes > self._limits.history_size_bytes_max:
                 # Don't start a scrub while too much history waits to be freed. Either a snapshot that is being written
-                # keeps that history alive, or it is being freed right now.
+                # keeps that history alive, or the history is being freed right now.
                 return True
             self._scrub = self._state.scrub()
             self._began_at = self._state.compacted_revision

@@ -69,7 +69,7 @@ class Compaction:
                 self._proposer.propose(Compact(revision))
 
     def _last_revision_blocks_writes(self) -> bool:
-        """Returns whether only the last revision is left in history, and it may be large enough to block writes.
+        """Returns whether history holds only the last revision, and is still so large that it may block writes.
 
         The history of that revision holds all values that it deleted or replaced. The last revision is normally not
         compacted. But while the state is over its quota, writes are refused, so no newer revision would follow.

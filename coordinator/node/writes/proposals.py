@@ -116,7 +116,7 @@ class Proposals:
     ) -> None:
         """`no_space` returns the reason why nothing can be added to the state now; empty if there is none.
 
-        `version` returns the version of the state that the cluster uses.
+        `version` returns the version of the state's format that the cluster uses.
         `prove` checks documents against their schemas; None if schemas are not supported.
         `needs_space` returns whether a forwarded command must be refused while there is no space.
         `now_s` returns the time since 1970, with which log entries are stamped.
@@ -524,7 +524,8 @@ class Proposals:
         """Fails proposals whose deadline has passed. Must be called regularly."""
         for pending in [p for p in self._pending.values() if p.deadline <= now or p.future.done()]:
             if pending.deadline > now and pending.sent_term:
-                # Keep a sent proposal even though its caller has given up, as the leader may still refuse it.
+                # The caller has given up, but the leader may still have the proposal. So it stays open until its
+                # deadline, and counts towards the limit of open proposals.
                 continue
             self._remove(pending.number)
             if pending.future.done():
