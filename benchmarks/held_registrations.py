@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import itertools
 import json
 import logging
@@ -97,6 +98,9 @@ WAYS = {"library": _library, "http": _http, "grpc": _grpc}
 def _run_programs(way: str, endpoints: Sequence[str], count: int, parent: Connection) -> None:
     """Runs the programs until the parent is gone."""
     logging.disable()
+    # Real programs share neither the pauses of one garbage collector, nor the CPU time that Linux gives to one session.
+    gc.disable()
+    os.setsid()
 
     async def run() -> None:
         waiting, programs = iter(range(count)), []
