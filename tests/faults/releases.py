@@ -15,8 +15,10 @@ THIRD = "33f94af"
 """The first of the two releases that are called 0.2.0. It supports version 3 of the state."""
 FOURTH = "2aa2b15d"
 """The second release that is called 0.2.0."""
-LAST = "d66f0abd"
-"""The newest release, 0.3.0. It supports version 4 of the state."""
+FIFTH = "d66f0abd"
+"""Release 0.3.0. It supports version 4 of the state."""
+LAST = "82f0a555"
+"""The newest release, 0.4.0. It supports version 5 of the state."""
 
 
 def unpack(commit: str, folder: Path) -> Path | None:

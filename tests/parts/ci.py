@@ -75,7 +75,7 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
         "upgrade": [
             pytest(
                 "-n2",
-                *("tests/faults/test_last_release.py", "-k", "not third and not fourth"),
+                "tests/faults/test_last_release.py::test_an_upgrade_and_the_way_back[last]",
                 "tests/faults/test_upgrade.py::test_members_of_the_second_release_keep_the_same_state",
             )
         ],
