@@ -31,6 +31,7 @@ from coordinator.node.sessions.silences import SilenceLedger
 from coordinator.node.writes.internal_proposer import Offer
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Applied
+from coordinator.thresholds import OUTAGE_S
 from coordinator.work.jobs import Jobs
 
 
@@ -124,11 +125,14 @@ class SessionManager:
         return min((self._attachments.stale_wait_s(id, age_s) for id in ids), default=0.0)
 
     def connection_lost(self, attachments: Mapping[int, int]) -> None:
-        """Tells the leader that a client's keep-alive stream broke.
+        """Tells the leader that a client's keep-alive stream broke, which starts the disconnect grace.
 
-        A session with a disconnect grace then ends after that grace period, unless it is renewed.
+        Live clients close their connections to a member that is paused for long, and the member only notices that once
+        it runs again. So streams that break soon after such a pause are not reported, and only the TTL applies.
         """
-        self._attachments.broke(list(attachments.items()))
+        now = self._loop.time()
+        if now - self._load.outage_ended_at(now) >= OUTAGE_S:
+            self._attachments.broke(list(attachments.items()))
 
     def call_ended(self, session: int) -> None:
         """Tells all members that one of the streaming calls that kept a session alive has ended."""

@@ -184,6 +184,20 @@ async def test_a_member_that_stalled_takes_no_session_back(bus: Bus, moved: bool
     assert await lifetime_s(bus, 7) == pytest.approx(4 if moved else 0.25, abs=0.06)
 
 
+@pytest.mark.parametrize("node", [0, 1])
+@pytest.mark.parametrize(("after_s", "lifetime"), [(0, 4), (1.5, 4), (load.OUTAGE_S + 0.1, 0.25)])
+async def test_streams_that_clients_gave_up_during_an_outage_start_no_grace(
+    bus: Bus, node: int, after_s: float, lifetime: float
+) -> None:
+    number = await tied(bus, 7, node=node)
+    freeze(load.OUTAGE_S + 1)
+    for _ in range(2):
+        await asyncio.sleep(after_s / 2)
+        number = await tied(bus, 7, node=node, number=number) if after_s else number
+    bus.nodes[node].connection_lost({7: number})
+    assert await lifetime_s(bus, 7) == pytest.approx(lifetime, abs=0.2)
+
+
 async def test_input_that_waits_for_its_turn_is_an_overload() -> None:
     measured = Load(timer := Lateness())
     timer.tick(1.0, 1.25)
