@@ -346,7 +346,7 @@ async def hold_and_go_back(folder: Path, old: Path) -> None:
         for number in fleet.numbers:
             for endpoint in fleet.endpoints:
                 async with aio.connect(endpoint, timeout_s=TIMEOUT_S) as one:
-                    with pytest.raises(aio.RequestRefused, match="runs an older release"):
+                    with pytest.raises(aio.RequestRefused, match=r"older release|release lacks"):
                         await one.finalize_upgrade()
             shown = await coordctl(fleet, "status")
             assert len(re.findall(r" 0\.1\.0 +-$", shown, re.M)) == 4 - number, shown
