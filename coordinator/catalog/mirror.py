@@ -276,20 +276,21 @@ class Mirror:
                 continue
             deletes = tuple(DeleteRange(Selector(each)) for each in keys)
             removal = self._if_unchanged(key, keys, deletes)
-            if not (self._was_overwritten(source, keys) and rights.missing(removal)):
+            if not (self._removal_needs_right(source, keys) and rights.missing(removal)):
                 return self._node, removal
             why = "its last author may not register the service, so its former value stays listed"
             self._skip(key, why, refusal="PERMISSION_DENIED")
         return write
 
-    def _was_overwritten(self, source: KeyValue | None, keys: _Keys) -> bool:
-        """Returns whether a source got a new value since its copy was made, without having been deleted in between.
+    def _removal_needs_right(self, source: KeyValue | None, keys: _Keys) -> bool:
+        """Returns whether the keys of a source's former copy may only be removed with the rights of its last author.
 
-        Only such a change needs its author's rights to remove the copy. The copy of a deleted source is always removed.
+        That is so if the source got a new value since the copy was made, without having been deleted in between. It is
+        also so for the marker `_DEREGISTERED`, which has no definition. A deleted source needs no right.
         """
         copy = self._node.state.get(keys[0])
         if source is None or copy is None:
-            return False
+            return source is not None
         return source.create_revision < copy.mod_revision < source.mod_revision
 
     def _author_of(self, source: KeyValue) -> str:
