@@ -397,7 +397,7 @@ class Node(Protocol):
         `attachments` maps each session on the stream to its newest attachment number; see `keep_alive`.
 
         A session that has a disconnect grace ends when that grace period is over, unless the session was renewed over
-        another stream.
+        another stream. The report is ignored while this member shuts down, and soon after a long pause of this member.
         """
         ...
 
