@@ -249,7 +249,9 @@ export class Editor {
       verdict?.line && !this.isHex
         ? showLine(this.text, verdict.line)
         : showChanges(this.base?.bytes ?? NOTHING, this.bytes ?? NOTHING),
-      verdict?.warnings.map((warning) => h("p", { class: "warning-text" }, "Warning: ", inLine(warning))),
+      verdict?.warnings.map((warning) =>
+        h("p", { class: "warning-text" }, "Warning: ", inLine(warning)),
+      ),
       verdict?.groups && [h("h3", null, "While the flag is on"), showGroups(verdict.groups)],
       this.#fault(),
       h(
