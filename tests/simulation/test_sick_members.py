@@ -423,8 +423,9 @@ def test_a_slow_leader_stays_if_another_would_be_as_slow(who: str) -> None:
         assert not ward.leaders and not any(map(is_stale, ward.hosts.running()))
 
 
-def test_members_that_are_all_overloaded_serve_again_after_an_outage() -> None:
-    @in_ward(pause_s=1)
+@pytest.mark.parametrize("seed", range(8))
+def test_members_that_are_all_overloaded_serve_again_after_an_outage(seed: int) -> None:
+    @in_ward(seed=seed, pause_s=1)
     async def _(ward: Ward) -> None:
         hosts = ward.hosts.running()
         for host in hosts:
