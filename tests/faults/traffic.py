@@ -87,6 +87,43 @@ class Traffic:
                     self.failures.append(f"{service}: {error!r}")
                 await asyncio.sleep(10 * PAUSE_S)
 
+    async def hold(self) -> None:
+        """Holds a lock, for which a rival waits. The rival must get the lock after its release, and no sooner."""
+        holder, rival = (self.client.lock(f"lock-{self.name}") for _ in range(2))
+        await holder.acquire()
+        waiting = asyncio.create_task(rival.acquire())
+        await self.stop.wait()
+        if holder.lost.is_set() or waiting.done():
+            self.failures.append(
+                f"the lock is lost ({holder.lost_reason}), or its rival is done: {waiting}"
+            )
+        await holder.release()
+        await asyncio.wait_for(waiting, TIMEOUT_S)
+        await rival.release()
+
+    async def follow(self) -> None:
+        """Registers and deregisters instances. A view of their service must report these changes, and no others."""
+        client, service = self.client, f"viewed-{self.name}"
+
+        async def expect(*wanted: str) -> None:
+            change = await changes.next(timeout_s=TIMEOUT_S)
+            if (seen := (change.type.value, change.instance.id)) != wanted:
+                self.failures.append(f"the view reported {seen} instead of {wanted}")
+
+        async with (
+            client.register(service, "127.0.0.1", 80, id="resident", ttl=5),
+            client.discover(service) as view,
+        ):
+            changes = view.changes()
+            await expect("added", "resident")
+            number = 0
+            while not self.stop.is_set():
+                number += 1
+                async with client.register(service, "127.0.0.1", 81, id=f"visitor-{number}"):
+                    await expect("added", f"visitor-{number}")
+                await expect("removed", f"visitor-{number}")
+                await asyncio.sleep(10 * PAUSE_S)
+
     async def run(self) -> None:
         begun = asyncio.Event()
         watching = asyncio.create_task(self.watch(begun))
@@ -97,6 +134,8 @@ class Traffic:
                 group.create_task(self.write(writer))
             group.create_task(self.enqueue())
             group.create_task(self.stay())
+            group.create_task(self.hold())
+            group.create_task(self.follow())
             await asyncio.to_thread(sys.stdin.read)
             self.stop.set()
         found = {kv.name: kv async for kv in self.client.range_all(self.folder, prefix=True)}
