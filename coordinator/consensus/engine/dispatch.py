@@ -220,7 +220,7 @@ class Dispatcher:
 
     # Entries.
 
-    def _accept_leader(self, member: int, term: int, commit_index: int = 0) -> bool:
+    def _accept_leader(self, member: int, term: int) -> bool:
         """Returns whether the sender leads the current term, and if so, records its sign of life."""
         core = self._core
         if term < core.term:
@@ -228,7 +228,7 @@ class Dispatcher:
             return False
         if core.leading and term == core.term:
             raise FatalError(f"member {member} and this one both lead term {term}")
-        core.follow_leader(member, term, commit_index)
+        core.follow_leader(member, term)
         self._elections.note_leader()
         self._history_check.note_leader(member)
         return True
