@@ -24,8 +24,8 @@ STALL_S = 0.1
 PAUSE_S = 1.0
 """The member was paused if its event loop runs at least this late.
 
-Its clients may have moved to other members. The member expects to read the messages that clients and members sent
-during the pause within the same time after it.
+Its clients may have moved to other members. The messages that clients and members sent during the pause are expected
+to be read within `PAUSE_S` after the pause has ended.
 """
 OUTAGE_S = 5.0
 """An outage is a pause of the leader, or a period without a leader, that lasts at least this long.

@@ -136,7 +136,10 @@ class Index:
         return service.listed
 
     def registered_name(self, name: str) -> str:
-        """Returns a service's name as its oldest instance spells it, or else a proxy; empty if it has neither."""
+        """Returns a service's name as it was spelled in the registration of its oldest instance.
+
+        If the service has no instance, its first proxy gives the name. The result is empty if it has no proxy either.
+        """
         service = self._services.get(name)
         present = () if service is None else service.order or service.settings.proxies
         return present[0].name if present else ""

@@ -63,7 +63,7 @@ def may(node: Node, access: Access, keys: Collection[bytes]) -> bool:
 
 
 def _stored(node: Node, definition: bytes, checks: list[str]) -> dict[str, KeyValue]:
-    """Returns the stored results of `checks`, by the name of the check, as far as earlier registrations left them.
+    """Returns the stored results of `checks` that were written for earlier registrations, by the name of the check.
 
     `definition` is the key of the instance's definition.
     """

@@ -74,7 +74,7 @@ def followed(selector: Selector, wanted: str = EVERY) -> str | None:
         return None
     name = low[len(ROOT) :].partition(b"/")[0] if low.startswith(ROOT) else b""
     # A prefix without the last slash, such as `/services/pay`, also covers the services whose names begin with that
-    # name. Such a watch still counts as following only the service `pay`.
+    # name. Such a watch counts as following only the service `pay`, unless `wanted` is one of those other services.
     narrow = name and high is not None and high <= (prefix_end(ROOT + name) or b"")
     service = name.decode("latin-1") if narrow else EVERY
     if needed := wanted or service:

@@ -1,7 +1,7 @@
 """Applies the guard (self-preservation, `catalog/guard.py`) to instances on hosts whose agents have fallen silent.
 
-Such instances are never deleted, so the guard only has to mark them. Clients use marked instances while the service has
-no healthy instance.
+The loss of a host does not delete its instances, so the guard only has to mark them. Clients use marked instances while
+the service has no healthy instance.
 """
 
 from __future__ import annotations

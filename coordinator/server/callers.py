@@ -47,7 +47,7 @@ class Client:
         user: Callable[[], str] | None = None,
         changed: Callable[[], None] = lambda: None,
     ) -> None:
-        """`user`: see `Site.caller_of`. `changed`: called after a login or log-out."""
+        """`user`: see `Site.caller_of`. `changed`: called after a login or logout."""
         self._access = access
         self._extra_info = extra_info
         self._token = token

@@ -1,4 +1,7 @@
-"""Takes this node's backups when they are due. Each node has its own schedule, so backups survive a lost node."""
+"""Takes this node's backups when they are due.
+
+Each node has its own schedule, so the other nodes go on taking backups when one node is lost.
+"""
 
 from __future__ import annotations
 

@@ -24,9 +24,9 @@ from coordinator_common.configuration.sources import Request
 ResultT = TypeVar("ResultT")
 
 INLINE_STEPS_MAX = 6000
-"""A job that takes more is begun again in a worker process."""
+"""The most steps that a job may take on the event loop. A job that needs more is begun again in a worker process."""
 LIMIT_S = 30.0
-"""The CPU time of a job there, above what the budget of documents allows."""
+"""The CPU time limit of a job in a worker process. It is above the time that the limits on parsing documents allow."""
 
 
 @dataclass(frozen=True)

@@ -1,1 +1,1 @@
-"""Records and reports dead services. `catalog/dead_services.py` defines when a service counts as dead."""
+"""Records and reports dead services. `catalog/departures.py` decides when a service counts as dead."""

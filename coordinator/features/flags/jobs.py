@@ -9,7 +9,7 @@ from coordinator_common.flags.flagd import read_flagd
 
 INVALID_FLAG = "INVALID_FLAG"
 LIMIT_S = 30.0
-"""The CPU time of a job, well above what the budgets of a file allow."""
+"""The CPU time limit of a job. It is well above the time that the limits on parsing a file allow."""
 
 
 def invalid_flag(fault: Fault) -> RequestError:

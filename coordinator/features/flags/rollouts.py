@@ -1,8 +1,8 @@
 """Advances the gradual rollouts of feature flags.
 
-It takes a rollout's next step when that is due, and ends a rollout when the health of a service crosses one of the
-rollout's gates (its limits). It also removes the remaining steps of a rollout that was lowered or stopped, because
-clients can write a flag's key directly.
+The runner takes a rollout's next step when that is due, and ends a rollout when the health of a service crosses one of
+the rollout's gates (its limits). It also removes the remaining steps of a rollout that was lowered or stopped, because
+a client that writes a flag's key directly may have left those steps in place.
 
 Every node has all the necessary data, and a change only takes effect if the flag has not changed meanwhile. So no node
 has to own a flag, and nothing is delayed when a node fails: the leader acts at once, and the others soon afterwards if

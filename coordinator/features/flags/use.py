@@ -1,4 +1,7 @@
-"""Records when this node last evaluated each flag for a client, as the client library does for its own flags."""
+"""Records when this node last evaluated each flag for a client.
+
+The client library writes the same records for the flags that a program evaluates itself.
+"""
 
 from __future__ import annotations
 
