@@ -137,12 +137,10 @@ def range_response(
     return response
 
 
-def put_response(
-    result: PutResult, header: common_pb2.ResponseHeader | None = None
-) -> kv_pb2.PutResponse:
+def put_response(result: PutResult) -> kv_pb2.PutResponse:
     """Returns the message of a put."""
     prev = None if result.prev is None else key_value(result.prev)
-    return kv_pb2.PutResponse(header=header, key=result.key, prev_kv=prev)
+    return kv_pb2.PutResponse(key=result.key, prev_kv=prev)
 
 
 def delete_response(

@@ -46,7 +46,6 @@ SLOTS = 64
 
 ROOT = b"/system/checks/"
 """The key prefix of the slots for health checks, which are the default kind of work."""
-ROOT_END = b"/system/checks0"
 
 RETRY_S = 0.25
 CLOSE_S = 0.5

@@ -15,11 +15,12 @@ from coordinator.catalog.instances import Instance
 from coordinator.checks.runner import CheckRunner
 from coordinator.checks.settings import CheckSettings
 from coordinator.node.member import MemberNode
-from coordinator.node.serving.slots import ROOT, ROOT_END, SLOTS, slot_key
+from coordinator.node.serving.slots import ROOT, SLOTS, slot_key
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Limits, Settings, Timing
-from coordinator.state.commands import DeleteRange, Put, Range, Selector, SessionOpen, Txn, Write
+from coordinator.state.commands import DeleteRange, Put, Range, SessionOpen, Txn, Write
 from coordinator.state.results import Outcome, RangeResult
+from coordinator.state.view import with_prefix
 from tests.support.bus import Bus
 from tests.support.ports import find_free_ports
 from tests.support.waiting import until
@@ -133,7 +134,7 @@ class Stage:
 
     def owners(self) -> dict[int, str]:
         """The name of the node that holds each slot."""
-        found = self.bus.nodes[0].state.range(Range(Selector(ROOT, ROOT_END)))
+        found = self.bus.nodes[0].state.range(Range(with_prefix(ROOT)))
         assert isinstance(found, RangeResult)
         names = {kv.key: kv.value.decode() for kv in found.kvs}
         return {slot: names[key] for slot in range(SLOTS) if (key := slot_key(slot)) in names}

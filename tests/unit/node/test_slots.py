@@ -14,7 +14,6 @@ from hypothesis import strategies as st
 from coordinator.node.serving import slots as assignment
 from coordinator.node.serving.slots import (
     ROOT,
-    ROOT_END,
     SLOTS,
     SlotAssignment,
     node_key,
@@ -35,6 +34,7 @@ from coordinator.state.commands import (
 from coordinator.state.machine import StateMachine
 from coordinator.state.model import KeyValue
 from coordinator.state.results import Failure, RangeResult
+from coordinator.state.view import with_prefix
 from tests.support.bus import Bus
 from tests.support.waiting import until
 
@@ -68,7 +68,7 @@ async def write(bus: Bus, *ops: Put | DeleteRange) -> None:
 
 
 def keys(bus: Bus) -> dict[bytes, bytes]:
-    found = bus.nodes[0].state.range(Range(Selector(ROOT, ROOT_END)))
+    found = bus.nodes[0].state.range(Range(with_prefix(ROOT)))
     assert isinstance(found, RangeResult)
     return {kv.key: kv.value for kv in found.kvs}
 
@@ -127,7 +127,7 @@ async def test_a_closed_session_is_replaced() -> None:
 async def test_deleted_or_overwritten_keys_are_restored() -> None:
     async with Bus() as bus, holding(bus, 0) as a:
         await until(lambda: shares(a))
-        await write(bus, DeleteRange(Selector(ROOT, ROOT_END)))
+        await write(bus, DeleteRange(with_prefix(ROOT)))
         await until(lambda: shares(a) and node_key("a") in keys(bus))
         await write(bus, Put(slot_key(5), b"nonsense"), Put(ROOT + b"slots/junk", b"\xff"))
         await until(lambda: keys(bus)[slot_key(5)] == b"a" and shares(a))
@@ -248,4 +248,4 @@ def test_slots_and_instances_are_spread_evenly() -> None:
 
 def test_each_slot_has_a_key() -> None:
     found = {slot_key(slot) for slot in range(SLOTS)}
-    assert len(found) == SLOTS and all(ROOT < key < ROOT_END for key in found)
+    assert len(found) == SLOTS and all(key.startswith(ROOT) for key in found)
