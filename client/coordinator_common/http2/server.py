@@ -33,23 +33,14 @@ _pack_frame_header = FRAME_HEADER.pack
 class ServerConnection(Connection):
     """The server's end of one connection; see `Connection`."""
 
-    not_http2: bool
-    """Whether the connection begins with something other than HTTP/2; `first_bytes` returns those bytes."""
-
     def __init__(self, limits: Http2Limits, counters: Counters) -> None:
         super().__init__(limits, counters)
         self.preface_received = False
-        self.not_http2 = False
         self._last_stream_id = 0
         # The last stream that is served, once that is decided.
         self._final_stream_id: int | None = None
         # Ranges of stream ids that the client skipped.
         self._gaps: tuple[tuple[int, int], ...] = ()
-
-    @property
-    def first_bytes(self) -> bytes:
-        """The bytes of an incomplete preface, or of something that is not HTTP/2."""
-        return b"" if self.preface_received else bytes(self._buffer)
 
     def begin(self) -> None:
         """Queues our SETTINGS, which are written after the client's preface was received (section 3.4)."""
@@ -116,7 +107,6 @@ class ServerConnection(Connection):
             return size
         self._buffer += data
         if not PREFACE.startswith(data):
-            self.not_http2 = True
             self._counters.count("foreign_preface")
             raise ConnectionFailure(ErrorCode.PROTOCOL_ERROR, "no HTTP/2 preface")
         self._needed_size_bytes = len(data) + 1

@@ -162,8 +162,8 @@ def test_another_protocol_is_detected(opening: bytes, seen: bytes, size: int) ->
     for start in range(0, len(opening), size):
         events += connection.receive(opening[start : start + size], 0.0)
     assert [type(event) for event in events] == [ConnectionEnded]
-    assert connection.not_http2 and not connection.preface_received
-    assert connection.first_bytes == (seen if size == 1 else opening)
+    assert not connection.preface_received
+    assert connection._buffer == (seen if size == 1 else opening)
     assert connection.output() == []
     assert counters.totals["foreign_preface"] == 1
 
@@ -172,8 +172,7 @@ def test_nothing_is_written_before_the_preface() -> None:
     connection = ServerConnection(Http2Limits(), Counters())
     connection.begin()
     assert connection.receive(PREFACE[:-1], 0.0) == []
-    assert connection.output() == [] and not connection.not_http2
-    assert connection.first_bytes == PREFACE[:-1]
+    assert connection.output() == [] and not connection.ended
     assert connection.receive(PREFACE[-1:], 0.0) == []
     assert connection.preface_received and connection.output()
 

@@ -254,10 +254,9 @@ def test_garbage_instead_of_the_preface(junk: bytes) -> None:
     dialogue = Dialogue(greet=False)
     [ended] = dialogue.send(junk)
     assert isinstance(ended, ConnectionEnded)
-    assert dialogue.connection.not_http2 and dialogue.connection.first_bytes == junk
     assert dialogue.counters.totals["foreign_preface"] == 1
     assert dialogue.counters.totals["protocol_errors"] == 0
-    assert dialogue.send(bytes(1_000_000)) == [] and dialogue.connection.first_bytes == junk
+    assert dialogue.send(bytes(1_000_000)) == [] and len(dialogue.connection._buffer) <= len(junk)
 
 
 # Busy but correct clients.
