@@ -289,7 +289,10 @@ class Consensus(Protocol):
         ...
 
     def fail(self, error: FatalError) -> None:
-        """Stops the engine at once, because of an error that the application found. A restart is impossible."""
+        """Stops the engine at once, because of an error that the application found.
+
+        This engine object can't be started again.
+        """
         ...
 
     def propose(self, entry: bytes, version: int = 1) -> int | None:
@@ -304,7 +307,7 @@ class Consensus(Protocol):
         ...
 
     async def confirm(self, timeout_s: float, member: int = 0, term: int = 0) -> int | None:
-        """On the leader: has a quorum confirm that this member still leads, at some time after the call began.
+        """On the leader: checks with a quorum that this member still leads, at some time after the call began.
 
         Returns the confirmed term, or None if leadership was lost or no quorum answered in time. All waiting calls
         share one probe, which is a round of messages to the voters. Always yields to the event loop at least once.

@@ -33,7 +33,7 @@ class OwnAddress:
         self.astray = False
         """Whether the stored address is known not to lead to this member."""
         self.probed = asyncio.Event()
-        """The event that a probe has arrived. The transport sets it when an incoming connection ends without data."""
+        """Signals that a probe has arrived. The transport sets it when an incoming connection ends without data."""
         self._settings = settings
 
     async def check(self, address: str, bound: Sequence[Any], *, alone: bool) -> None:

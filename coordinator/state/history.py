@@ -134,7 +134,10 @@ class History:
         return self._sizes[-1] - self._sizes[revision + 1 - self.first_revision]
 
     def first_within(self, size_bytes_max: int) -> int:
-        """Returns the lowest revision such that all later revisions together take at most `size_bytes_max`."""
+        """Returns the lowest revision such that all later revisions together take at most `size_bytes_max`.
+
+        Revisions that were freed are not considered, so the result is at least `first_revision - 1`.
+        """
         above = self._sizes[-1] - size_bytes_max
         return self.first_revision - 1 + (bisect_left(self._sizes, above) if above > 0 else 0)
 

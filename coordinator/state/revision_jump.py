@@ -56,11 +56,11 @@ def bumped(revision: int, bump: int) -> int:
 
 
 def revision_by_clock(revision: int, clock_us: int, *, long: bool = False) -> int | None:
-    """Returns the revision that corresponds to a time; None if the time is implausible or the result is too low.
+    """Returns the revision that corresponds to a time.
 
-    The result is too low unless it is above `revision`.
-
-    With `long`, the result is the microseconds since 1970, as in the earlier release.
+    With `long`, or if `revision` has more than 14 digits, the result is the microseconds since 1970, which is the
+    formula of an earlier release. Returns None if the time is implausible, if the result would not be above `revision`,
+    or if the usual formula would give more than 14 digits.
     """
     if not CLOCK_MIN_US < clock_us <= CLOCK_MAX_US:
         return None

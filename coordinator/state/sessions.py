@@ -206,7 +206,10 @@ def _is_plain_put(result: Result) -> bool:
 
 
 def _plain(result: ResultT) -> ResultT:
-    """Returns a result whose keys lack their Consul and ZooKeeper metadata, which snapshots can't store in results."""
+    """Returns the result without the Consul and ZooKeeper metadata of its keys.
+
+    The snapshot format has no place for that metadata in a stored result.
+    """
     replace = msgspec.structs.replace
     if isinstance(result, TxnResult):
         return replace(result, responses=tuple(map(_plain, result.responses)))

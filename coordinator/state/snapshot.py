@@ -409,9 +409,10 @@ def prepare_readable(
 ) -> tuple[Prepared, Section | None]:
     """Returns as much of the state in a damaged snapshot as can be read, and the section in which reading stopped.
 
-    The section is None if everything was read. Otherwise it is SESSIONS, KEYS, CHANGES, USERS or ARCHIVE, and reading
-    stopped in that section or in a later one that comes before the next name in this list. Raises DamageError if not
-    even the first section, HEAD, can be read. If an `earlier` state is given, it supplies the data that can't be read.
+    The section is None if everything was read. Otherwise it is SESSIONS, KEYS, CHANGES, USERS or ARCHIVE. Damage in any
+    other section is reported as the nearest of these five that comes before it in the snapshot. Raises DamageError if
+    not even the first section, HEAD, can be read. If an `earlier` state is given, it supplies the data that can't be
+    read.
     """
     try:
         records = _Records(slices, lenient=True)

@@ -12,9 +12,9 @@ from __future__ import annotations
 from coordinator.state.model import SET_BACK_VERSION, SetBack
 
 SET_BACK_MS_MIN = 5_000
-"""The smallest amount by which the time is set back. An entry whose time is less far behind leaves the time as it is.
+"""How far an entry's time must be behind the state's time for the state's time to be set back.
 
-So stamps stay in order if the clocks of successive leaders differ by less.
+So stamps stay in order if the clocks of successive leaders differ by less than this amount.
 """
 
 

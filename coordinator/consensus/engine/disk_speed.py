@@ -4,7 +4,7 @@ The journal is the Raft log on disk. Its syncs run on another thread. Waking the
 CPU time than a sync of a fast disk takes, and this adds to the latency of a write when there are no concurrent writes.
 Blocking the loop avoids the wake-up, but makes everything else in the server wait for the disk. So the loop only blocks
 for syncs that write little data, for at most `DISK_SLOW_S`, and only while the disk is fast. The disk counts as fast if
-at least one in ten of the latest syncs took less than a millisecond. So small a share is enough because the other syncs
+at least one in ten of the latest syncs took less than a millisecond. One in ten is enough, because the other syncs
 may have been delayed by busy CPUs rather than by the disk.
 
 After a sync that took longer than `DISK_SLOW_S`, the loop does not block again until the disk has been fast for a

@@ -89,7 +89,7 @@ class _Waiting(Generic[_T]):
 
 
 class Reads:
-    """Lets reads wait until they are linearizable, and lets a leader have a quorum confirm that it still leads."""
+    """Lets reads wait until they are linearizable, and lets a leader check with a quorum that it still leads."""
 
     def __init__(
         self, core: Core, send: Send, retry_s: float, confirming_term: Callable[[], int]
