@@ -884,8 +884,8 @@ class Registration(Opening):
         self._registered.clear()
         self._status, self._deregistered = _Status.REMOVED, cause is Cause.DEREGISTERED
         _log.warning(
-            "%s is not registered any more: %s; it stays removed until its program makes a new registration",
-            self._name, REMOVALS[cause],
+            "%s is not registered any more: %s; it stays removed until its program makes a new registration%s",
+            self._name, REMOVALS[cause], "" if self._deregistered else " or its session is replaced",
         )  # fmt: skip
 
     def _note_loss(self, session: Session) -> None:
