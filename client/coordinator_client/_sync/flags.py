@@ -35,8 +35,8 @@ NO_ATTRIBUTES: Mapping[str, Any] = {}
 class FlagNames:
     """The buffer of a `FlagChanges` iterator: the names of changed flags that it has yet to return, each only once."""
 
-    def __init__(self, names: Sequence[str] = ()) -> None:
-        self._pending = dict.fromkeys(names)
+    def __init__(self) -> None:
+        self._pending: dict[str, None] = {}
 
     def add(self, change: str) -> None:
         """Adds a name."""
