@@ -206,9 +206,9 @@ def delete_json(result: DeleteResult) -> Json:
     }
 
 
-def range_json(result: RangeResult, keys_only: bool = False) -> Json:
+def range_json(result: RangeResult) -> Json:
     return {
-        "kvs": [kv_json(kv, keys_only) for kv in result.kvs],
+        "kvs": [kv_json(kv) for kv in result.kvs],
         "count": result.count,
         "more": result.more,
         "revision": result.revision,

@@ -130,7 +130,6 @@ class Nodes:
         *,
         token: str,
         repeatable: bool,
-        headers: Mapping[str, str] = {},
         wait_s: float = 0.0,
         attempt_s: float = ATTEMPT_S,
         retry_s: float = RETRY_S,
@@ -146,7 +145,7 @@ class Nodes:
         The refusal of a stale node stands unless a current node answers.
         """
         clock = asyncio.get_running_loop().time
-        headers = {**headers, "X-Consul-Token": token} if token else headers
+        headers = {"X-Consul-Token": token} if token else {}
         waits_until, failures, ends_at = clock() + wait_s, 0, 0.0
         refusal: Reply | None = None
         while True:

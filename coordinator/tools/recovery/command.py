@@ -71,7 +71,7 @@ def force_command(data_dir: str, peer_address: str | None, bump_revision: int) -
         )
     except DamageError as error:
         raise advised(error, Path(data_dir)) from error
-    _print(new_cluster_lines(reborn, data_dir))
+    echo_lines(new_cluster_lines(reborn, data_dir))
 
 
 @click.command("restore", short_help="Creates a node's data folder from a snapshot.")
@@ -117,7 +117,7 @@ def restore_command(snapshot: str, file: str | None, bump_revision: int, **flags
         )
     except StaleSetting as stale:
         raise stale.advising(given_command("coordinator restore", snapshot)) from None
-    _print(new_cluster_lines(reborn, settings.data_dir))
+    echo_lines(new_cluster_lines(reborn, settings.data_dir))
 
 
 def warn_of_newer_data(snapshot: Path, settings: Settings) -> None:
@@ -161,7 +161,9 @@ def inspect_command(path: str, others: tuple[str, ...], as_json: bool, planning:
     else:
         report = inspect(Path(path))
         ok, lines, found = report.ok, report_lines(report), msgspec.to_builtins(report)
-    _print([escape_json(msgspec.json.encode({"ok": ok, **found}).decode())] if as_json else lines)
+    echo_lines(
+        [escape_json(msgspec.json.encode({"ok": ok, **found}).decode())] if as_json else lines
+    )
     if not ok:
         sys.exit(EXIT_FAILED)
 
@@ -181,11 +183,11 @@ def salvage_command(sources: tuple[str, ...], output: str, stop_at_gap: bool) ->
     Writes that were never committed are kept. Exits with 1 if something is lost, although it has written the file.
     """
     found = salvage([Path(each) for each in sources], Path(output), stop_at_gap=stop_at_gap)
-    _print(salvage_lines(found, output))
+    echo_lines(salvage_lines(found, output))
     if found.losses:
         sys.exit(EXIT_FAILED)
 
 
-def _print(lines: Iterable[str]) -> None:
+def echo_lines(lines: Iterable[str]) -> None:
     for line in lines:
         click.echo(visible(line))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shlex
 import sys
-from collections.abc import Iterable
 from pathlib import Path
 
 import click
@@ -16,11 +15,10 @@ from coordinator.server import logs
 from coordinator.settings.core import parse_cluster
 from coordinator.tools.certs.folder import ADMIN
 from coordinator.tools.recovery.cluster_setting import StaleSetting
-from coordinator.tools.recovery.command import REVISION_BUMP, given_command
+from coordinator.tools.recovery.command import REVISION_BUMP, echo_lines, given_command
 from coordinator.tools.setup.folders import installation, machines_of, write_folders
 from coordinator.tools.setup.membership import Setup
 from coordinator.tools.setup.systemd import Service, read_archive, read_folder
-from coordinator_common.printing import visible
 
 ALLOW_OUTAGE = click.option(
     "--allow-outage",
@@ -74,7 +72,7 @@ def init(hosts: tuple[str, ...], folder: Path, aliases: tuple[str, ...]) -> None
     lines += ["", "Start each node:"]
     lines += [installation(folder, machine) for machine in machines]
     lines += ["", "Then use the cluster:", f"  coordctl --context {admin} status"]
-    _print(lines)
+    echo_lines(lines)
 
 
 @click.group("setup", short_help="Grows and shrinks a cluster from `coordinator init`.")
@@ -91,7 +89,7 @@ def setup() -> None:
 @SETUP_DIR
 def add(hosts: tuple[str, ...], folder: Path) -> None:
     """Adds a member on each HOST, and writes its folder, with a certificate and the settings of another node."""
-    _print(Setup(folder).add(hosts))
+    echo_lines(Setup(folder).add(hosts))
 
 
 @setup.command("remove")
@@ -99,14 +97,14 @@ def add(hosts: tuple[str, ...], folder: Path) -> None:
 @SETUP_DIR
 def remove(names: tuple[str, ...], folder: Path) -> None:
     """Removes members for good, and deletes their folders. Their nodes stop."""
-    _print(Setup(folder).remove(names))
+    echo_lines(Setup(folder).remove(names))
 
 
 @setup.command("update", short_help="Makes the folder agree with the members of the cluster.")
 @SETUP_DIR
 def update(folder: Path) -> None:
     """Makes the folder agree with the cluster, after its members were changed in another way."""
-    _print(Setup(folder).update())
+    echo_lines(Setup(folder).update())
 
 
 @click.group("systemd")
@@ -142,7 +140,7 @@ def install(folder: str, rejoin: bool, force: bool, allow_outage: bool) -> None:
     and the setting `cluster` if the new one names the present members. That takes no restart.
     """
     files = read_archive(sys.stdin.buffer) if folder == "-" else read_folder(Path(folder))
-    _print(Service().install(files, rejoin=rejoin, force=force, allow_outage=allow_outage))
+    echo_lines(Service().install(files, rejoin=rejoin, force=force, allow_outage=allow_outage))
 
 
 @systemd.command("switch", short_help="Restarts the installed node with another version.")
@@ -155,7 +153,7 @@ def switch(environment: str | None, allow_outage: bool) -> None:
     version's command with the folder of the older one. Links to `coordinator` and `coordctl` in /usr/local/bin follow.
     """
     python = os.path.abspath(f"{environment}/bin/python") if environment else sys.executable
-    _print(Service().switch(Path(python), allow_outage=allow_outage))
+    echo_lines(Service().switch(Path(python), allow_outage=allow_outage))
 
 
 @systemd.command("restore", short_help="Restarts the installed node with the data of a snapshot.")
@@ -174,7 +172,9 @@ def restore(snapshot: str, cluster: str | None, bump_revision: int) -> None:
     """
     source = sys.stdin.buffer if snapshot == "-" else Path(snapshot)
     try:
-        _print(Service().restore(source, bump_revision, parse_cluster("--cluster", cluster or "")))
+        echo_lines(
+            Service().restore(source, bump_revision, parse_cluster("--cluster", cluster or ""))
+        )
     except StaleSetting as stale:
         raise stale.advising(given_command("coordinator systemd restore", snapshot)) from None
 
@@ -185,9 +185,4 @@ def uninstall() -> None:
 
     It stops the service, and deletes its unit, settings and certificates. The data folder is renamed, and backups stay.
     """
-    _print(Service().uninstall())
-
-
-def _print(lines: Iterable[str]) -> None:
-    for line in lines:
-        click.echo(visible(line))
+    echo_lines(Service().uninstall())
