@@ -14,7 +14,7 @@ def of(name: str, module: str, old: str, new: str, tests: str) -> Mutation:
 
 MUTATIONS = [
     of(
-        "waits_while_stale-calls-outlast-a-break",
+        "calls-with-a-stale-wait-outlast-a-break",
         "node/member",
         " and not isinstance(deadline, StaleWaitDeadline)",
         "",

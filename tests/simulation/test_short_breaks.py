@@ -26,7 +26,7 @@ from tests.simulation.test_sick_members import (
 from tests.support.waiting import forever
 
 
-def waits_while_stale() -> StaleWaitDeadline:
+def stale_wait_deadline() -> StaleWaitDeadline:
     return StaleWaitDeadline(asyncio.get_running_loop().time() + 60)
 
 
@@ -38,20 +38,20 @@ async def wait(host: Host) -> None:
 
 async def renew(host: Host) -> None:
     while True:
-        (renewal,) = await host.node.keep_alive([7], waits_while_stale())
+        (renewal,) = await host.node.keep_alive([7], stale_wait_deadline())
         assert renewal.ttl_ms
         await asyncio.sleep(1)
 
 
 async def work(host: Host) -> None:
     while True:
-        await host.node.propose(PUT, waits_while_stale())
+        await host.node.propose(PUT, stale_wait_deadline())
         await asyncio.sleep(0.05)
 
 
 async def read(host: Host) -> None:
     while True:
-        await host.node.read(local=False, min_revision=0, deadline=waits_while_stale())
+        await host.node.read(local=False, min_revision=0, deadline=stale_wait_deadline())
         await asyncio.sleep(0.05)
 
 

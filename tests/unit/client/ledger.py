@@ -27,7 +27,7 @@ lost = failing(Status.UNAVAILABLE)
 no_leader = failing(Status.UNAVAILABLE, "NO_LEADER", applied="no")
 unknown = failing(Status.UNKNOWN, "OUTCOME_UNKNOWN")
 forgotten = failing(Status.UNKNOWN, "OUTCOME_UNKNOWN", session="1")
-many_clients = failing(Status.RESOURCE_EXHAUSTED, "REQUEST_WINDOW", applied="no")
+window_full = failing(Status.RESOURCE_EXHAUSTED, "REQUEST_WINDOW", applied="no")
 
 
 async def silent(request: object, context: Context) -> None:

@@ -118,7 +118,7 @@ async def test_only_the_first_overload_poll_waits_for_a_silent_member(bus: Bus) 
         assert await lifetime_s(bus, session) == pytest.approx(0.25 + delay_s, abs=0.05)
 
 
-async def test_a_keep_alive_during_a_overload_poll_saves_the_session(bus: Bus) -> None:
+async def test_a_keep_alive_during_an_overload_poll_saves_the_session(bus: Bus) -> None:
     bus.tap = lambda origin, member, payload: origin != 3
     bus.nodes[1].connection_lost({7: await tied(bus, 7)})
     await asyncio.sleep(1)

@@ -144,7 +144,7 @@ async def test_a_new_leader_knows_a_session_that_it_has_not_reached_yet(
     assert renewals is not None and renewals[0].left_ms == 1000 * TTL_S
 
 
-async def test_a_member_reports_its_sessions_before_it_answers_a_overload_poll(bus: Bus) -> None:
+async def test_a_member_reports_its_sessions_before_it_answers_an_overload_poll(bus: Bus) -> None:
     await attach(bus, 2)
     sent = []
 

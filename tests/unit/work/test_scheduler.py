@@ -39,9 +39,9 @@ def queue(clock: WorkClock, user: str, kind: Kind, count: int, cost_s: float, do
 
 async def test_slices_do_not_add_up(work_clock: WorkClock) -> None:
     async def work() -> None:
-        pace = TimeSlicer("a")
+        slicer = TimeSlicer("a")
         for _ in range(10):
-            await pace.step()
+            await slicer.step()
             work_clock.spend(PIECE_S)
 
     with work_clock.turns() as turns_s:
@@ -72,11 +72,11 @@ async def test_users_and_kinds_of_work_get_equal_time(work_clock: WorkClock, oth
 
 
 async def test_a_pause_lets_the_loop_run(work_clock: WorkClock) -> None:
-    pace, ran = TimeSlicer("a"), []
-    await pace.pause()
+    slicer, ran = TimeSlicer("a"), []
+    await slicer.pause()
     for number in range(3):
         asyncio.get_running_loop().call_soon(ran.append, number)
-        await pace.pause()
+        await slicer.pause()
         assert ran[-1] == number
 
 

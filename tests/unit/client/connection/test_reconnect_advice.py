@@ -29,7 +29,7 @@ from tests.unit.client.stage import Stage, StageThread
 WAIT_S = 30
 
 
-def many_clients(stage: Stage) -> None:
+def report_many_clients(stage: Stage) -> None:
     for node in stage.bus.nodes:
         node.load.connections = lambda: 100
 
@@ -119,7 +119,7 @@ async def test_in_a_reconnect_storm_watches_return_after_the_keep_alives(
         await answers.wait()
         await renew(*given)
 
-    many_clients(stage)
+    report_many_clients(stage)
     monkeypatch.setattr(SessionService, "_renew", renew_later)
     async with (
         aio.connect(stage.endpoints[1:], shuffle=False, timeout_s=10 * WAIT_S) as client,
@@ -304,7 +304,7 @@ async def test_a_client_goes_back_to_its_node_and_misses_nothing(stage: Stage, m
     monkeypatch.setattr(asyncio_connection, "REST_S", 0.0)
     monkeypatch.setattr(reconnect_advice, "SETTLE_S", (0.0, 0.0))
     monkeypatch.setattr(random, "shuffle", list.reverse)
-    many_clients(stage)
+    report_many_clients(stage)
     first = stage.endpoints[2]
     async with (
         aio.connect(stage.addresses, transport="http2") as client,

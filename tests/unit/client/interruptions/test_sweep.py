@@ -72,11 +72,11 @@ class Bench:
         if left:
             return left
         # A client that was closed during an outage can only leave its sessions to their TTL.
-        extended = len(self.clients) > 1 and fault.error is CallFailed
+        may_remain = len(self.clients) > 1 and fault.error is CallFailed
         for id in {session.id for session in await self.other.sessions()} - self.owned:
             with contextlib.suppress(aio.SessionNotFound):
                 session = await self.other.get_session(id)
-                if (session.keys or id in self.opened) and not extended:
+                if (session.keys or id in self.opened) and not may_remain:
                     left.append(f"a session for {dict(session.metadata)} with {session.keys}")
                 else:
                     # The client has never learned its id, so it does not renew it.

@@ -58,7 +58,7 @@ async def test_a_write_refused_for_a_full_window_gets_a_new_number(
     ledger: Ledger, client: aio.Client
 ) -> None:
     first = asyncio.Event()
-    ledger.answers += [held(first), say.many_clients, say.many_clients]
+    ledger.answers += [held(first), say.window_full, say.window_full]
     slow = asyncio.create_task(client.put("/slow"))
     await arrive(ledger, 2)
     large = asyncio.create_task(client.put("/large"))
@@ -74,7 +74,7 @@ async def test_a_write_refused_for_a_full_window_gets_a_new_number(
 async def test_a_write_that_may_have_been_applied_keeps_its_number(
     ledger: Ledger, client: aio.Client
 ) -> None:
-    ledger.answers += [say.lost, say.many_clients, say.many_clients]
+    ledger.answers += [say.lost, say.window_full, say.window_full]
     await client.put("/a")
     assert ledger.puts == [("/a", 1, 1, 1)] * 4
 
@@ -82,7 +82,7 @@ async def test_a_write_that_may_have_been_applied_keeps_its_number(
 async def test_a_window_that_stays_full_until_the_deadline_is_a_refusal(
     ledger: Ledger, client: aio.Client
 ) -> None:
-    ledger.answers += [say.many_clients] * 99
+    ledger.answers += [say.window_full] * 99
     with pytest.raises(LimitExceeded):
         await client.put("/a", timeout_s=0.3)
 
