@@ -43,7 +43,6 @@ if TYPE_CHECKING:
     from coordinator.net.rpc import Call, Service
     from coordinator.node.health.freshness import StaleWait
     from coordinator.settings.core import Settings
-    from coordinator.state import model
     from coordinator.work.workers import Workers
 
     ErrorFormat = Callable[[RequestError, web.Request], web.StreamResponse]
@@ -134,13 +133,6 @@ class Caller(User, Protocol):
         While authentication is off, any password is accepted, and the connection ends when authentication is turned on.
         If the client was another user before, its watches are revoked, and its subscriptions fail with the reason
         USER_CHANGED. `log_out` ends watches and subscriptions in the same way.
-        """
-        ...
-
-    async def log_in_with(self, user: str, proves: Callable[[model.User], bool]) -> None:
-        """Like `log_in`, for protocols in which the client sends a proof instead of the password.
-
-        `proves` returns whether the client's proof is valid for the user, and must be quick.
         """
         ...
 

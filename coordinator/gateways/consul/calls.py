@@ -202,12 +202,11 @@ class Call:
         catalog: bool = False,
         cached: bool = False,
         variant: Hashable = None,
-        local: bool = False,
         exact_index: bool = False,
     ) -> web.Response:
         """Answers a read, which blocks if the client has the current index or hash already.
 
-        `catalog`, `local`: see `read`. `cached`: requests that don't block share the answer, too. `variant`: what
+        `catalog`: see `read`. `cached`: requests that don't block share the answer, too. `variant`: what
         it depends on besides the request, its user and the keys. `exact_index`: clients look for the index in the
         answer, so it is not raised after a restore.
         """
@@ -224,9 +223,9 @@ class Call:
 
         async def read() -> int:
             # Only a `StaleWaitDeadline` lets the read keep waiting while this member is stale.
-            held = not (local or self._stale) and isinstance(self.deadline, StaleWaitDeadline)
+            held = not self._stale and isinstance(self.deadline, StaleWaitDeadline)
             with self.node.freshness.required(stale_wait_s) if held else nullcontext():
-                return await self.read(catalog=catalog, local=local)
+                return await self.read(catalog=catalog)
 
         revision = await read()
         horizon = self.catalog.horizon if catalog else 0

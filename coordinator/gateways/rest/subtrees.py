@@ -161,8 +161,8 @@ class SubtreeApi:
         if query.replace and not prefix and node.rights.missing(Range(with_prefix(b""))):
             raise permission_denied("without `prefix`, this would replace the keys of all users")
 
-    async def _plan(self, node: UserNode, changes: Sequence[Change], mode: Mode = _BLIND) -> Plan:
-        plan = Plan(self._store, node, mode)
+    async def _plan(self, node: UserNode, changes: Sequence[Change]) -> Plan:
+        plan = Plan(self._store, node, _BLIND)
         await plan.add(changes)
         plan.require_all()
         return plan

@@ -9,7 +9,6 @@ from typing import TypeVar
 from coordinator.gateways.zookeeper.protocol import FrameTooLarge, ProtocolError
 
 INT = struct.Struct("!i")
-LONG = struct.Struct("!q")
 NULL = INT.pack(-1)
 ITEMS_MAX = 50_000
 """The items in all lists of one message."""

@@ -10,7 +10,6 @@ COMPATIBLE_VERSION = "3.9.0"
 """The release of ZooKeeper whose protocol is served; clients choose features by it."""
 
 EVENT_XID = -1
-PING_XID = -2
 """In place of the number of a request."""
 PASSWORD_SIZE_BYTES = 16
 IMPORT_SCHEME = "coordinator-import"

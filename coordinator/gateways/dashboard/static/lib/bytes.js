@@ -35,9 +35,6 @@ export function toBinary(bytes) {
 /** @param {string} binary */
 export const fromBinary = (binary) => Uint8Array.from(binary, (byte) => byte.charCodeAt(0));
 
-/** @param {string} text */
-export const fromBase64 = (text) => fromBinary(atob(text));
-
 /** @param {number} byte */
 export const hex = (byte) => byte.toString(16).padStart(2, "0");
 
