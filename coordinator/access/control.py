@@ -62,10 +62,10 @@ class AccessControl:
         translate: Translate = lambda error, call: error,
         waits_while_stale: Callable[[Call], bool] = lambda call: False,
     ) -> tuple[Service, ...]:
-        """Returns services for a server, which pass each call to those that `build` makes for its user.
+        """Returns services for a server, which pass each call on to the services that `build` makes for its user.
 
-        `translate`: for the refusals that are made here, if the interface has errors of its own.
-        `waits_while_stale`: see `Host.grpc`.
+        `translate` converts the refusals of the access layer, for a protocol that has errors of its own.
+        `waits_while_stale` returns whether a stale member lets a call wait for a while; see `Host.grpc`.
         """
         found = UserServices(
             self.identify,

@@ -18,7 +18,7 @@ from coordinator_common.printing import spell_key
 
 QUOTAS_MAX = 20
 RESOURCES = ("keys", "size_bytes", "sessions")
-"""Those whose use is the same on all members."""
+"""The limits of a quota that the report covers. Their usage is the same on all members."""
 
 VitalsT = TypeVar("VitalsT", Vitals, messages.Vitals)
 

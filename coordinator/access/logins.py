@@ -26,9 +26,9 @@ from coordinator.state.model import User
 ResultT = TypeVar("ResultT")
 
 REMEMBERED_MAX = 10_000
-"""Passwords that were right, and need not be hashed with argon2 again."""
+"""The maximum number of correct passwords that are remembered, so that they need not be hashed with argon2 again."""
 SUSPENDED_S = 1.0
-"""How long after a wrong password the logins of its name and address have to use the queue."""
+"""How long after a wrong password all logins with the same user name and client address must wait in the queue."""
 LASTING_MS = 100 * 365 * 86_400_000
 
 
@@ -156,13 +156,13 @@ class Logins:
         return await self._queue.run(_source(), name, check)
 
     def last_token(self, name: str, password: str) -> str:
-        """Returns the lasting token of this client's last login; empty: it must log in."""
+        """Returns the lasting token of this client's last login, or an empty string if the client must log in."""
         login = self._shortcut(name, password)
         return "" if login is None else login.token
 
     @contextmanager
     def _recorded(self, name: str) -> Iterator[None]:
-        """Refuses logins that need no check, and records the result."""
+        """Records the result of a login in the audit log. Refuses at once if the login fails whatever the password."""
         result = "CANCELLED"
         try:
             accounts = self._node.state.accounts

@@ -114,7 +114,8 @@ class UserServices:
     ) -> None:
         """`identify` returns the user of a call, or raises RequestError. `build` makes the services for a user.
 
-        `translate`: for refusals, and the error of a stale member. `waits_while_stale`: see `Host.grpc`.
+        `translate` converts refusals, and the error of a stale member, to the protocol's own errors.
+        `waits_while_stale` returns whether a stale member lets a call wait for a while; see `Host.grpc`.
         """
         self._freshness = freshness
         self._translate = translate
@@ -148,7 +149,10 @@ class UserServices:
         return self._translate(error if final else retryable_if_stale(error, self._freshness), call)
 
     def _with_stale_refusals(self, name: _Name, caller: Call) -> SplitMethod:
-        """Returns the method for one call, whose refusal is judged by what its request asks for."""
+        """Returns the method for one call on a member that may be stale.
+
+        The method turns a refusal into a `StaleRefusal`, unless the request asks for this member's own state.
+        """
         method: SplitMethod | None = None
         asked = None
 

@@ -23,9 +23,9 @@ from coordinator.errors import RequestError, Status
 from coordinator.settings.core import Limits
 
 PERIOD_S = 60.0
-"""For how long equal logins and denials are counted together."""
+"""The period within which repeats of a login or of a denial are only counted. The count is written at its end."""
 QUEUE_MAX = 10_000
-"""Entries that wait for a slow disk; further ones are lost, and counted."""
+"""The maximum number of entries that wait to be written. Further entries are lost, and only counted."""
 END_S = 1.0
 """How long a node that stops waits for the disk."""
 
@@ -56,7 +56,10 @@ class AuditLog:
         self._lost = 0
         self._writing: asyncio.Future[bool] | None = None
         self._recent: defaultdict[str, dict[Event, _Repeats]] = defaultdict(dict)
-        """The logins and denials of this period, by their kind."""
+        """The distinct events of the current `PERIOD_S`, each with the count of its repeats.
+
+        They are grouped by `Event.kind` (login or denial), as the limit on distinct events applies to each kind.
+        """
         self._period: asyncio.TimerHandle | None = None
         self._closed = False
 

@@ -10,7 +10,8 @@ MESSAGES_VERSION = 3
 """The version of these messages, which members exchange in `Progress`.
 
 A member must not be sent messages of a newer version than its own.
-Version 1 has the messages in this file up to `DiskReport`, except `Finalize`.
+Version 1 has the messages in this file up to `DiskReport`, except `Finalize` and `ConfirmingKeepAlive`. (The data
+format, and not this version, decides whether `ConfirmingKeepAlive` may be sent.)
 Version 2 adds the messages for channels, from `Published` on.
 Version 3 adds `Finalize`, and shard channels in the messages for channels.
 """

@@ -18,7 +18,7 @@ FACTOR = 4
 UNCONTESTED_SHARE = FACTOR / (FACTOR + 1)
 """While less of a limit is used, the rule refuses no user."""
 ANONYMOUS_SHARE = 0.05
-"""What all callers without a login may hold together."""
+"""The fraction of a limit that all callers without a login may hold together."""
 
 WATCHES = "watches"
 SUBSCRIPTIONS = "subscriptions"

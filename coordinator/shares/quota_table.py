@@ -18,7 +18,7 @@ from coordinator_common import quota_keys
 from coordinator_common.quota_keys import PrefixQuota, QuotaT, UserQuota
 
 PAGE_KEYS = 5_000
-"""Keys that are measured at once, in about two milliseconds."""
+"""The number of keys that are measured in one step, which takes about two milliseconds."""
 
 log = structlog.get_logger()
 

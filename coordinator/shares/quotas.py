@@ -1,4 +1,4 @@
-"""Formats the limits of quotas, and builds the error for an exceeded quota.
+"""Defines the constants for quotas, and builds the error for an exceeded quota.
 
 `coordinator_common/quota_keys.py` defines how quotas are stored.
 """
@@ -9,7 +9,7 @@ from coordinator.errors import RequestError, Status
 from coordinator_common.sizes import size_text
 
 QUOTAS_MAX = 1_000
-"""Quotas of prefixes, and as many of users."""
+"""The maximum number of quotas for prefixes, and also of quotas for users."""
 VERSION = 3
 """The version of the state from which on all members enforce quotas."""
 

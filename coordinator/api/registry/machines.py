@@ -59,7 +59,7 @@ class RegistryMachines:
         return response
 
     async def _after(self, token: str) -> list[machines.Machine]:
-        """Returns the machines of a page, and the next one."""
+        """Returns the page of machines after `token`, plus one further machine if there are more."""
         found = await machines.list_machines(self._catalog, self._node.user)
         page: list[machines.Machine] = []
         start, slicer = machines.order_of(token), TimeSlicer(self._node.user)

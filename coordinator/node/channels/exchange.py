@@ -1,7 +1,7 @@
 """Sends the messages of publish/subscribe channels to the other members, without delaying Raft's own messages.
 
-The connection between two members also carries Raft's messages. So at most `WINDOW_BYTES` are in flight to a member,
-and further messages wait in a queue here. If a member is so slow that its queue is full, it misses messages.
+The connection between two members also carries Raft's messages. So only about `WINDOW_BYTES` are in flight to a
+member, and further messages wait in a queue here. If a member is so slow that its queue is full, it misses messages.
 
 Members of earlier releases don't know these messages, so each member is asked for its version before anything is sent
 to it. A member that does not support channels can have no subscribers, and is sent no messages. In the same way,

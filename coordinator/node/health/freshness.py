@@ -96,7 +96,10 @@ class Freshness:
         self._paused_at = -math.inf
         """When this process last resumed from a pause that was longer than an election timeout."""
         self._spared_until: float | None = None
-        """The time until which this member may catch up after a pause without counting as stale; None otherwise."""
+        """The time until which this member may catch up after a pause without counting as stale.
+
+        None if it has not been paused since it was last current.
+        """
         self._others_index, self._others_at = 0, 0.0
         """A log index that another member has applied, and the time at which this member learned of it."""
         self._problem = "it knows no leader"

@@ -4,8 +4,8 @@ The member *lags* while its event loop is late, or while connections or keep-ali
 lags, while its scheduler delays requests, and during a reconnect storm (when many clients connect at once). The leader
 extends the TTLs of sessions by these periods; see "Overload and expiry" in `../DESIGN.md`.
 
-The member has *paused*, or stalled, if its event loop was late by at least `PAUSE_S`. A pause of at least `OUTAGE_S` is
-an *outage*.
+The member was *paused* if its event loop was late by at least `PAUSE_S`. (In this module's names, "stall" means a
+pause, and not the shorter delay that `work/stalls.py` logs.) A pause of at least `OUTAGE_S` is an *outage*.
 """
 
 from __future__ import annotations

@@ -240,7 +240,7 @@ class Deadlines:
         return None if session is None or is_system(session) else session
 
     def restart_after_outage(self) -> None:
-        """Gives all sessions their full TTL, as a new leader would, if this member has just stalled for `OUTAGE_S`."""
+        """Gives all sessions their full TTL, as a new leader would, if this member was just paused for `OUTAGE_S`."""
         now = self._loop.time()
         if self.notes is None or self._load.outage_ended_at(now) <= self.started_at:
             return

@@ -189,9 +189,8 @@ class Endings:
         try:
             return self._expire(explained)
         except RequestError:
-            return (
-                None  # Without explanations, the command is much smaller, and may fit the limits.
-            )
+            # Without explanations, the command is much smaller, and may fit the limits.
+            return None
 
     def _refused(self, ids: Sequence[int], cause: Cause, repeated: bool) -> None:
         """Handles a refused proposal.

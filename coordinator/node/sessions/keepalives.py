@@ -37,8 +37,8 @@ GATHER_S_MAX = 0.5
 """These three constants determine how long a periodic keep-alive waits for others, to be sent in one batch.
 
 It waits until `GATHER_SHARE` of its TTL has passed since the last batch was sent. That time is kept between
-`GATHER_S_MIN` and `GATHER_S_MAX`. For comparison, clients wait for the answer for a fifth of the TTL, and at most for 2
-s.
+`GATHER_S_MIN` and `GATHER_S_MAX`. For comparison, clients wait for the answer for a fifth of the TTL, and at most
+for 2 s.
 """
 
 IDS_MAX = 10_000
