@@ -1,4 +1,4 @@
-"""`python -m coordctl` is the command `coordctl`. It starts through the command's entry point."""
+"""`python -m coordctl` runs the command `coordctl`, through the same entry point as the installed script."""
 
 from coordinator_client.cli import main
 

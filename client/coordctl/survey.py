@@ -132,14 +132,18 @@ def examine(client: Client) -> Examination:
 
 
 class _Asker:
-    """Makes the calls. A login may need a leader; if it fails for that reason, it goes on without one."""
+    """Makes the calls of a survey: lists the members, and asks single nodes for their status.
+
+    A login may need a leader. If the first call gets no answer and the client has not managed to log in, all further
+    calls are made anonymously, so that a cluster without a leader can still be examined.
+    """
 
     def __init__(self, client: Client, digest: bool) -> None:
         self._client = client
         self._digest = digest
         self._anonymous = False
         self.endpoint = ""
-        """The one that has listed the members."""
+        """The endpoint that has listed the members; empty if none has."""
 
     def members(self) -> Sequence[Member]:
         """Returns the members; none if no endpoint lists them."""
@@ -151,7 +155,7 @@ class _Asker:
         except errors.CoordinatorError as error:
             if not isinstance(error, NO_ANSWER):
                 return ()
-        # The login may have taken all the time, or endpoints that hang.
+        # The login, or an endpoint that hangs, may have used up the timeout. So ask all endpoints in parallel.
         self._anonymous = not client._connection.login.ready
         for endpoint, found in zip(
             client.endpoints, at_once(self._list, client.endpoints), strict=True

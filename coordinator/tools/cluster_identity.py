@@ -44,7 +44,7 @@ def mismatched_pair(identities: Mapping[str, Identity]) -> tuple[str, str] | Non
 
 
 def mixed(name: str, one: str, other: str) -> str:
-    """Returns the error message for two endpoints that were both given as `name`, but belong to different clusters."""
+    """Returns the error message for two endpoints of the source or target `name` that belong to different clusters."""
     return f"{one} and {other} belong to different clusters: give {name} only the endpoints of one"
 
 

@@ -150,7 +150,7 @@ class Api:
             connection.close()
 
     def _get(self, path: str, shape: object, omissions: list[str]) -> Any:
-        """Returns the document at a path, as it was sent. Adds to `omissions` if it says that it is incomplete."""
+        """Returns the document at a path, as it was sent. Adds to `omissions` if ACLs have filtered the answer."""
         answer, endpoint = self.ask("GET", path), path.partition("?")[0]
         try:
             msgspec.convert(answer.document, shape)
@@ -161,7 +161,7 @@ class Api:
         return answer.document
 
     def services(self, omissions: list[str]) -> set[str]:
-        """Returns their names."""
+        """Returns the names of all services."""
         return set(self._get("catalog/services", dict, omissions))
 
     def optional(self, path: str) -> Any:

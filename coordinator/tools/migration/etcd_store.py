@@ -67,7 +67,7 @@ class Store:
         self._channels = [open_channel(each, credentials, options) for each in endpoints]
         self._login = login
         self._token: tuple[tuple[str, str], ...] | None = None if login else ()
-        """The metadata of calls; None: a login is due."""
+        """The gRPC metadata that carries the token; None if the next call must log in first."""
         self._endpoints = endpoints
         self._at = 0
         self._unchecked: set[int] = set()

@@ -101,9 +101,9 @@ class Transfer:
         """The reasons, by the names of items."""
         self._needs: dict[str, int] = {}
         self._omissions: list[str] = []
-        """Those of the last complete survey."""
+        """The reasons why the last complete survey may have missed items."""
         self._lacking: dict[str, str] = {}
-        """That of the first survey, until such an item is copied or deleted."""
+        """`Survey.lacking` of the first survey. A kind is removed once an item of that kind is copied or deleted."""
         self._own: set[str] = set()
         """Without `overwrite`, the names of the items that this run may change and delete in the target."""
         self._unconfirmed: set[str] = set()

@@ -1,1 +1,1 @@
-"""Offline tools that inspect, restore and salvage the data of stopped nodes."""
+"""Tools that inspect, restore and salvage the data of stopped nodes, and `regain-root` for a running node."""

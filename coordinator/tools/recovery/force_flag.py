@@ -1,8 +1,8 @@
 """Makes `serve --force-new-cluster` act only once on a machine, although the flag may stay in a unit file for years.
 
 Forcing a healthy member into a new cluster would split its cluster. So every start with the flag is recorded, and the
-flag has no effect once a record exists. One record is inside the data folder, because the folder may be a mount point.
-A second record is beside the folder, so that it survives if the folder is replaced.
+flag has no effect once a record exists. One record is inside the data folder, which may be a mounted volume and so the
+only place that lasts. A second record is beside the folder, so that it survives if the folder is replaced.
 """
 
 from __future__ import annotations

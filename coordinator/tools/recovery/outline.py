@@ -1,6 +1,6 @@
 """Reduces the state in a backup or data folder to the hashes that a comparison needs.
 
-So each state is loaded only once, and only one full state is in memory at a time.
+With these outlines, a comparison loads each state only once, and holds only one full state in memory at a time.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reads the intact parts of a data folder or a backup that may be damaged anywhere. Changes nothing."""
+"""Reads a backup, or the intact parts of a data folder that may be damaged anywhere. Changes nothing."""
 
 from __future__ import annotations
 
@@ -121,7 +121,7 @@ class Remains:
         self.met: dict[int, int] = {}
         """The folder ids of the members that this one was ever connected to."""
         self.log_checksums: dict[int, Fingerprint] = {}
-        """Of committed entries, by index."""
+        """The fingerprints (term and checksum) of some committed entries, by index."""
         if self.is_backup:
             file = open_snapshot(path)
             self.snapshots = [FoundSnapshot(path, file.store, file.snapshot.index, file.snapshot)]

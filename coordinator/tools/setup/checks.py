@@ -1,4 +1,7 @@
-"""Checks a node's new files against each other and against the installed files. All functions raise ConfigError."""
+"""Checks a node's new files against each other, and against the machine's installed files and data folder.
+
+All functions raise ConfigError.
+"""
 
 from __future__ import annotations
 
