@@ -109,7 +109,7 @@ class Call:
 
     @property
     def deadline(self) -> float:
-        """For a read or write that begins now. As in Consul, it is held for a while if there is no leader."""
+        """The deadline of a read or write that begins now. As in Consul, it may wait a while for a leader."""
         deadline = self.node.timing.deadline()
         return (
             deadline

@@ -8,7 +8,10 @@ from coordinator.access.stale_refusals import StaleRefusal
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 
 NOT_APPLIED = "X-Coordinator-Not-Applied"
-"""The response header by which a node says that it changed nothing, so an agent may retry at another node."""
+"""The response header by which a node says that it can't serve a request, and has changed nothing.
+
+An agent may then repeat the request at another node.
+"""
 NO_HOLD = "X-Coordinator-No-Hold"
 """The header with which an agent asks a stale node to refuse a request at once, instead of holding it.
 

@@ -1,7 +1,7 @@
 """Limits how long a stale member may keep a blocking query waiting, if the answer shows who holds a lock.
 
-The holder of a lock follows the lock's key with blocking queries, and stops working when they fail. So the queries must
-fail before the other members can give the lock to somebody else.
+The holder of a lock follows the lock's key with blocking queries, and regards the lock as lost when they fail. So the
+queries must fail before the other members can give the lock to somebody else.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Holders:
         self._known_at, self._known_s = -math.inf, 0.0
 
     def stale_wait_s(self, system: UserNode) -> float:
-        """Returns the staleness up to which none of them can have lost a lock to another session."""
+        """Returns the staleness up to which none of these sessions can have lost a lock to another session."""
         if self._sessions is None:
             return 0.0
         now = asyncio.get_running_loop().time()

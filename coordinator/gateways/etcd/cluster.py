@@ -1,4 +1,4 @@
-"""etcd's gRPC service `etcdserverpb.Cluster`, which presents the cluster's members to etcd's clients."""
+"""etcd's gRPC service `etcdserverpb.Cluster`, with which etcd's clients list and change the cluster's members."""
 
 from __future__ import annotations
 

@@ -30,7 +30,10 @@ def _requires_leader(call: Call) -> bool:
 
 
 def waits_while_stale(call: Call) -> bool:
-    """Returns whether a stream or a wait goes on without a leader. In etcd it does, so many clients don't repeat it."""
+    """Returns whether a stream or a waiting call continues while there is no leader.
+
+    In etcd such calls continue, so many clients don't retry them after a failure.
+    """
     return not _requires_leader(call)
 
 

@@ -105,7 +105,7 @@ class Registry:
         self._locks = WeakValueDictionary[str, TurnLock]()
         """By user. Only one request of each waits for `_lock`, so users take turns."""
         self._slicer = TimeSlicer(SYSTEM)
-        """Not that of a user, as others wait for the same lock and the same replies."""
+        """The work counts for the system, not for a user, as other users wait for the same lock and replies."""
 
     async def reply(
         self, user: User, question: Question, format: Format, *, compressed: bool

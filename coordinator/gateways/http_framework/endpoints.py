@@ -61,7 +61,7 @@ class Endpoint:
     handler: Handler
     """Returns a struct for a JSON document, a `Reply` with one, or a response. Its docstring describes the endpoint."""
     public: bool = False
-    """Whether it needs no login, so that an invalid one does not matter."""
+    """Whether the endpoint needs no login. It then ignores the credentials of a request, even invalid ones."""
     about_node: bool = False
     """Whether it describes the node and not the state, so that a node that is behind serves it, too."""
     authorise: Callable[[UserNode, Any], object] | None = None

@@ -61,7 +61,7 @@ async def send_events(
 ) -> web.StreamResponse:
     """Sends events until there are no more, the client disconnects or the node stops.
 
-    `headers`: further ones. `for_state`, `stale_wait`: see `Site.waiting`.
+    `headers` are added to the response. See `Site.waiting` for `for_state` and `stale_wait`.
     """
     response = web.StreamResponse(
         headers={

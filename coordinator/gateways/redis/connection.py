@@ -247,7 +247,11 @@ class Connection(asyncio.Protocol):
             self._write(content)
 
     def failure(self, error: RequestError) -> bytes:
-        """Returns the reply for an error. If other members might not refuse, it closes: only then do clients move."""
+        """Returns the reply for an error.
+
+        If the error is a refusal that may be due to stale state, this also closes the connection, because clients try
+        another member only after that.
+        """
         if retryable_if_stale(error, self._freshness) is not error:
             self.abort()
         return replies.failure(error)

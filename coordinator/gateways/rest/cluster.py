@@ -1,4 +1,4 @@
-"""The HTTP endpoints that show the cluster's members and this member's status."""
+"""The HTTP endpoint that shows the cluster's members and this member's status."""
 
 from __future__ import annotations
 

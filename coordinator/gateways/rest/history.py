@@ -1,4 +1,4 @@
-"""The HTTP endpoint that lists the past versions of a key."""
+"""The HTTP endpoint that lists the versions of a key."""
 
 from __future__ import annotations
 

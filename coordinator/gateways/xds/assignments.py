@@ -1,7 +1,8 @@
 """Arranges the endpoints of a service by zone and weight, once for all callers of a zone.
 
 Clients ignore the weights of endpoints, but respect the weights of localities. So the endpoints with the same weight
-form one locality. Clients also reject a whole assignment if it contains a single host name, or lists an address twice.
+form one locality. Clients also reject a whole assignment if even one endpoint has a host name instead of an IP address,
+or if an address is listed twice.
 """
 
 from __future__ import annotations

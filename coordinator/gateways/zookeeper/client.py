@@ -75,7 +75,10 @@ class Client:
         """The user to whose share they count."""
 
     def deadline(self, now: float) -> float:
-        """Returns that of a request. It also waits without a leader: the only error for that closes the connection."""
+        """Returns the deadline of a request.
+
+        The request also waits while there is no leader, because the only way to report that closes the connection.
+        """
         return StaleWaitDeadline(now + self.timeout_s)
 
     def update_rights(self) -> None:

@@ -10,7 +10,7 @@ COMPATIBLE_VERSION = "3.9.0"
 """The release of ZooKeeper whose protocol is served; clients choose features by it."""
 
 EVENT_XID = -1
-"""In place of the number of a request."""
+"""Marks a watch event, in the field in which a reply has the number of its request."""
 PASSWORD_SIZE_BYTES = 16
 IMPORT_SCHEME = "coordinator-import"
 """With this scheme of `addauth`, `import-zookeeper` asks to pass all ACLs."""

@@ -1,7 +1,7 @@
 """Consul's anonymous token, which applies to callers who send no token. It is only stored while it has policies.
 
-Its stored hash matches no secret. So the token works only in Consul's API, and members of older releases refuse such
-callers.
+Its stored hash matches no secret. So the token works only in Consul's API, and members of older releases refuse
+callers who send no token.
 """
 
 from __future__ import annotations

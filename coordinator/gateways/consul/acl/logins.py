@@ -33,7 +33,7 @@ from coordinator.work.scheduler import overloaded
 from coordinator.work.steps import TimeSlicer
 
 TOKENS_RESERVED = ROLES_RESERVED = 1_000
-"""Logins leave room for this many, so that root can still create some."""
+"""Logins stay this far below the cluster's limits on tokens and roles, so that root can still create both."""
 
 
 class Login(Document):

@@ -111,8 +111,8 @@ class Draft:
     def declare(self, check: Declared) -> None:
         """Adds or replaces a check.
 
-        As in Consul, a replaced check keeps its status. The exception is a check without a type, which nobody runs: it
-        takes the status from the request.
+        As in Consul, a replaced check keeps its status, with two exceptions. A check without a type, which nobody runs,
+        takes the status from the request. A check that gets a new type other than TTL loses its stored result.
         """
         name = check_name(check.own.id)
         old, initial = self.own.checks.get(name), check.initial
@@ -204,8 +204,8 @@ class NodeEdit:
     def _trusts(self, instance: Instance) -> bool:
         """Returns whether the user may safely rewrite an instance's stored definition in its own name.
 
-        That is safe if the definition's author already speaks for all services on this node for which the user does.
-        Otherwise the author's content would gain influence through the user's rights.
+        That is safe if the rights of the definition's author cover every service on this node that the user's rights
+        cover; see `ownership.includes`. Otherwise the author's content would gain influence through the user's rights.
         """
         authority = ownership.authority_of(self._state, instance)
         return ownership.includes(authority, self._user.rights, self._pair[1])
@@ -226,7 +226,11 @@ class NodeEdit:
         return self._address or next((own.node_address for own in known if own is not None), "")
 
     def open(self, instance: Instance) -> Draft | None:
-        """Returns the draft of a service or of the node's record; None if it was removed or has no Consul data."""
+        """Returns the draft of a service or of the node's record.
+
+        Returns None if this request has removed the instance, or if a service has no Consul data. The draft of the
+        record starts blank if the stored record has no Consul data, or fails the test `_trusts`.
+        """
         pair = instance.service, instance.id
         if pair not in self._drafts:
             own = own_of(instance)
@@ -289,7 +293,7 @@ class NodeEdit:
         return [draft for draft in map(self.open, self._present) if draft is not None]
 
     def record(self) -> Draft:
-        """Returns the draft of the node's record, which is blank if no record is stored.
+        """Returns the draft of the node's record, which starts blank if no usable record is stored; see `open`.
 
         A record is only stored while it is needed; see `finish`.
         """

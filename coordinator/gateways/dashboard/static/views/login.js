@@ -1,4 +1,4 @@
-/** The login, where the cluster has users. */
+/** The login form, for clusters that have authentication on. */
 
 import { h, render } from "../lib/dom.js";
 import { logIn } from "../server/account.js";
