@@ -183,10 +183,10 @@ class Connection:
 
     @io.shielded
     def _probe_leader(self, leader: str) -> None:
-        """Sends a test call (a probe) to the leader's failed endpoint, so that calls can go there again once it
-        answers.
+        """Sends a test call (a probe) to the leader's failed endpoint, to see whether it works again.
 
-        The probe runs in the background and no call waits for it, because the leader may be unreachable.
+        Calls go to the leader again once it has answered. The probe runs in the background and no call waits for it,
+        because the leader may be unreachable.
         """
         if self._closed.is_set() or not self._leader_probe.begin():
             return
@@ -263,8 +263,8 @@ class Connection:
         """Called when an endpoint has failed: if it is still the one in use, the next one is used from now on.
 
         `began_s` is the time at which the failed call or stream began; None means that a new connection would not help.
-        `timeout_s` is the timeout of the failed call. The timeout for making a new connection is capped at `timeout_s`
-        or the client's timeout, whichever is longer.
+        `timeout_s` is the timeout of the failed call. The timeout for making a new connection is capped at the longest
+        of `timeout_s`, the client's timeout and `CONNECT_TIMEOUT_S`.
         """
         with self._mutex:
             now_s = io.now_s()

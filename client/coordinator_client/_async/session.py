@@ -84,7 +84,7 @@ class Session(Opening):
         self._unconfirmed = False
         """Whether the session was lost only because no node answered in time. The cluster may then still have it."""
         self.lost = Loss(self)
-        """An event with the methods `is_set()` and `wait(timeout_s)`. It is set when the session has ended without
+        """A flag with the methods `is_set()` and `wait(timeout_s)`. It is set when the session has ended without
         `close`, at the latest when the TTL has passed without an answer to a keep-alive.
         """
         self.lost_reason = ""

@@ -62,10 +62,9 @@ class KeepAlivePool:
                 other.note_ended(session_id)
 
     def wait_until_confirmed(self, timeout_s: float) -> bool:
-        """Waits until all sessions are confirmed or given up after a jump of the clock; returns False after the
-        timeout.
+        """Waits until all sessions are confirmed or given up after a jump of the clock.
 
-        See `KeepAlive.wait_until_confirmed`.
+        Returns False after the timeout. See `KeepAlive.wait_until_confirmed`.
         """
         deadline = Deadline(timeout_s)
         keep_alives = [each for each in self.all[:] if not each.ended]

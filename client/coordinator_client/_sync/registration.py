@@ -65,10 +65,10 @@ REMOVALS = {
     Cause.DEREGISTERED: "an operator deregistered it",
     Cause.CHECK_FAILED: "a health check removed it",
 }
-"""The causes of deletion after which an instance is not registered again, with the text to log for each cause.
+"""The causes of deletion that a registration does not undo, with the text to log for each cause.
 
-The instance stays removed until its program makes a new registration. An instance that a health check removed is also
-registered again if its session is lost and a new session is opened.
+The instance stays removed until its program makes a new registration. The exception is an instance that a health check
+removed: it is registered again if its session is lost and a new session is opened.
 """
 
 

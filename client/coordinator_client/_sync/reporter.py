@@ -22,7 +22,7 @@ JOIN_TIMEOUT_S = 10.0
 ROUTINE_DELAY_S = 3.0
 """The longest random delay before a routine report is written.
 
-The delay keeps all programs from writing at once while the cluster is still sending them a changed configuration.
+Without the delay, all programs would write at once, while the cluster is still sending them a changed configuration.
 """
 ROUTINE_JOIN_TIMEOUT_S = 1.0
 

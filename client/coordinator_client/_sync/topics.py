@@ -139,8 +139,8 @@ class TopicReader(Closing, Iterating[TopicMessage]):
     def revision(self) -> int:
         """The revision of the last message that was returned.
 
-        Before the first message, it is the revision after which the reader starts. Pass the value to
-        `Topic.read(after=…)` to continue there.
+        Before the first message, it is the revision after which the reader starts. A reader of only new messages learns
+        that revision when its block is entered. Pass the value to `Topic.read(after=…)` to continue there.
         """
         return self._after
 

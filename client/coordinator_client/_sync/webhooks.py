@@ -56,7 +56,10 @@ class Webhooks(io.LoopBound):
         return tuple(map(webhooks.webhook_of, reply.webhooks))
 
     def webhook(self, id: str, *, timeout_s: float | None = None) -> api.Webhook:
-        """Returns a webhook. Raises NotFound if the webhook does not exist or belongs to another user."""
+        """Returns a webhook. Raises NotFound if it does not exist.
+
+        Without the role root, the call also raises NotFound for a webhook of another user.
+        """
         request = webhook_pb2.GetWebhookRequest(id=validation.text(id, "id"))
         reply = self._connection.call(webhooks.GET, request, safe=True, timeout_s=timeout_s)
         return webhooks.webhook_of(reply.webhook)
