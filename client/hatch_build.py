@@ -11,7 +11,7 @@ PACKAGE = Path(__file__).parent / "coordinator_common"
 
 
 class BuiltFiles(BuildHookInterface):
-    """Adds those of `include-unless-editable`, and the commit that `coordinator_common/commit.py` reads."""
+    """Adds the files of `include-unless-editable` to a build, and the commit that `coordinator_common.commit` reads."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Writes nothing to the checkout, and keeps the commit of a source that has one already."""

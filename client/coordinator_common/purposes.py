@@ -300,7 +300,11 @@ def _in_the_way(name: str, layout: Layout) -> str:
 
 
 def grant_for(access: str, keys: Keys) -> str:
-    """Returns the arguments of `coordctl role grant` that allow an access; empty if the key can't be typed."""
+    """Returns the arguments of `coordctl role grant` that allow an access to these keys.
+
+    The result is empty if the key is unfit for a suggested command: if it is very long, is not printable UTF-8, or
+    begins with `-` like an option.
+    """
     text = keys.key.decode(errors="replace")
     if len(text) > NAME_LENGTH_MAX or not text.isprintable() or "\ufffd" in text or text[:1] == "-":
         return ""

@@ -24,9 +24,10 @@ new_digest = partial(hashlib.blake2b, digest_size=16)
 
 STATE_MAGIC = b"CSTATE"
 FLOOR = b"floor"
-"""The name of the counter that stores the floor, the number at which the sequence of a parent without a counter starts.
+"""The name of the counter that stores the floor.
 
-No parent has this name, because it does not end with a slash.
+Sequential keys get their numbers from a counter of their parent prefix. If a parent has no counter, its numbers start
+at the floor. No parent has this name, because the name does not end with a slash.
 """
 CONTAINER = -1
 SYSTEM = "\0system"
@@ -113,8 +114,9 @@ class DetailedKeyValue(KeyValue, frozen=True, gc=False, array_like=True):
 
 
 class ZnodeStep(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """One change of a znode, with the znode's ACL. `type` is 1 if it was created, 2 if deleted, 3 if it got
-    new data.
+    """One change of a znode, with the znode's ACL.
+
+    `type` is 1 if the znode was created, 2 if it was deleted, and 3 if it got new data.
     """
 
     type: Annotated[int, msgspec.Meta(ge=1, le=3)]

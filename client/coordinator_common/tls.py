@@ -81,8 +81,9 @@ class CurrentContext:
 
 @dataclass(frozen=True)
 class Secured:
-    """The loaded TLS settings. `files` and `options` are for grpcio; the other fields are for the built-in
-    transport.
+    """The loaded TLS settings.
+
+    `files` and `options` are for grpcio. The other fields are for the built-in transport.
     """
 
     files: tuple[bytes | None, ...]

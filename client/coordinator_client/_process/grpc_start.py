@@ -34,7 +34,7 @@ EXPERIMENTS = "GRPC_EXPERIMENTS"
 POLLING = "pollset_alternative"
 FORK_SUPPORT = "GRPC_ENABLE_FORK_SUPPORT"
 STACK_LESS_BYTES = 64 * 1024
-"""How many bytes the stacks of Python's threads are smaller than the default stacks, which gRPC's threads use."""
+"""By how many bytes the stacks of Python's threads are smaller than the default stacks, which gRPC's threads use."""
 UNLIMITED_STACK_SIZE_BYTES = 2 * 1024 * 1024
 """The default size of stacks if the system sets no limit."""
 PAGE_SIZE_BYTES = 4096

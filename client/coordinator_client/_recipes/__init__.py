@@ -1,4 +1,4 @@
 """The key layouts and rules of locks, elections, queues and topics.
 
-The blocking and the non-blocking variant of the client share this code.
+The blocking and the asyncio client share this code.
 """

@@ -283,7 +283,7 @@ class Balancer(forks.Checked):
         *,
         tag: str | None = None,
         zone: str | None = None,
-        ejection: Ejection | None = Ejection(),  # frozen  # noqa: B008  # frozen
+        ejection: Ejection | None = Ejection(),  # noqa: B008  # frozen
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """`instances` is a function that returns all instances, such as `ServiceView.instances`.
@@ -318,7 +318,7 @@ class Balancer(forks.Checked):
     def pick(
         self, key: str | bytes = b"", *, avoid: Callable[[Instance], bool] | None = None
     ) -> Call:
-        """Chooses an instance, and returns a `Call` to it. Raises NoInstance if no instance is healthy.
+        """Chooses an instance, and returns a `Call` to it. Raises NoInstance if no instance is healthy or spare.
 
         `key` is the value that ConsistentHash hashes, such as the id of a user. An instance for which `avoid` returns
         True only gets the call if there is no other instance.

@@ -271,12 +271,14 @@ _FINAL_REASONS = frozenset(
 )
 _WINDOW_REASON = "REQUEST_WINDOW"
 _REUSED_REASON = "REQUEST_REUSED"
-"""The reason that says that another write has used this write's number. So no attempt under that number has applied
-this write, or will apply it.
+"""The `Failure.reason` for a write whose number another write has used.
+
+No attempt under that number has applied the refused write, or will apply it.
 """
 _CHANGED_REASON = "INSTANCE_CHANGED"
-"""The reason that says that the write depended on keys which other clients have changed meanwhile. The cluster keeps
-this refusal as the result of the write's number, so a retry needs a new number.
+"""The `Failure.reason` for a write that depended on keys which other clients have changed meanwhile.
+
+The cluster keeps this refusal as the result of the write's number, so a retry needs a new number.
 """
 
 

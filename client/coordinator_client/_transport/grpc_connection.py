@@ -66,8 +66,9 @@ connection, the cluster may end the client's sessions after a short time, their 
 """
 PING = b"are-you?"
 CONNECTIONS_MAX = 16
-"""The most connections to one endpoint. Several are needed if the endpoint limits the streams per connection, as
-proxies do.
+"""The most connections to one endpoint.
+
+Several are needed if the endpoint limits the streams per connection, as proxies do.
 """
 ATTEMPTS_MAX = 3
 """The most attempts of a unary call that a node or proxy refuses because it is closing the connection."""

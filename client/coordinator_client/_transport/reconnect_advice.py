@@ -112,12 +112,12 @@ class ReconnectAdvice:
 
     @property
     def resume_s(self) -> float:
-        """How long a keep-alive stream stays open after the client has declared its sessions lost for lack of an
-        answer.
+        """How long a keep-alive stream stays open after the client has declared its sessions lost.
 
-        In a reconnect storm, the cluster extends the TTLs, so it probably still has these sessions, and the client may
-        resume them. Ending the stream would discard the keep-alive that is waiting for the connection. It would also
-        let the watches reconnect ahead of the next keep-alive.
+        The client does that when its keep-alives get no answer in time. In a reconnect storm, the cluster extends the
+        TTLs, so it probably still has these sessions, and the client may resume them. Ending the stream would discard
+        the keep-alive that is waiting for the connection. It would also let the watches reconnect ahead of the next
+        keep-alive.
         """
         return RESUME_S if self.spread_s else 0.0
 

@@ -258,9 +258,8 @@ def _flatten(document: Mapping[str, Value], format: str, budget: _SizeLimit) -> 
             value, written = value if isinstance(value, Written) else (value, None)
             text = value if isinstance(value, str) else written or ""
             budget.spend(1, len(steps), len(name) + len(text))
-            found.pop(
-                name, None
-            )  # Otherwise the dict would keep the earlier `Name` object, with its steps.
+            # Remove an earlier entry first, or the dict would keep its `Name` object, with the old steps.
+            found.pop(name, None)
             found[make_name(name, steps, written)] = value
 
     if document:

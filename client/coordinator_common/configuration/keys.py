@@ -56,8 +56,9 @@ class Place:
 
     @property
     def title(self) -> str:
-        """The source name that Spring expects. It must contain `-PROFILE` if, and only if, the profile isn't
-        default.
+        """The source name that Spring expects.
+
+        It must contain `-PROFILE` for every profile except the default profile, for which it must not.
         """
         profile = "" if self.profile == DEFAULT_PROFILE else f"-{self.profile}"
         label = "" if self.label == DEFAULT_LABEL else f"{self.label}/"

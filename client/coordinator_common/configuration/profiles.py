@@ -45,8 +45,9 @@ def split_profiles(texts: Iterable[str]) -> tuple[str, ...]:
 
 @dataclass(frozen=True)
 class Directives:
-    """The settings about profiles and platforms in one part of a document. A field is None if the part
-    doesn't set it.
+    """The settings about profiles and platforms in one part of a document.
+
+    A field is None if the part doesn't set it.
     """
 
     on_profile: Sequence[str] | None

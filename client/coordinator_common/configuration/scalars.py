@@ -1,7 +1,7 @@
 """Reads single values as people write them in files and environment variables.
 
-Each reader takes a parsed value and its original text in the document. A reader returns a value that it doesn't
-recognise unchanged, for the validator of the type to accept or refuse.
+Each reader takes a parsed value and its original text in the document. If a reader doesn't recognise a value, it
+returns the value unchanged, for the validator of the type to accept or refuse.
 """
 
 from __future__ import annotations

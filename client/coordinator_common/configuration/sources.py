@@ -38,8 +38,9 @@ from coordinator_common.configuration.values import DEPTH_MAX, Leaf, Properties
 
 @dataclass(frozen=True)
 class Request:
-    """Says whose configuration is wanted. Among several applications or profiles, the last has the highest
-    precedence.
+    """Says whose configuration is wanted.
+
+    Among several applications or profiles, the last has the highest precedence.
     """
 
     applications: tuple[str, ...]

@@ -202,8 +202,8 @@ class Merger:
 def _key_lengths(cursors: Sequence[Cursor]) -> list[int]:
     """Returns how many steps form the key at each cursor.
 
-    A key `a.b` counts as one step if a source of lower precedence has `a: {b: 1}`. So it overrides that value instead
-    of adding a key.
+    A key that is written `a.b` normally has two steps. But if a source of lower precedence has `a: {b: 1}`, the key is
+    only `a`, with `b` below it. So `a.b` overrides that value instead of adding a key.
     """
     found = []
     nested: dict[tuple[str, ...], int] = {}

@@ -23,7 +23,7 @@ HIDDEN = "…"
 
 _AT = re.compile(r"(.*) - at (`key` in )?`\$(.*)`", re.DOTALL)
 _ANY_KEY = object()
-"""A wildcard in the path of an error, because msgspec does not say under which key of a mapping a value is."""
+"""A wildcard in the path of an error, because msgspec does not say which key of a mapping has the invalid value."""
 
 
 @dataclass(frozen=True)

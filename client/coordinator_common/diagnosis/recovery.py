@@ -1,4 +1,4 @@
-"""The recovery advice to give without having read every copy of the data. The doctor, nodes and commands share it."""
+"""The recovery advice of the doctor, the nodes and the commands that have not read every copy of the data."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ FURTHER = "DATA_DIR... BACKUP..."
 
 
 def compare_copies(paths: str = FURTHER) -> str:
-    """Returns the advice to compare all copies first, since an intact member may have far less data than a
-    damaged one.
+    """Returns the advice to compare all copies of the data first.
+
+    The reason is that an intact member may have far less data than a damaged one.
     """
     return (
         "stop all nodes, copy the data folders of all voters and learners, damaged or not, and the newest backups to "

@@ -95,8 +95,9 @@ class _Case:
         return 2 * working > len(voters)
 
     def alarms(self, kind: str) -> list[tuple[str, str]]:
-        """Returns the members that an alarm is about, each with a single message, although nodes word it
-        differently.
+        """Returns the members that an alarm is about, each with one message.
+
+        Several nodes may report the same alarm, each with its own figures. Only one of their messages is kept.
         """
         found = {each.member: each.message for each in self.cluster.alarms if each.kind == kind}
         return sorted(found.items())
@@ -580,9 +581,8 @@ def _backups(case: _Case) -> _Found:
         if (backups := vitals.backups) is None:
             continue
         now_s = vitals.time_s
-        if (
-            each.clock_offset_s is not None
-        ):  # Backups are dated by the median of the members' clocks.
+        if each.clock_offset_s is not None:
+            # Backups are dated by the median of the members' clocks.
             now_s += median_low(case.clocks)[0] - each.clock_offset_s
         age_s = now_s - backups.newest_s if backups.newest_s else vitals.uptime_s
         if backups.error:

@@ -53,7 +53,7 @@ OPERATION_SIZE = 3
 STEPS_MAX = 20_000
 """The most steps that one evaluation may take."""
 SEARCHED_PER_STEP = 16
-"""How many items of a list `in` searches for one step."""
+"""How many items of a list the operator `in` can search for the cost of one step."""
 
 
 class _Run(Budget):
@@ -164,8 +164,9 @@ class _Builder:
 
     @property
     def steps(self) -> int:
-        """The steps that an evaluation takes for everything built so far, not counting values that are still
-        unknown.
+        """The steps that an evaluation takes for everything built so far.
+
+        Values whose size is only known during an evaluation, such as attributes, are not counted.
         """
         return SIZE_MAX - self._size.left - self._unspent
 

@@ -71,8 +71,9 @@ class ClientConnection(Connection):
         return stream.stream_id
 
     def send_request(self, block: bytes, payload: bytes) -> int:
-        """Sends a whole request with the body `payload`, faster than `open` and `send_data`. Returns the
-        stream's id.
+        """Sends a whole request with the body `payload`, and returns the id of its stream.
+
+        This is faster than `open` and `send_data`. The connection must be `usable` and not `full`.
         """
         size = len(payload)
         if (

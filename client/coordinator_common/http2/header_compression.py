@@ -171,9 +171,8 @@ class Decoder:
         self.changes += 1
         if self._size + size > self._capacity:
             self._evict(self._capacity - size)
-            if (
-                size > self._capacity
-            ):  # A field larger than the table empties the table, and is not added (section 4.4).
+            if size > self._capacity:
+                # A field larger than the table empties the table, and is not added (section 4.4).
                 return
         self._entries.append(field)
         self._size += size

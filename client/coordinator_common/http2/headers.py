@@ -119,9 +119,8 @@ class FieldChecker:
 
     def __init__(self) -> None:
         self._known: set[Field] = set()
-        self._targets: dict[
-            tuple[Field, ...], bytes | None
-        ] = {}  # Sets of pseudo-header fields that were found valid, each with its host.
+        # Sets of pseudo-header fields that were found valid, each with its host.
+        self._targets: dict[tuple[Field, ...], bytes | None] = {}
 
     def make_request(self, fields: Sequence[Field]) -> Block:
         """Returns the headers of a request; raises `Malformed` if HTTP forbids them."""

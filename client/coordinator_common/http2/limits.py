@@ -25,8 +25,9 @@ class Rate:
 
 @dataclass(frozen=True)
 class Http2Limits:
-    """The limits of each connection. Exceeding a stream's limit ends the stream; any other limit ends the
-    connection.
+    """The limits of each connection.
+
+    Exceeding a limit of a stream ends that stream. Exceeding any other limit ends the connection.
     """
 
     streams_max: int = 20_000

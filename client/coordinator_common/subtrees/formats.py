@@ -21,7 +21,10 @@ COLUMNS = ("key", "key_base64", "value", "value_base64", "folder", "folder_base6
 CELL_LENGTH_MAX = 1 << 27
 
 _FORMULA = re.compile(r"'*[=+\-@\t\r]")
-"""Matches the start of a cell that a spreadsheet would evaluate as a formula, also after escaping quotes (`'`)."""
+"""Matches the start of a cell that a spreadsheet would evaluate as a formula.
+
+It also matches if the cell begins with the quotes (`'`) that escape a formula.
+"""
 _FRAGILE = re.compile("[\r\0]")
 """Matches the characters that may not survive in a text file whose line ends get converted."""
 _SEPARATOR = re.compile(r"\s*sep=.\n", re.IGNORECASE)
@@ -123,8 +126,9 @@ class ExportReader:
         self.keys = 0
         self.is_csv = False
         self.ends_in_row = False
-        """Whether the CSV ends without a line break. It may be truncated, but some editors save complete
-        files so, too.
+        """Whether the CSV ends without a line break.
+
+        Such a file may be truncated, but some editors also save complete files that way.
         """
         self.number = 0
         """The number of the line at which the last item begins, or at which the JSON document with that item begins."""

@@ -94,9 +94,7 @@ _ROUND = re.compile(rb"/double-barriers/[^/]+/open")
 _ZNODE_CONTENDER = re.compile(rb".*[0-9]{10}|[0-9a-f]{32}")
 """Matches the name of a sequential znode, or of a lease of kazoo's semaphore."""
 _CONSUL_SEMAPHORE = 0xE0F69A2BAA414DE0
-"""The flags with which Consul marks the keys of a semaphore. One of these keys lists the holders, and has no
-session.
-"""
+"""Consul's flags for the keys of a semaphore. One of these keys lists the holders, and has no session."""
 
 
 def kind_of(item: Item) -> Kind:

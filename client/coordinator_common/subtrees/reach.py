@@ -57,7 +57,11 @@ class Coverage:
 
 
 def in_consul(name: bytes, consul_prefix: bytes) -> bytes:
-    """Returns the key that a name means when a Consul file is imported. Without a leading slash, it is a Consul key."""
+    """Returns the key that a name means when a Consul file is imported.
+
+    A name without a leading slash is a key of Consul, so it is put below `consul_prefix` unless it already begins with
+    that prefix.
+    """
     return name if name.startswith((b"/", consul_prefix)) else consul_prefix + name
 
 

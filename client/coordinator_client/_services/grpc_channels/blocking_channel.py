@@ -139,9 +139,8 @@ class BalancedChannel(Channel, forks.Checked):
         """
         with self._changed:
             if self._closed:
-                raise ValueError(
-                    "Cannot invoke RPC on closed channel!"
-                )  # the same text as in grpcio
+                # The text is the same as in grpcio.
+                raise ValueError("Cannot invoke RPC on closed channel!")
             self._refresh()
             return self._table.pick(key)
 
