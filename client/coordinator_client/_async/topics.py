@@ -138,8 +138,11 @@ class TopicReader(Closing, Iterating[TopicMessage]):
         """The revision of the last message that was returned.
 
         Before the first message, it is the revision after which the reader starts. A reader of only new messages learns
-        that revision when its block is entered. Pass the value to `Topic.read(after=…)` to continue there.
+        that revision when its block is entered, or else in its first `next`. Pass the value to `Topic.read(after=…)` to
+        continue there.
         """
+        if self._only_new and not self._after:
+            return max(self._watch.next_revision - 1, 0)
         return self._after
 
     async def __aenter__(self) -> Self:
@@ -147,12 +150,12 @@ class TopicReader(Closing, Iterating[TopicMessage]):
             await self._watch.open()
         except errors.Compacted:
             await self._read_all()
-        if self._only_new:
-            self._after = self._watch.next_revision - 1
+        self._after = self.revision
         return self
 
     async def _read_all(self) -> None:
         """Restarts the watch with a snapshot of all messages. `next` skips the messages that it returned before."""
+        self._after = self.revision
         await self._watch.close()
         self._watch = self._make_watch(0, snapshot=True)
         await self._watch.open()

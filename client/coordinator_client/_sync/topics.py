@@ -140,8 +140,11 @@ class TopicReader(Closing, Iterating[TopicMessage]):
         """The revision of the last message that was returned.
 
         Before the first message, it is the revision after which the reader starts. A reader of only new messages learns
-        that revision when its block is entered. Pass the value to `Topic.read(after=…)` to continue there.
+        that revision when its block is entered, or else in its first `next`. Pass the value to `Topic.read(after=…)` to
+        continue there.
         """
+        if self._only_new and not self._after:
+            return max(self._watch.next_revision - 1, 0)
         return self._after
 
     def __enter__(self) -> Self:
@@ -150,12 +153,12 @@ class TopicReader(Closing, Iterating[TopicMessage]):
         except errors.Compacted:
             signals.pass_on()
             self._read_all()
-        if self._only_new:
-            self._after = self._watch.next_revision - 1
+        self._after = self.revision
         return self
 
     def _read_all(self) -> None:
         """Restarts the watch with a snapshot of all messages. `next` skips the messages that it returned before."""
+        self._after = self.revision
         self._watch.close()
         self._watch = self._make_watch(0, snapshot=True)
         self._watch.open()

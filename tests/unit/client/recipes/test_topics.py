@@ -60,6 +60,21 @@ async def test_a_reader_of_new_messages_never_returns_to_older_ones(client: aio.
         assert await texts(reader, 1) == ["new"]
 
 
+async def test_a_reader_of_new_messages_needs_no_block(client: aio.Client) -> None:
+    topic = client.topic("orders")
+    old = await topic.publish("old")
+    reader = topic.read()
+    async with asyncio.timeout(WAIT_S):
+        while not reader._watch.next_revision:
+            with pytest.raises(DeadlineExceeded):
+                await reader.next(0.01)
+    assert reader.revision == old.revision
+    await topic.publish("new")
+    await reader._read_all()
+    assert await texts(reader, 1) == ["new"]
+    await reader.close()
+
+
 async def test_old_messages_are_deleted_by_their_number(client: aio.Client) -> None:
     topic = client.topic("orders", keep=20)
     for number in range(50):
