@@ -15,7 +15,6 @@ from coordinator.access.user_catalog import UserCatalog
 from coordinator.access.user_node import UserNode, login_required
 from coordinator.errors import RequestError
 from coordinator.net.rpc import Call
-from coordinator.state.model import User
 
 CATCH_UP_S = 1.0
 """How long a login waits to learn of changed accounts. Then it uses those that this member knows, so that clients can
@@ -119,10 +118,6 @@ class Client:
         if await self._prepare_login():
             self._access.logins.check_size(password)
             self._use(await self._access.logins.login(user, password, lasting=True))
-
-    async def log_in_with(self, user: str, proves: Callable[[User], bool]) -> None:
-        if await self._prepare_login():
-            self._use(await self._access.logins.login_with(user, proves))
 
     async def _prepare_login(self) -> bool:
         """Returns whether a login is needed, and if so, waits for changes of the accounts."""

@@ -248,16 +248,20 @@ async def test_waiting_for_a_lock_ends_with_the_password(gated: Gated, method: s
 async def test_what_a_connection_opened_ends_when_its_user_changes(gated: Gated, then: str) -> None:
     await gated.change(GrantPermission("ann", Permission(b"/channels/a", None, Access.READ)))
     caller = Client(gated.access, lambda name: None)
-    await caller.log_in_with("ann", lambda user: True)
+
+    async def log_in(name: str) -> None:
+        caller._use(await gated.access.logins.login_with(name, lambda user: True))
+
+    await log_in("ann")
     subscriber = caller.node.open_subscriber(lambda: None)
     subscriber.subscribe(b"a")
     subscription = caller.catalog.subscribe("web")
     with follow(caller.node, Selector(b"/a/1"), gated.node.state.revision + 1) as feed:
-        await caller.log_in_with("ann", lambda user: True)
+        await log_in("ann")
         await gated.put(b"/a/1")
         assert await feed.take(10) and subscriber.failure is None
         if then:
-            await caller.log_in_with(then, lambda user: True)
+            await log_in(then)
         else:
             caller.log_out()
         with pytest.raises(RequestError, match="permission denied"):
