@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import atheris
 
-with atheris.instrument_imports(include=["coordinator"]):
+with atheris.instrument_imports(include=["coordinator", "coordinator_common"]):
     from tests.fuzz.registry import TARGETS
 
 __all__ = ["TARGETS"]
