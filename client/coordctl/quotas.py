@@ -199,8 +199,7 @@ def top(sort: str, limit: int) -> None:
         printer.json({"users": [{"user": user, **figures} for user, figures in shown]})
     else:
         rows = (
-            (user or "(no log-in)", *map(cell, figures, figures.values()))
-            for user, figures in shown
+            (user or "(no login)", *map(cell, figures, figures.values())) for user, figures in shown
         )
         printer.table(("user", *list(COLUMNS)[:-1], "writes/s"), rows)
 

@@ -63,9 +63,16 @@ class Subscriber(Struct, kw_only=True, gc=False):
 
     user: Annotated[
         str | None,
-        Meta(description="Empty: no login. null: another user, whom only the role root may know."),
+        Meta(
+            description="Empty without a login. null for another user, unless the caller has the role root."
+        ),
     ]
-    address: Annotated[str | None, Meta(description="null: likewise.")]
+    address: Annotated[
+        str | None,
+        Meta(
+            description="null for another user's subscriber, unless the caller has the role root."
+        ),
+    ]
     interface: Annotated[
         str,
         Meta(

@@ -152,7 +152,7 @@ class User:
     name: str
     roles: tuple[str, ...]
     has_password: bool
-    """Whether the user has a password. Without one, the user can only log in with a client certificate."""
+    """Whether the user has a password. Without one, the user needs a client certificate or an API token."""
 
 
 @dataclass(frozen=True, slots=True)

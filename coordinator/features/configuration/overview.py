@@ -35,13 +35,17 @@ class ApplicationRow(Struct, kw_only=True):
     documents: int
     profiles: list[str]
     unreadable: Annotated[int, Meta(description="Documents that can't be parsed.")]
-    unchecked: Annotated[int, Meta(description="Those that only a later request will parse.")]
+    unchecked: Annotated[int, Meta(description="Documents that only a later request will parse.")]
     rollouts: Annotated[int, Meta(description="Documents that have a next version.")]
     programs: Annotated[
-        int | None, Meta(description="Those that report a version; null: the user may not know.")
+        int | None,
+        Meta(description="The programs that report a version; null if the user may not know."),
     ]
-    faults: Annotated[int | None, Meta(description="Programs that report a fault; likewise.")]
-    time: Annotated[str, Meta(description="Of its last change.")] | UnsetType = UNSET
+    faults: Annotated[
+        int | None,
+        Meta(description="The programs that report a fault; null if the user may not know."),
+    ]
+    time: Annotated[str, Meta(description="The time of the last change.")] | UnsetType = UNSET
     author: str | UnsetType = UNSET
 
 

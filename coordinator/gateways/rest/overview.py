@@ -63,8 +63,10 @@ class TableQuery(Struct, kw_only=True):
 
     search: Search = ""
     health: Health | None = None
-    tag: Annotated[str, Meta(description="Only those with an instance that has this tag.")] = ""
-    interface: Annotated[str, Meta(description="Likewise, such as `consul`.")] = ""
+    tag: Annotated[str, Meta(description="Only services with an instance that has this tag.")] = ""
+    interface: Annotated[
+        str, Meta(description="Only services with an instance of this interface, such as `consul`.")
+    ] = ""
     sort: Literal["health", "name", "instances", "versions"] = "health"
     reverse: bool = False
     limit: Annotated[int, Meta(ge=1, le=200, description="Return at most this many.")] = 50
@@ -77,8 +79,13 @@ class Table(Struct, kw_only=True):
     rows: list[Row]
     matching: int
     healths: Annotated[dict[str, int], Meta(description="The number of rows with each health.")]
-    interfaces: Annotated[dict[str, int], Meta(description="Likewise.")]
-    tags: Annotated[dict[str, int], Meta(description="Likewise; the 200 most frequent ones.")]
+    interfaces: Annotated[
+        dict[str, int], Meta(description="The number of rows with each interface.")
+    ]
+    tags: Annotated[
+        dict[str, int],
+        Meta(description="The number of rows with each of the 200 most frequent tags."),
+    ]
     partial: Partial
     display_names: DisplayNames | UnsetType = UNSET
     next: HasNext | UnsetType = UNSET

@@ -142,15 +142,18 @@ class Instance(Struct, kw_only=True):
     ports: dict[str, Port]
     checks: dict[str, CheckResult]
     session: Annotated[Id | None, Meta(description="The session that owns it.")]
-    revision: Annotated[int, Meta(description="Of its last registration.")]
+    revision: Annotated[int, Meta(description="The revision of its last registration.")]
     registered: Annotated[str | None, Meta(description="When it registered last.")]
     state_set: Annotated[str | None, Meta(description="When its state was set last.")]
-    state_author: Annotated[str | None, Meta(description="By which user.")]
+    state_author: Annotated[str | None, Meta(description="The user who set its state last.")]
     may_set_state: (
-        Annotated[bool, Meta(description="With `overview`: whether the user may do that.")]
+        Annotated[bool, Meta(description="With `overview`: whether the user may set its state.")]
         | UnsetType
     ) = UNSET
-    may_remove: Annotated[bool, Meta(description="Likewise.")] | UnsetType = UNSET
+    may_remove: (
+        Annotated[bool, Meta(description="With `overview`: whether the user may remove it.")]
+        | UnsetType
+    ) = UNSET
 
 
 class Removal(Struct, kw_only=True):
@@ -207,8 +210,8 @@ class Overview(Struct, kw_only=True):
 
     matching: int
     states: dict[str, int]
-    zones: Annotated[dict[str, int], Meta(description="The 200 most frequent ones.")]
-    tags: Annotated[dict[str, int], Meta(description="Likewise.")]
+    zones: Annotated[dict[str, int], Meta(description="The 200 most frequent zones.")]
+    tags: Annotated[dict[str, int], Meta(description="The 200 most frequent tags.")]
 
 
 class Service(Struct, kw_only=True):

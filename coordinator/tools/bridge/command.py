@@ -119,7 +119,10 @@ def bridge_consul(
     help="Eureka's servers: host:port,... or URLs as in `defaultZone`. The default path is /eureka.",
 )
 @click.option(
-    "--to", "target", required=True, help="The client port or `eureka_address` of nodes, likewise."
+    "--to",
+    "target",
+    required=True,
+    help="The client ports or `eureka_address` of nodes, written as for --from.",
 )
 @click.option(
     "--eureka-user",
