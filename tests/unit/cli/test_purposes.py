@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from structlog.testing import capture_logs
 
 from coordctl.commands import root
+from coordctl.service_names import ServiceNames
 from coordinator.access import logins
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
@@ -46,6 +47,8 @@ def cluster() -> Iterator[Team]:
         patch = stack.enter_context(pytest.MonkeyPatch.context())
         patch.setattr(logins, "hash_password", str)
         patch.setattr(logins, "_matches", str.__eq__)
+        # The catalogs of a stage are not running, so the request for the names of services would time out.
+        patch.setattr("coordctl.accounts.service_names", lambda client: ServiceNames())
         stack.enter_context(capture_logs())
         stage = stack.enter_context(StageThread(users=True))
         admin, ann = (
