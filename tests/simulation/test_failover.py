@@ -42,6 +42,7 @@ def test_a_leader_without_power_is_replaced_after_an_election_timeout() -> None:
     run(1, 3, work)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("who", ["one follower", "all followers"])
 def test_a_reset_never_deposes_a_healthy_leader(seed: int, who: str) -> None:

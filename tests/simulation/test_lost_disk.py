@@ -22,6 +22,7 @@ def keys(host: Host) -> int:
     return host.node.state.key_count
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("power", [False, True])
 @pytest.mark.parametrize("seed", range(4))
 def test_an_acknowledged_entry_survives_the_loss_of_a_disk(seed: int, power: bool) -> None:

@@ -300,6 +300,7 @@ def fork(seed: int) -> None:
     run(seed, 3, work, retained_entries=0, journal_size_bytes_max=32_768)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(4))
 def test_two_histories_are_never_both_served(seed: int) -> None:
     fork(seed)

@@ -256,6 +256,7 @@ async def starve_while_reconnecting(world: World) -> None:
     assert world.lost and world.removal is None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("then", ["resumes", "gives up"])
 def test_a_straggler_of_a_reconnect_storm_sends_the_keep_alive_that_waited(run, then) -> None:
     async def scenario(world: World) -> None:
@@ -289,6 +290,7 @@ def test_the_watches_of_a_straggler_wait_until_it_may_have_resumed_its_session(r
     run(scenario)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("answers_are_slow", [False, True])
 def test_leaving_slow_nodes_is_no_crash(run, answers_are_slow) -> None:
     async def scenario(world: World) -> None:

@@ -87,6 +87,7 @@ def test_elections_more_often_than_the_ttl(
     run(1, 3, work)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("timers_first", [False, True])
 @pytest.mark.parametrize("members", [1, 3])
 def test_a_pause_of_all_members_restarts_the_ttl(members: int, timers_first: bool) -> None:

@@ -155,6 +155,7 @@ def test_a_leader_whose_disk_hangs_hands_over_when_a_majority_without_it_is_back
         assert await ward.world.gap_s(ward.leader) < STALE_S + 1
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("pause_s", "within_s"), [(0.05, 5), (3, 10)])
 def test_a_leader_with_a_slow_disk_hands_over_and_no_write_waits(
     pause_s: float, within_s: float
@@ -215,6 +216,7 @@ def test_nobody_steps_down_or_is_stale_while_all_disks_hang() -> None:
         assert await ward.slowest_write_s(2) < QUICK_S and not ward.leaders
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("members", "dead"), [(2, 0), (3, 1), (5, 2)])
 def test_a_leader_with_a_slow_disk_stays_if_each_write_needs_it(members: int, dead: int) -> None:
     @in_ward(members)
@@ -274,6 +276,7 @@ def test_disks_that_are_slow_in_turn_pass_the_leadership_round_once_in_a_minute(
         assert ward.leaders[2] is ward.leader
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(4))
 def test_a_member_that_resigned_leaves_the_next_election_to_others(seed: int) -> None:
     @in_ward(seed=seed, pause_s=60)
@@ -286,6 +289,7 @@ def test_a_member_that_resigned_leaves_the_next_election_to_others(seed: int) ->
         assert ward.leader not in ward.leaders
 
 
+@pytest.mark.ci
 def test_a_member_that_resigned_leads_again_if_no_other_can() -> None:
     @in_ward(pause_s=60)
     async def _(ward: Ward) -> None:
@@ -410,6 +414,7 @@ def test_a_starved_leader_hands_over() -> None:
         assert trouble(ward.leader) == "starved" and not is_stale(ward.leader)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("who", ["all are starved", "it is busy"])
 def test_a_slow_leader_stays_if_another_would_be_as_slow(who: str) -> None:
     @in_ward()

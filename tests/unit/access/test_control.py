@@ -85,6 +85,7 @@ NATIVE = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", NATIVE)
 async def test_native_calls_without_the_right(gated: Gated, name: str) -> None:
     await gated.put(b"/b/1")

@@ -23,6 +23,7 @@ async def test_raising_alarms(gated: Gated) -> None:
     assert actions == ["raise alarm", "clear alarm"]
 
 
+@pytest.mark.ci
 async def test_downloading_snapshots(gated: Gated) -> None:
     await gated.put(b"/a/1")
     for user, code in (

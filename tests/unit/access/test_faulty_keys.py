@@ -367,6 +367,7 @@ async def test_half_a_character_is_a_fault_of_its_document(document):
         assert "INVALID_DOCUMENT" in reply.text
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("value", [b'{"x":' + b"[" * 5000, b'{"error": "\xff"}'])
 async def test_a_faulty_webhook_hides_no_other(value):
     async with sharing() as teams:

@@ -9,6 +9,7 @@ from coordinator.state.model import Access
 from tests.unit.access.teams import sharing
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("path", ["/endpoints/pay-a", "/endpoints?prefix=pay-"])
 async def test_a_stream_needs_its_right_until_the_end(path: str) -> None:
     async with sharing() as teams:

@@ -38,6 +38,7 @@ async def ask(gated: Gated) -> AsyncIterator[Any]:
         yield ask
 
 
+@pytest.mark.ci
 async def test_no_endpoint_parses_a_body_of_a_caller_without_rights(gated: Gated, ask) -> None:
     index = gated.node.consensus_status.commit_index
     endpoints = gated.hosted.host.shared(JsonApi)._endpoints

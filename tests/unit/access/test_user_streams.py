@@ -83,6 +83,7 @@ async def open_stream(gated: Gated, user: str, method: str) -> Any:
     return stream
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("change", [ChangePassword("ann", "new"), DeleteUser("ann")])
 @pytest.mark.parametrize("method", STREAMS)
 async def test_a_stream_ends(gated: Gated, method: str, change: AccountChange) -> None:

@@ -62,6 +62,7 @@ def test_hcl(tmp_path, content):
     assert found.ignored == ["encrypt", "ports.grpc"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("name", "content", "message"),
     [
@@ -104,6 +105,7 @@ def test_errors_name_the_file_and_the_line(tmp_path, name, content, message):
         load(tmp_path, **{name: content})
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("options", "status", "said"),
     [

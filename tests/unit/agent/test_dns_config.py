@@ -57,6 +57,7 @@ async def test_domains(agent):
         ]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("truncate", [True, False])
 async def test_limits(agent, truncate):
     limits = {"a_record_limit": 3, "udp_answer_limit": 2, "enable_truncate": truncate}

@@ -31,6 +31,7 @@ WEB = {"name": "web", "port": 80, "check": {"ttl": "60s", "status": "passing"}}
 PASSING = {"service:web": "passing"}
 
 
+@pytest.mark.ci
 async def test_files_and_registrations_reach_the_catalog(consul, agent):
     agent.write("web", service=WEB, node_meta={"rack": "a"})
     async with agent.running():
@@ -57,6 +58,7 @@ async def test_files_and_registrations_reach_the_catalog(consul, agent):
         assert (members[-1]["Name"], members[-1]["Status"]) == ("db1", 1)
 
 
+@pytest.mark.ci
 async def test_named_ports_reach_the_catalog(consul, agent):
     ports = [
         {"Name": "b", "Port": 81, "Default": False},

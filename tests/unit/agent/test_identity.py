@@ -19,6 +19,7 @@ def hosts(consul):
     return sorted(each.node for each in consul.hosted.catalog.service("web"))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("address", ["127.0.0.7", "127.0.0.8"])
 async def test_a_renamed_host_leaves_nothing_behind(consul, agent, address):
     agent.write("web", service=WEB)

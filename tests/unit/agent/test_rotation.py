@@ -249,6 +249,7 @@ async def test_a_service_that_is_renamed_without_a_token_does_not_stay_passing(c
         await until(lambda: not catalog.service("web")[0].healthy)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("checks", [[], [WEB["check"] | {"id": "old"}]])
 async def test_a_check_that_is_added_after_the_token_has_ended_counts(consul, agent, checks):
     owner, web = await machine_user(consul, "db1"), await consul.user("web", b"/services/web/")

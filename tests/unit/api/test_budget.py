@@ -81,6 +81,7 @@ async def views(node, clock: WorkClock, count: int = 1, **fields) -> list[Wire]:
     return wires
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("grouped", [False, True])
 async def test_snapshots_and_changes_are_encoded_once_and_sent_in_short_turns(
     node, work_clock: WorkClock, monkeypatch, grouped: bool

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -13,6 +14,7 @@ numbers = st.integers(0, 2**63 - 1)
 kvs = st.builds(KeyValue, st.binary(), st.binary(), numbers, numbers, numbers, numbers)
 
 
+@pytest.mark.ci
 @given(
     st.lists(kvs, max_size=8),
     st.lists(st.lists(st.integers(0, 7), max_size=8), max_size=8),

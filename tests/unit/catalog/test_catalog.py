@@ -261,6 +261,7 @@ def indexes(catalog: Catalog) -> object:
     return [max(each, catalog.horizon, 1) for each in changes], catalog.emptied()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(5))
 async def test_a_catalog_that_starts_has_the_indexes_of_one_that_ran(seed: int) -> None:
     chance = random.Random(seed)

@@ -57,6 +57,7 @@ def test_portable_names(name, portable):
     assert portable_service(name) == portable
 
 
+@pytest.mark.ci
 @given(st.text(min_size=1, max_size=300), st.text(min_size=1, max_size=300))
 def test_portable_forms_fit_into_keys(one, other):
     name, id = portable_service(one), portable_id(one)

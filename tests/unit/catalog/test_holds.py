@@ -234,6 +234,7 @@ async def test_a_program_that_got_no_pings_has_its_ttl_to_find_another_member(st
     assert await stage.time_until_gone() > 5
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("run", ["one", ""])
 async def test_the_next_call_of_a_run_writes_nothing_and_keeps_the_state(stage, run) -> None:
     first = await stage.call(1, run, status="starting")
@@ -249,6 +250,7 @@ async def test_the_next_call_of_a_run_writes_nothing_and_keeps_the_state(stage, 
     assert await stage.time_until_gone() < 1.3
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("run", "other", "port"), [("one", "two", 80), ("", "", 81)])
 async def test_a_new_run_does_not_inherit_a_drain(stage, run, other, port) -> None:
     first = await stage.call(1, run)
@@ -259,6 +261,7 @@ async def test_a_new_run_does_not_inherit_a_drain(stage, run, other, port) -> No
     assert (stage.status, stage.causes, stage.node.state.session_count) == ("passing", [], 1)
 
 
+@pytest.mark.ci
 async def test_a_run_changes_its_definition_and_keeps_the_state(stage) -> None:
     await stage.call(1)
     await stage.drain()
@@ -268,6 +271,7 @@ async def test_a_run_changes_its_definition_and_keeps_the_state(stage) -> None:
     assert len(stage.node.state.versions_of(KEY)) == 2
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(6))
 async def test_the_instance_is_listed_while_any_call_is_open(stage, seed) -> None:
     chance = random.Random(seed)
@@ -315,6 +319,7 @@ async def test_a_replaced_program_waits_on_any_member_until_its_successor_is_gon
     assert b'"port":1' in stage.node.state.get(KEY).value
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("by_program", [False, True])
 async def test_a_removed_instance_stays_removed_during_the_call(stage, by_program) -> None:
     call = await stage.call(run="")
@@ -540,6 +545,7 @@ async def test_a_run_changes_its_ttl_and_keeps_the_state(stage) -> None:
     assert (stage.status, stage.causes) == ("draining", [])
 
 
+@pytest.mark.ci
 async def test_a_removed_instance_stays_removed_after_the_end_of_its_session(stage) -> None:
     call = await stage.call()
     await registration.deregister(stage.node, "pay", "a", soon())

@@ -101,6 +101,7 @@ JSON = st.recursive(
 )
 
 
+@pytest.mark.ci
 @given(JSON | st.binary(max_size=30))
 def test_no_value_raises(written: object) -> None:
     value = written if isinstance(written, bytes) else json.dumps(written).encode()

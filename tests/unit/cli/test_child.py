@@ -15,6 +15,7 @@ from coordctl.child import Child
 RUN = "import sys; from coordctl.child import Child; sys.exit(Child(sys.argv[1:]).run())"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("script", "code"), [("exit 0", 0), ("exit 7", 7), ("kill -TERM $$", 143)])
 def test_exit_codes(script: str, code: int) -> None:
     before = signal.getsignal(signal.SIGTERM)

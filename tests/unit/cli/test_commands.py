@@ -28,6 +28,7 @@ def test_all_commands_exist_and_have_help(coordctl: Coordctl) -> None:
     assert BUILD in coordctl.run("--version").stdout
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("missing", ["click", "rich"])
 def test_missing_dependencies_are_named(missing: str) -> None:
     code = (

@@ -58,6 +58,7 @@ def test_keys_cannot_act_on_the_shell(live):
     assert [shlex.split(f"'{each}'") for each in offered(at, "get '/k:a b", "/k:a b")] == [[odd]]
 
 
+@pytest.mark.ci
 def test_services_instances_members_and_contexts(live):
     at = live.stage.addresses
     live.run("context", "set", "staging")

@@ -229,6 +229,7 @@ def test_pull_follows_no_link_out_of_the_folder(client, tmp_path):
     assert not list(tmp_path.rglob("*.yml"))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("command", ["put", "push"])
 def test_hidden_values_and_empty_files_get_a_warning(client, tmp_path, command):
     def write(text):

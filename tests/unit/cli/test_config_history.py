@@ -105,6 +105,7 @@ def test_a_rollback_restores_more_documents_than_a_transaction_takes(client, con
     assert len(documents(client)) == 200
 
 
+@pytest.mark.ci
 def test_a_version_that_is_not_kept_is_never_guessed(stage, client, config) -> None:
     other = "/config/orders/default.yaml"
     client.put(other, "a: 1")
@@ -136,6 +137,7 @@ def test_only_documents_and_flags_have_a_history_by_prefix(client) -> None:
             client.history(prefix, prefix=True)
 
 
+@pytest.mark.ci
 def test_the_end_of_a_rollout_shows_a_later_change_that_it_would_undo(live: Live, tmp_path) -> None:
     key, file = "/config/till/default.yaml", tmp_path / "till.yaml"
     finish = ("config", "rollout", "till", "--percent", "100%")

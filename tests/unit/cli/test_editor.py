@@ -31,6 +31,7 @@ def kept(done, folder):
     return file.read_bytes()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("before", "after"), [(b"old", b"new"), (b"old\n", b"new\n"), (b"\xffold\r\n", b"\xffnew\r\n")]
 )
@@ -44,6 +45,7 @@ def test_the_value_is_written_back_with_session_and_flags(live, folder, before, 
     assert list(folder.iterdir()) == []
 
 
+@pytest.mark.ci
 def test_nothing_is_written_without_a_change_or_a_key(live, folder):
     edit(live, "exit 9", code=3)
     revision = live.client.put("/a/app.json", "old").revision
@@ -75,6 +77,7 @@ def test_a_change_by_others_wins_and_the_text_is_kept(
     assert list(live.values().values()) == left
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("ending", ["false", "true"])
 def test_the_text_is_kept_if_the_editor_or_the_write_fails(live, folder, ending):
     live.client.put("/a/app.json", "old")

@@ -228,6 +228,7 @@ def test_a_name_that_is_not_text_hides_no_other_flag(coordctl: Coordctl) -> None
     assert "good" in done.stdout and "can't be used" in done.stderr
 
 
+@pytest.mark.ci
 def test_who_lowers_a_rollout_is_told_that_its_schedule_stops(
     coordctl: Coordctl, caplog, tmp_path
 ) -> None:
@@ -255,6 +256,7 @@ def test_who_lowers_a_rollout_is_told_that_its_schedule_stops(
     assert "stops its schedule" in caplog.text
 
 
+@pytest.mark.ci
 def test_the_switch(coordctl: Coordctl) -> None:
     coordctl.run("put", "a")
     assert coordctl.run("on", "a").stdout.endswith("users get: on\n")

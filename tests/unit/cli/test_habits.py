@@ -61,6 +61,7 @@ def no_connections(coordctl) -> None:
     """A command that is accepted by mistake reaches no server."""
 
 
+@pytest.mark.ci
 def test_every_command_and_flag_is_answered() -> None:
     cases = [(program, each) for program in PROGRAMS for each in COMMANDS.split(",")]
     cases += [("coordinator", each) for each in SAME_COMMANDS.split()]

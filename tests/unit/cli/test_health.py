@@ -128,6 +128,7 @@ def examined(monkeypatch: pytest.MonkeyPatch) -> Iterator[ExaminedCluster]:
         stage.run(examined.hosted.__aexit__)
 
 
+@pytest.mark.ci
 def test_a_healthy_cluster(examined: ExaminedCluster) -> None:
     examined.finds(0)
     assert examined.run("doctor").stdout == "OK: 19 of 19 checks passed\n"
@@ -199,6 +200,7 @@ def test_a_member_that_stopped_for_a_fork_is_not_to_be_started(examined: Examine
     assert "Keep its data folder" in text and "member replace" not in text
 
 
+@pytest.mark.ci
 def test_a_member_that_knows_a_newer_format(examined: ExaminedCluster) -> None:
     own = examined.c._health.polls._vitals
 
@@ -271,6 +273,7 @@ def test_an_advertised_address_of_another_member(examined: ExaminedCluster) -> N
     assert finding["member"] == "c" and "a answers there" in finding["problem"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", ["a", "c"])
 def test_lag(examined: ExaminedCluster, name: str) -> None:
     examined.bus.behind.add("abc".index(name) + 1)
@@ -361,6 +364,7 @@ def test_quotas_and_paths_are_shown_to_those_who_may_know_them(examined: Examine
     examined.run("status", "--user", "root:guess", code=4)
 
 
+@pytest.mark.ci
 def test_large_ranges_are_named_once_and_only_to_root(examined: ExaminedCluster) -> None:
     examined.a.measures.large_ranges = lambda: [LargeRange("", False, 60 << 20, 48 << 20, True)]
     assert "All keys take about 60 MiB" in examined.finds(0, "info large-ranges")

@@ -277,6 +277,7 @@ def test_the_undo_of_an_interrupted_import_covers_the_page_under_way(coordctl, m
     assert "stopped (2 created)" in stderr and "to undo this: coordctl undo 7 9\n" in stderr
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("terminal", "arguments", "answer", "asks", "deletes"),
     [

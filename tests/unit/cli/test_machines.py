@@ -56,6 +56,7 @@ def table(done):
     return [" ".join(line.split()) for line in done.stdout.splitlines()[1:]]
 
 
+@pytest.mark.ci
 def test_list_show_drain_and_undrain(stage, client, monkeypatch):
     monkeypatch.setattr(listing, "PAGE_LENGTH_MAX", 1)
     assert table(run(stage, "machine drain 10.0.0.10 --note disk")) == [

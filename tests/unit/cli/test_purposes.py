@@ -117,6 +117,7 @@ def test_one_grant_gives_an_application_its_own_things_and_no_others(team: Team)
     assert team.root.get("/flags-evaluated/shop.sale") is not None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("use", USES)
 def test_the_grants_that_refusals_name_allow_the_call(team: Team, use: str) -> None:
     for _ in range(3):
@@ -193,6 +194,7 @@ def test_random_grants_by_purpose_never_lower_a_right(team: Team, seed: int) -> 
     assert results[0] == results[1]
 
 
+@pytest.mark.ci
 def test_an_unset_variable_does_not_let_a_role_read_everything(team: Team) -> None:
     assert "is empty" in team.role("grant", "--config ''", code=2)
     assert team.role("get") == ""

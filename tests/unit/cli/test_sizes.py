@@ -12,6 +12,7 @@ def keys_of(document):
     return [(each["prefix"], each["keys"]) for each in document["prefixes"]]
 
 
+@pytest.mark.ci
 def test_du_lists_the_largest_prefixes_first(live, monkeypatch):
     monkeypatch.setattr(sizes, "PAGE_KEYS_MAX", 2)
     for key in ("/a/1", "/b/x/1", "/b/x/2", "/b/y", "/gone/1", "top"):

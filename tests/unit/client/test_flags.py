@@ -174,6 +174,7 @@ async def test_a_flag_stays_off_until_it_is_switched_on(client: aio.Client, capl
             await client.switch_flag(*arguments, variant=variant)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("restored", [False, True], ids=["recreated", "restored"])
 async def test_flags_follow_to_another_cluster(
     stage: Stage, client: aio.Client, restored: bool

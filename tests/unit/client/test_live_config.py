@@ -66,6 +66,7 @@ async def test_it_follows_all_documents(client: aio.Client) -> None:
     assert config.current.port == 8080 and config.stale
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("into", [Settings, Strict, Struct])
 async def test_a_change_that_does_not_fit_is_kept_out(client: aio.Client, into: type[Any]) -> None:
     key = "/config/orders/default.yaml"
@@ -197,6 +198,7 @@ def test_a_forked_child_follows_changes(blocking: Client) -> None:
         wait_until(lambda: config.current.port == 2)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("restored", [False, True])
 async def test_it_follows_another_cluster(stage: Stage, client: aio.Client, restored: bool) -> None:
     await client.put("/config/orders/default.yaml", "port: 1\npool: {max_size: 3}")

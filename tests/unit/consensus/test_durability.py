@@ -498,6 +498,7 @@ async def test_a_sync_for_which_the_loop_waits_overtakes_no_call() -> None:
     assert seen == ["record", "sync"]
 
 
+@pytest.mark.ci
 @pytest.mark.timeout(30)
 async def test_the_wait_for_a_sync_ends_if_its_time_passes_while_it_begins() -> None:
     thread, disk = JournalThread(), threading.Semaphore(0)

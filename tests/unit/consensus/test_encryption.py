@@ -71,6 +71,7 @@ async def logged(caplog, text):
     await until(lambda: text in caplog.text)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
 def test_messages_arrive_in_order(authority, run):
     """With asyncio's event loop and with uvloop."""

@@ -70,6 +70,7 @@ async def test_another_member_becomes_leader(tmp_path: Path) -> None:
         assert await cluster.agreement() == [b"before", b"between", b"after"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("silently", [True, False])
 async def test_a_partitioned_leader_commits_and_confirms_nothing(
     tmp_path: Path, silently: bool

@@ -175,6 +175,7 @@ def native(plain: int, secure: int) -> dict:
     }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("ports", "healthy"), [("plain", True), ("secure", True), ("both", True), ("plain", False)]
 )

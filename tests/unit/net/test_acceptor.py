@@ -87,6 +87,7 @@ async def test_failed_and_slow_handshakes_are_removed(
         await until(lambda: statistics.connections_open == 0)
 
 
+@pytest.mark.ci
 @pytest.mark.idle_clock
 async def test_clients_may_connect_without_tls_if_it_is_optional(authority: Authority) -> None:
     encryption = Encryption(*authority.issue("localhost"), authority.file, required=False)

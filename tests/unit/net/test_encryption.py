@@ -117,6 +117,7 @@ async def test_client_certificates_are_accepted_if_tls_is_optional(authority: Au
         assert refused.value.code() is grpc.StatusCode.UNAVAILABLE
 
 
+@pytest.mark.ci
 @on_both_hosts
 async def test_new_connections_use_a_renewed_certificate(authority: Authority, host: str) -> None:
     certificate, key = authority.issue("localhost")
@@ -174,6 +175,7 @@ async def test_changed_authorities_apply_to_new_connections(
         assert (await client.call(ECHO, framed(put(b"x")))).status == "0"
 
 
+@pytest.mark.ci
 async def test_a_revoked_certificate_is_refused(tmp_path: Path) -> None:
     """Its open connections are closed, too."""
     authority = Authority(tmp_path)

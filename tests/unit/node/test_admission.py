@@ -103,6 +103,7 @@ async def test_nested_operations_and_compares_add_up(node):
         await node.propose(c.Write(c.Txn((), (c.Txn((ABSENT,) * 1000),) * 200)), soon())
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("limits", "make"),
     [

@@ -82,6 +82,7 @@ async def test_every_session_depends_on_a_majority(bus: Bus, failed: bool) -> No
     assert await lifetime_s(bus) == POSTPONED
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["failed", "reconnected", "stops", "lost many clients", "roams"])
 async def test_a_client_that_may_be_moving_depends_on_all_members(bus: Bus, how: str) -> None:
     if how == "roams":

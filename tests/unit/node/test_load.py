@@ -142,6 +142,7 @@ async def test_impossible_overloads_of_a_member_are_ignored(bus: Bus) -> None:
     assert await lifetime_s(bus, 7) < 0.3
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("count", "seconds"), [(20, 0.25), (220, 1.0)])
 async def test_clients_get_more_time_if_many_streams_break_at_once(
     bus: Bus, count: int, seconds: float

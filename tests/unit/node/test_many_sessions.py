@@ -132,6 +132,7 @@ async def test_a_large_keep_alive_takes_several_turns(
     assert max(looks.values()) <= LOOKS_MAX
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("number", [0, NOT_ATTACHED, ONLY_LOOK])
 async def test_a_new_leader_knows_a_session_that_it_has_not_reached_yet(
     bus: Bus, number: int

@@ -216,6 +216,7 @@ def test_the_insecure_rule_covers_its_addresses(name: str) -> None:
     assert load({**flags, "insecure": True}, {}, sections=[ToySettings]).insecure
 
 
+@pytest.mark.ci
 @needs_openssl
 async def test_it_has_tls_and_the_users_of_certificates(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
@@ -236,6 +237,7 @@ async def test_it_has_tls_and_the_users_of_certificates(tmp_path: Path) -> None:
                     assert not (await line.reader.read(1)).isalpha(), "at most an alert of TLS"
 
 
+@pytest.mark.ci
 @needs_openssl
 async def test_revoked_certificates_are_cut_off_and_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -46,6 +46,7 @@ def der(certificate: Path) -> bytes:
     return ssl.PEM_cert_to_DER_cert(certificate.read_text())
 
 
+@pytest.mark.ci
 async def test_a_revocation_ends_connections_and_outlasts_its_key(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     files = authority.issue("stolen")

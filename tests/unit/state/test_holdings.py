@@ -44,6 +44,7 @@ def restored(machine):
     return other
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(5))
 def test_holdings_follow_from_the_content(seed):
     machine, workload, chance = machine_of(), Workload(seed), random.Random(seed)

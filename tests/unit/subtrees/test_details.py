@@ -19,6 +19,7 @@ def details(place, zk, consul, queue):
     return place.tree(zk[3:-1]), kv.value, kv.flags, kv.lock_index, place.counters(queue)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("way", ["http copy", "http move", "cp", "mv", "cp away", "mv away"])
 async def test_copies_have_everything(here, there, any_pages, way):
     await here.fill()
@@ -87,6 +88,7 @@ async def test_a_backup_has_the_folders_that_have_a_counter_or_an_acl(here, tmp_
     assert done.stdout == (await here.ctl("export", "/")).stdout
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("prefix", ["/zk/a", "/zk/b/"])
 async def test_deleted_znodes_return_from_history(here, any_pages, prefix):
     await here.fill()

@@ -172,6 +172,7 @@ async def test_watches_in_a_reconnect_storm_take_no_time_from_keep_alives(work_c
     assert await budget_s(work_clock, kind, 0.02) < TURN_S + PIECE_S
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("election_s", "most_s"), [(0.03, TURN_S), (0.15, 0.01), (60, 0.04)])
 async def test_no_budget_comes_near_the_election_timeout(work_clock, election_s, most_s) -> None:
     current_scheduler().fit_to_elections(election_s)

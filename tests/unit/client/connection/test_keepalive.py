@@ -79,6 +79,7 @@ async def test_a_full_stream_is_followed_by_another(
         assert len(client._connection.keep_alives.all) == 1
 
 
+@pytest.mark.ci
 async def test_a_lost_session_does_not_affect_others(stage: Stage) -> None:
     async with aio.connect(stage.addresses) as client, aio.connect(stage.addresses) as other:
         sessions = [await client.session(0.6).open() for _ in range(4)]

@@ -141,6 +141,7 @@ async def test_a_stream_that_the_cluster_ends_is_no_crash(
         assert event.cause is coordinator_client.Cause.SESSION_EXPIRED
 
 
+@pytest.mark.ci
 async def test_a_client_that_changes_its_own_password_continues(
     guarded: Stage, root: aio.Client
 ) -> None:
@@ -180,6 +181,7 @@ async def test_a_user_is_no_error_for_members_without_users(stage: Stage) -> Non
         await client.put("/a", "1")
 
 
+@pytest.mark.ci
 async def test_a_watch_ends_when_the_right_is_revoked(root: aio.Client, ann: aio.Client) -> None:
     async with ann.watch("/a/", prefix=True) as watch:
         await root.revoke_permission("shop", "/a/", prefix=True)

@@ -23,6 +23,7 @@ WAIT_S = 10
 MADE = pytest.mark.parametrize("restored", [False, True], ids=["empty", "restored"])
 
 
+@pytest.mark.ci
 @MADE
 async def test_a_plain_watch_ends_at_once(stage: Stage, client: aio.Client, restored: bool) -> None:
     async with client.watch("/a") as watch:
@@ -35,6 +36,7 @@ async def test_a_plain_watch_ends_at_once(stage: Stage, client: aio.Client, rest
             await watch.next(WAIT_S)
 
 
+@pytest.mark.ci
 @MADE
 async def test_a_view_and_a_cache_follow(
     stage: Stage, client: aio.Client, restored: bool, tmp_path: Path
@@ -114,6 +116,7 @@ async def test_a_waiting_consumer_gets_items_of_the_new_cluster(
     assert (await taking).text == "job"
 
 
+@pytest.mark.ci
 @MADE
 async def test_numbered_writes_continue_and_are_applied_once(
     stage: Stage, client: aio.Client, restored: bool
@@ -258,6 +261,7 @@ async def test_a_listing_never_mixes_two_clusters(
     assert pages == 4
 
 
+@pytest.mark.ci
 async def test_endpoints_of_two_clusters_are_reported_and_one_cluster_is_used(
     stage: Stage, caplog: pytest.LogCaptureFixture
 ) -> None:

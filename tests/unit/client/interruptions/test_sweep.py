@@ -201,6 +201,7 @@ async def test_dropped_streams_are_ended(bench, blocking):
         await running.attempt(Row(program), Fault(Stop, False, False, step=1000))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("name", "error", "after"),
     [

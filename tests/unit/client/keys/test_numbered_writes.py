@@ -134,6 +134,7 @@ async def test_a_retried_write_acknowledges_writes_completed_meanwhile(
     assert ledger.puts[1:] == [("/second", 1, 2, 1), ("/second", 1, 2, 2)]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("answers", "error"),
     [
@@ -311,6 +312,7 @@ def test_a_pending_write_blocks_the_window() -> None:
     assert [numbers.room, numbers.take()] == [3, 4]
 
 
+@pytest.mark.ci
 @given(st.integers(1, 8), st.lists(st.integers(0, 20), max_size=100))
 def test_numbers_are_unique_and_pending_ones_not_acknowledged(
     window: int, choices: list[int]

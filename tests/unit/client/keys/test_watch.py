@@ -285,6 +285,7 @@ async def test_requested_progress_arrives(client: aio.Client) -> None:
         assert batch.progress and batch.revision == other.revision
 
 
+@pytest.mark.ci
 async def test_a_connection_that_can_never_work_is_an_error_at_once(stage: Stage) -> None:
     async with aio.connect(stage.addresses, tls=aio.Tls(), timeout_s=60) as client:
         with pytest.raises(TlsMismatch, match="does not speak TLS"):

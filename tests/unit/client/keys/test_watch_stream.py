@@ -92,6 +92,7 @@ async def test_equal_events_are_decoded_once(stage: Stage) -> None:
         assert all(batch is first for batch in others)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("bound", ["updates", "size"])
 async def test_a_slow_reader_misses_nothing_and_does_not_delay_others(
     stage: Stage, monkeypatch: pytest.MonkeyPatch, bound: str

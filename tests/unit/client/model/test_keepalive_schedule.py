@@ -257,6 +257,7 @@ def results_of(ids: list[int], dead: int | None = None) -> list:
 STEPS = ["wait"] * 4 + ["answer"] * 4 + ["dead", "add", "remove", "fail", "tie"]
 
 
+@pytest.mark.ci
 @given(st.lists(st.tuples(st.sampled_from(STEPS), st.integers(0, 7)), min_size=10, max_size=40))
 def test_sessions_that_follow_another_one_behave_like_separate_ones(steps: list) -> None:
     def run(schedule: KeepAliveSchedule) -> list:

@@ -232,6 +232,7 @@ async def test_a_restored_process_does_not_act_as_the_holder(step_clock, stage, 
         assert await client.get(key) is not None and await client.get("/guarded") is None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("steps", [[12], [-3600, 3600, 86400]])
 async def test_a_step_of_the_clock_takes_nothing_from_a_healthy_holder(step_clock, client, steps):
     election = client.election("boss")
@@ -327,6 +328,7 @@ async def test_after_a_step_only_the_answer_to_a_later_keep_alive_counts(step_cl
         await until(lambda: lock.held)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("steps", [[5], [5, 5, 5], [-3600]])
 async def test_corrections_of_the_clock_lose_nothing(step_clock, client, steps):
     async with client.lock("job") as lock, client.cache("/c/") as cache:
@@ -335,6 +337,7 @@ async def test_corrections_of_the_clock_lose_nothing(step_clock, client, steps):
             assert lock.held and not cache.stale
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("pause", ["frozen", "restored"])
 async def test_after_a_long_pause_nothing_old_is_shown_as_current(
     step_clock, client, monkeypatch, pause

@@ -69,6 +69,7 @@ def cases():
             yield pytest.param(prepare, transport, thread, 1, marks=marks)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("prepare", "transport", "thread", "stride"), list(cases()))
 def test_a_finalizer_can_release_a_lock(
     stage_thread, monkeypatch, prepare, transport, thread, stride
@@ -128,6 +129,7 @@ def test_a_call_for_which_a_finalizer_cannot_wait_goes_on(blocking, monkeypatch)
     wait_until(lambda: not queue.size())
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "take",
     [

@@ -89,6 +89,7 @@ def test_a_fork_while_threads_write_affects_no_write(blocking: Client) -> None:
     assert blocking.range("/children/", prefix=True).count == 5
 
 
+@pytest.mark.ci
 def test_a_session_still_belongs_to_the_parent(blocking: Client) -> None:
     with blocking.session(5) as session:
         session.put("/e")
@@ -113,6 +114,7 @@ def test_a_session_still_belongs_to_the_parent(blocking: Client) -> None:
         assert kv is not None and (kv.text, kv.session) == ("", session.id)
 
 
+@pytest.mark.ci
 def test_held_locks_still_belong_to_the_parent(blocking: Client) -> None:
     lock, election = blocking.lock("l"), blocking.election("e")
     semaphore = blocking.semaphore("s", 1)
@@ -181,6 +183,7 @@ def test_a_claim_still_belongs_to_the_parent(blocking: Client) -> None:
         claim.done()
 
 
+@pytest.mark.ci
 def test_a_registration_still_belongs_to_the_parent(blocking: Client) -> None:
     checks = {"own": coordinator_client.TtlCheck(5)}
     with blocking.register("web", "127.0.0.1", 80, ttl=5, checks=checks) as mine:
@@ -222,6 +225,7 @@ def test_views_and_caches_continue_in_the_child(blocking: Client) -> None:
         assert len(cache) == 3 and not cache.stale and not view.stale
 
 
+@pytest.mark.ci
 def test_a_watch_continues_in_both_processes(blocking: Client) -> None:
     with blocking.watch("/w") as watch:
         blocking.put("/w", "1")
@@ -247,6 +251,7 @@ def test_a_closed_client_stays_closed(blocking: Client) -> None:
     in_child(use)
 
 
+@pytest.mark.ci
 def test_a_child_can_wait_for_a_lock_that_a_thread_of_the_parent_waits_for(
     blocking: Client,
 ) -> None:
@@ -347,6 +352,7 @@ def test_a_client_that_a_child_drops_stays_connected_in_the_parent(
         assert wire.usable
 
 
+@pytest.mark.ci
 def test_a_child_numbers_its_writes_although_the_parent_was_in_one(blocking) -> None:
     def numbers() -> bool:
         blocking.put("/child")

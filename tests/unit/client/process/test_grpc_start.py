@@ -53,6 +53,7 @@ def test_children_of_an_idle_client_work(
     assert setting == "None"
 
 
+@pytest.mark.ci
 def test_a_child_warns_that_the_fork_support_of_grpc_is_off(stage_thread: StageThread) -> None:
     settings = {"GRPC_ENABLE_FORK_SUPPORT": "false", "GRPC_EXPERIMENTS": "-pollset_alternative"}
     printed = run(FORKS, GRPCIO, stage_thread.addresses, **settings)

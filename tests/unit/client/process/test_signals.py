@@ -53,6 +53,7 @@ def connect(stage_thread, transport):
     return connector(stage_thread, transport)
 
 
+@pytest.mark.ci
 @cases(OPERATIONS)
 def test_the_exception_of_a_handler_reaches_the_program(connect, prepare, stride):
     def attempt(interrupter):
@@ -82,6 +83,7 @@ def test_the_exception_of_a_handler_reaches_the_program(connect, prepare, stride
         each_point(connect, prepare, Interrupter(stride), attempt)
 
 
+@pytest.mark.ci
 @cases(OPERATIONS)
 def test_a_handler_can_make_calls_and_close_everything(connect, prepare, stride):
     def attempt(interrupter):

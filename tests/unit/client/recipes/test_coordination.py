@@ -47,6 +47,7 @@ async def test_the_cluster_refuses_a_ttl_outside_its_limits(client: aio.Client) 
         await client.lock("a", ttl=0.001).acquire()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("timeout_s", [0, 0.02])
 async def test_a_block_can_have_a_timeout(client: aio.Client, timeout_s: float) -> None:
     both = client.rwlock("a", timeout_s=timeout_s)

@@ -98,6 +98,7 @@ async def expect(leaders: aio.Leaders, text: str) -> None:
     assert leader is not None and leader.text == text
 
 
+@pytest.mark.ci
 async def test_an_isolated_leader_is_informed_of_its_loss(stage: Stage, client: aio.Client) -> None:
     reported: list[aio.Election] = []
     with pytest.raises(SessionLost):

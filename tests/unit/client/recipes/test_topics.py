@@ -75,6 +75,7 @@ async def test_a_reader_of_new_messages_needs_no_block(client: aio.Client) -> No
     await reader.close()
 
 
+@pytest.mark.ci
 async def test_old_messages_are_deleted_by_their_number(client: aio.Client) -> None:
     topic = client.topic("orders", keep=20)
     for number in range(50):

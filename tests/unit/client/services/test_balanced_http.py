@@ -56,6 +56,7 @@ def connect() -> Iterator[Open]:
     assert not [t for t in set(threading.enumerate()) - before if "coordinator-http" in t.name]
 
 
+@pytest.mark.ci
 def test_requests_are_spread_and_only_name_the_service(
     view: View, servers: list[WebServer], connect: Open
 ) -> None:
@@ -81,6 +82,7 @@ def test_an_unreachable_instance_fails_no_request(
     assert [body for _, _, body in servers[1].requests] == [b"once"] * 6
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["break", "half"])
 def test_repeatable_requests_are_retried_when_their_instance_dies(
     view: View, servers: list[WebServer], connect: Open, how: str
@@ -109,6 +111,7 @@ def test_other_requests_are_not_retried(
         assert len(servers[0].requests) == before + 1
 
 
+@pytest.mark.ci
 def test_attempts_and_their_total_time_are_limited(
     view: View, servers: list[WebServer], connect: Open
 ) -> None:
@@ -205,18 +208,21 @@ def test_the_timeout_applies_to_each_attempt(
         assert client.get(f"{URL}/hold").text == "b"
 
 
+@pytest.mark.ci
 def test_a_header_is_the_key_of_a_consistent_hash(view: View, connect: Open) -> None:
     client = connect(view, ConsistentHash(), hash_key="X-User")
     for user in "abcdefgh":
         assert len({client.get(f"{URL}/", headers={"x-user": user}).text for _ in range(3)}) == 1
 
 
+@pytest.mark.ci
 def test_a_named_port_is_called(view: View, servers: list[WebServer], connect: Open) -> None:
     plain, other = servers
     view.show(plain.instance(), other.instance(ports={"admin": plain.port}))
     assert {connect(view, port="admin").get(f"{URL}/").text for _ in range(3)} == {"a"}
 
 
+@pytest.mark.ci
 @needs_openssl
 def test_certificates_name_the_service(tmp_path: Path, connect: Open) -> None:
     authority = Authority(tmp_path)
@@ -238,6 +244,7 @@ def test_certificates_name_the_service(tmp_path: Path, connect: Open) -> None:
         other.stop()
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("front_only")
 def test_a_forked_process_makes_its_own_connections(
     view: View, servers: list[WebServer], connect: Open

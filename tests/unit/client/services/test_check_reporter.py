@@ -29,6 +29,7 @@ async def results(client: aio.Client) -> dict[str, CheckResult]:
     return dict(found.checks)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("changes", "kept"),
     [
@@ -50,6 +51,7 @@ async def test_an_update_keeps_results(client: aio.Client, changes: dict, kept: 
     assert await client.get(KEY) is None
 
 
+@pytest.mark.ci
 async def test_a_report_applies_only_to_its_own_run(stage: Stage, client: aio.Client) -> None:
     async with client.register("pay", "127.0.0.1", 80, id="i-1", checks=CHECKS) as old:
         await old.report("loop", "warning")

@@ -19,6 +19,7 @@ def test_a_missing_package_is_named(
         http_transport(View(), http2=http2)
 
 
+@pytest.mark.ci
 def test_invalid_arguments_are_refused_at_once() -> None:
     for bad in ({"retries": -1}, {"retry_s": float("nan")}, {"host": 7}):
         with pytest.raises(InvalidArgument):

@@ -315,6 +315,7 @@ async def status_of(client: aio.Client) -> str:
     return found.state.status
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("meanwhile", "expected"),
     [
@@ -336,6 +337,7 @@ async def test_a_lifted_maintenance_stays_lifted(client, other, meanwhile, expec
         assert await status_of(client) == expected
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("lifted", [False, True])
 async def test_a_program_does_not_change_the_maintenance_of_an_older_run(client, other, lifted):
     async with client.register("pay", "127.0.0.1", 80, id="i-1") as old:
@@ -397,6 +399,7 @@ async def test_a_run_that_was_deregistered_while_it_was_away_stays_gone(
         assert "removed" in repr(mine) and await client.instances("pay") == ()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("by_operator", "status", "changes", "expected"),
     [
@@ -563,6 +566,7 @@ async def test_a_replaced_instance_registers_again_when_its_successor_ends(
         assert old.session is not None and found.session == old.session.id
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("cause", ["crash", "deregistered"])
 async def test_a_replaced_instance_returns_however_its_successor_ended(
     client: aio.Client, cause: str, caplog: pytest.LogCaptureFixture
@@ -717,6 +721,7 @@ async def test_a_program_can_start_while_the_cluster_is_down(stage: Stage) -> No
         assert await client.instances("pay") == ()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("lacking", ["space", "sessions"])
 async def test_a_program_can_start_while_the_cluster_is_full(
     lacking: str, caplog: pytest.LogCaptureFixture

@@ -170,6 +170,7 @@ def test_a_buffer_is_bounded_by_the_instances() -> None:
     assert buffer.take() is None
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("usable_only", [False, True])
 @pytest.mark.parametrize("seed", range(20))
 def test_the_instances_match_the_keys_and_the_sum_of_changes(seed: int, usable_only: bool) -> None:

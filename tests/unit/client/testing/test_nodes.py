@@ -64,6 +64,7 @@ def test_a_node_that_can_not_start_reports_the_reason(tmp_path: Path) -> None:
         nodes.start()
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(sys.platform != "linux", reason="children do not end with their parent")
 def test_nodes_end_with_a_killed_program(tmp_path: Path) -> None:
     program = (

@@ -38,6 +38,7 @@ def interrupt():
     signal.signal(signal.SIGUSR1, before)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("wait", [wait_for_item, wait_for_flag])
 def test_a_timeout_may_pass_while_the_wait_begins(wait):
     for _ in range(10_000):

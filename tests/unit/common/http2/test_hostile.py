@@ -81,6 +81,7 @@ FLOODS: list[tuple[str, Callable[[int], bytes]]] = [
 ]  # fmt: skip
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("kind", "make"), [pytest.param(*row, id=f"{n:02}-{row[0]}") for n, row in enumerate(FLOODS)]
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import aiohttp
+import pytest
 
 from coordinator.features.configuration import reading
 from tests.unit.gateways.rest.conftest import Rest
@@ -51,6 +52,7 @@ async def test_errors_say_where(rest: Rest) -> None:
     assert "refer to each other" in (await rest.get("/config/orders/merged")).json["error"]
 
 
+@pytest.mark.ci
 async def test_a_worker_process_gives_the_same_answers(rest: Rest, monkeypatch) -> None:
     await rest.put("/keys/config/orders/default.yaml", b"port: 1\nurl: x:${port}\nhosts: [a]")
     await rest.put("/keys/config/orders/broken.yaml", b"port: [")

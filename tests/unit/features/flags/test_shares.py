@@ -80,6 +80,7 @@ def test_the_line_of_a_mistake(fields, marked) -> None:
     assert found.fault and marked in text.split("\n")[found.line - 1]
 
 
+@pytest.mark.ci
 async def test_check_and_explain(stage: Stage) -> None:
     broken = await stage.ask("POST", "/api/v1/check/flag?key=f", b'{\n"variants" 1}')
     assert broken.json["line"] == 2

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from coordinator.settings.core import Limits
 from tests.unit.features.flags.conftest import Stage, open_stage
 
@@ -19,6 +21,7 @@ async def values(stage: Stage) -> list[bool]:
     return [(await stage.evaluate("a", context=each, node=1)).json["value"] for each in contexts]
 
 
+@pytest.mark.ci
 async def test_only_on_ends_off(stage: Stage) -> None:
     await stage.write("a", targeting=RULE, rollout=ROLLOUT)
     definition = (await stage.ask("GET", FLAG)).json["definition"]

@@ -173,6 +173,7 @@ async def test_a_closed_port_is_named(target: Target) -> None:
             await sender.send("id", b"{}")
 
 
+@pytest.mark.ci
 async def test_a_target_needs_a_certificate_of_a_trusted_authority(tmp_path, monkeypatch) -> None:
     authority, context = Authority(tmp_path), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(*authority.issue("localhost"))

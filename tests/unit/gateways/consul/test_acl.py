@@ -198,6 +198,7 @@ async def test_the_identity_of_a_service(consul, given):
     assert not [*consul.node.state.accounts.roles()]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("template", "name"), [("service", "web"), ("node", "db1"), ("dns", "")])
 async def test_a_template_gives_what_its_preview_says(consul, template, name):
     template, variables = f"builtin/{template}", {"Name": name}

@@ -62,6 +62,7 @@ async def test_a_user_lists_its_sessions_without_a_look_at_all(consul, monkeypat
     assert len(looks) <= 5
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("streamed", [False, True])
 @pytest.mark.parametrize(
     ("user", "path", "count"),

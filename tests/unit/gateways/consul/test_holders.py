@@ -39,6 +39,7 @@ async def kept(consul: Consul, request: asyncio.Task) -> bool:
     return not request.done()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("begins", ["before", "during"])
 @pytest.mark.parametrize(
     ("path", "wanted", "age_s", "waits"),

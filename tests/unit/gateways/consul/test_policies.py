@@ -301,6 +301,7 @@ async def test_a_policy_of_an_earlier_release_keeps_its_rules(consul, admin):
     assert (await admin("GET", "policy/name/p")).json["Rules"] == rules
 
 
+@pytest.mark.ci
 async def test_callers_without_a_token_get_the_anonymous_one(consul, admin):
     path = f"token/{anonymous.TOKEN.id}"
     await admin("PUT", "policy", Name="reads", Rules=READS)

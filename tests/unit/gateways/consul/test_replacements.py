@@ -32,6 +32,7 @@ def before_next(monkeypatch, kind, name, action):
     monkeypatch.setattr(kind, name, later)
 
 
+@pytest.mark.ci
 async def test_of_two_edits_at_a_time_one_counts(admin, monkeypatch):
     path = "policy/" + (await admin("PUT", "policy", Name="p", Rules=READS)).json["ID"]
     other = rule("key", "other", "write")
@@ -66,6 +67,7 @@ async def test_a_request_follows_its_token(consul, admin, monkeypatch, case):
         assert reply.text == ("ACL not found" if case == "deleted" else '["app/a"]')
 
 
+@pytest.mark.ci
 async def test_the_audit_log_has_each_permission(admin, monkeypatch):
     events = []
     monkeypatch.setattr(AuditLog, "record", lambda self, event: events.append(event))

@@ -77,6 +77,7 @@ async def read_framed(reader: asyncio.StreamReader) -> dns.message.Message:
     return dns.message.from_wire(await reader.readexactly(length))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("count", [1, 500])
 async def test_udp_and_tcp_are_answered(count: int) -> None:
     async with listening(count) as (_, port):

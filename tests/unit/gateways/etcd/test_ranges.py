@@ -88,6 +88,7 @@ async def stream(etcd: Etcd, **fields: Any) -> Any:
     return call
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("page", [1, 2, 3, 1_000])
 async def test_the_parts_of_a_stream_are_those_of_a_range(
     etcd: Etcd, page: int, monkeypatch: pytest.MonkeyPatch

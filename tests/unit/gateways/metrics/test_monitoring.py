@@ -69,6 +69,7 @@ def expressions() -> Iterator[tuple[str, str]]:
         yield rule["alert"], rule["expr"]
 
 
+@pytest.mark.ci
 def test_every_query_uses_metrics_that_exist(metrics: dict[str, str]) -> None:
     queries = list(expressions())
     assert len(queries) > 50

@@ -194,6 +194,7 @@ FRAGILE = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("format", ["json", "csv"])
 async def test_every_export_is_imported_however_it_was_saved(rest, format):
     nothing = (await rest.get(f"/export?format={format}")).body

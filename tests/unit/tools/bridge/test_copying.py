@@ -135,6 +135,7 @@ async def test_nothing_returns_to_where_it_came_from() -> None:
         assert one.services() == other.services() == ours.services() == ["b", "c"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("original_ended", [True, False])
 async def test_a_missing_copy_returns_only_if_its_original_exists(original_ended: bool) -> None:
     theirs, ours = Memory("old", "a"), Memory(OURS)

@@ -88,6 +88,7 @@ async def becomes(ask, expected) -> None:
     await until(holds)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("old", [False, True])
 async def test_named_ports_are_copied_if_the_consul_has_them(members, monkeypatch, old) -> None:
     theirs, ours = members
@@ -255,6 +256,7 @@ def test_registries_without_an_id_are_told_apart_by_what_they_share() -> None:
     assert not Identity(instances=a).is_another(Identity())
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("status", [301, 500, 502])
 async def test_a_service_that_cannot_be_read_does_not_hide_the_others(members, status) -> None:
     theirs = members[0]

@@ -16,6 +16,7 @@ from tests.unit.gateways.consul.conftest import serving
 READS = 'key_prefix "" { policy = "read" }\n'
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("rules", "complete"),
     [
@@ -115,6 +116,7 @@ def test_an_answer_of_something_else_names_its_side() -> None:
         list(Canned(lambda path: [{"name": 1}]).keys(b"", []))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("size", [1, 400_000], ids=["transaction", "put"])
 async def test_keys_that_others_write_during_the_first_copy_stay(size) -> None:
     value = b"v" * size

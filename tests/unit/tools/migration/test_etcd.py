@@ -204,6 +204,7 @@ async def test_existing_keys_are_only_replaced_on_request(stores) -> None:
     assert await keys(other) == await keys(one) | {b"/system/own": (b"old", 0)}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("dry_run", [False, True])
 async def test_settings_that_are_too_small_are_named(stores, dry_run) -> None:
     one, other = stores
@@ -238,6 +239,7 @@ async def test_differences_are_found(stores) -> None:
     ]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("method", ["changes", "views"])
 async def test_after_compaction_everything_is_copied_again(stores, method) -> None:
     one, other = stores

@@ -204,6 +204,7 @@ def digest_on(disk: FaultDisk) -> str | None:
     return MemberData(disk, identity).load().digest()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("power_lost", [False, True])
 @pytest.mark.parametrize("what", ["restore", "force"])
 def test_a_crash_at_any_operation_leaves_the_old_or_the_new(

@@ -559,6 +559,7 @@ async def test_reading_continues_without_the_address_of_another_client(
         assert seen == [""]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("unread_max", "stall_ms"), [(1_000_000, 60_000), (20_000_000, 300)])
 async def test_a_client_that_never_reads_its_replies_is_disconnected(
     monkeypatch: pytest.MonkeyPatch, unread_max: int, stall_ms: int
@@ -696,6 +697,7 @@ async def test_content_that_many_streams_share_is_not_copied() -> None:
     assert sum(piece is SHARED[0] for piece in written) == 5
 
 
+@pytest.mark.ci
 @needs_openssl
 async def test_methods_know_the_client_s_certificate(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
