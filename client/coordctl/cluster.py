@@ -195,7 +195,8 @@ def upgrade() -> None:
 def finalize() -> None:
     """Switches the cluster to the newest format. No node can go back to an earlier release afterwards.
 
-    Fails, and changes nothing, while a member is down, or knows fewer formats than another.
+    Fails, and changes nothing, while a member is down, or knows fewer formats than another. Does nothing if the
+    cluster already uses the newest format.
     """
     with options().connect() as client:
         format = client.finalize_upgrade()
