@@ -195,10 +195,11 @@ def fill(cluster, stack):
     ops.deregister("payments", "payments-5")
     ops.set_instance_state("shop", "shop-1", "draining", "new release")
     release.set_instance_state("reports", "reports-1", "critical", "out of memory")
-    stack.enter_context(release.lock("nightly-report", owner="reports-1 pid 4711"))
+    # The TTLs outlast the outage of the last picture.
+    stack.enter_context(release.lock("nightly-report", ttl=60, owner="reports-1 pid 4711"))
     for host in ("worker-1", "worker-2"):
-        stack.enter_context(ops.semaphore("uploads", 5, owner=f"{host} pid 812"))
-    stack.enter_context(ops.election("scheduler")).campaign("10.0.9.4:7000")
+        stack.enter_context(ops.semaphore("uploads", 5, ttl=60, owner=f"{host} pid 812"))
+    stack.enter_context(ops.election("scheduler", ttl=60)).campaign("10.0.9.4:7000")
     return users
 
 
