@@ -173,10 +173,11 @@ class Program:
 
     async def update(self, state: str, metadata: dict[str, str]) -> None:
         """Registers again as the same run, in the way that the manual gives for the interface."""
+        # A renewal that is under way may register again before the update, and must then send the new fields.
+        self.first_state, self.metadata = state, metadata
 
         async def attempt() -> None:
             async with self._busy:
-                self.first_state, self.metadata = state, metadata
                 await self.register_again()
 
         await insist(attempt)
