@@ -48,14 +48,16 @@ def program(how: str, address: str) -> Iterator[subprocess.Popen]:
 
 
 def service(address: str):
-    return httpx.get(f"http://{address}/api/v1/services/web", timeout=10).json()
+    # With `verify`, each call would load all certificate authorities, and that time would count as the cluster's.
+    return httpx.get(f"http://{address}/api/v1/services/web", timeout=10, verify=False).json()
 
 
 def time_until_gone(address: str) -> float:
     began = time.monotonic()
     wait_until(lambda: not service(address)["instances"])
+    took_s = time.monotonic() - began
     assert service(address)["removed"][0]["cause"] == "connection_lost"
-    return time.monotonic() - began
+    return took_s
 
 
 @pytest.mark.full
