@@ -257,7 +257,7 @@ def test_garbage_instead_of_the_preface(junk: bytes) -> None:
     assert isinstance(ended, ConnectionEnded)
     assert dialogue.counters.totals["foreign_preface"] == 1
     assert dialogue.counters.totals["protocol_errors"] == 0
-    assert dialogue.send(bytes(1_000_000)) == [] and len(dialogue.connection._buffer) <= len(junk)
+    assert dialogue.send(bytes(1_000_000)) == [] and dialogue.connection._buffer == junk
 
 
 # Busy but correct clients.
