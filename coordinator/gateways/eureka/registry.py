@@ -105,7 +105,10 @@ class Registry:
         self._locks = WeakValueDictionary[str, TurnLock]()
         """By user. Only one request of each waits for `_lock`, so users take turns."""
         self._slicer = TimeSlicer(SYSTEM)
-        """The work counts for the system, not for a user, as other users wait for the same lock and replies."""
+        """Yields to the event loop during long work on the registry.
+
+        That work is charged to the system instead of a user, because other users wait for the same lock and replies.
+        """
 
     async def reply(
         self, user: User, question: Question, format: Format, *, compressed: bool

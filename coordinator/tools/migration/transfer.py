@@ -103,7 +103,10 @@ class Transfer:
         self._omissions: list[str] = []
         """The reasons why the last complete survey may have missed items."""
         self._lacking: dict[str, str] = {}
-        """`Survey.lacking` of the first survey. A kind is removed once an item of that kind is copied or deleted."""
+        """A warning for each kind of item that the first survey did not find in the source.
+
+        The warning is dropped once an item of that kind is copied or deleted.
+        """
         self._own: set[str] = set()
         """Without `overwrite`, the names of the items that this run may change and delete in the target."""
         self._unconfirmed: set[str] = set()
