@@ -131,6 +131,7 @@ def test_defaults_are_found_in_sentences() -> None:
     assert stated(page) == [("a_ms", [0.5]), ("lease", [DAY_S])]
 
 
+@pytest.mark.ci
 def test_sentences_have_the_real_defaults() -> None:
     check = HttpCheck()
     with_ttl = (Client.session, Client.lock, Client.election, Client.register)

@@ -21,6 +21,7 @@ def own_environment(monkeypatch):
     monkeypatch.setattr(os, "environ", {**os.environ, "SEED": "1"})
 
 
+@pytest.mark.ci
 def test_every_file_belongs_to_a_part():
     paths = [path for part in BY_FOLDER for path in part.paths]
     assert len(set(paths)) == len(paths)

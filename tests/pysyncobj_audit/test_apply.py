@@ -143,6 +143,7 @@ async def test_j_wrong_version(bench: Bench) -> None:
     require(most <= 1, f"an entry was applied {most} times")
 
 
+@pytest.mark.ci
 @scenario
 async def test_n_pipe_full(bench: Bench) -> None:
     """A proposal that raises is not in the log, however many proposals are made between two passes."""

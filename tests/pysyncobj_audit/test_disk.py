@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import itertools
 
+import pytest
+
 from coordinator.consensus.codec import AppendAck, RequestVote, Vote
 from tests.pysyncobj_audit.cluster import Cluster
 from tests.pysyncobj_audit.member import Member, RefusedToStart
@@ -85,6 +87,7 @@ async def test_n_meta_lost(bench: Bench) -> None:
         require((member.term, vote) == (7, 2), f"after (7, 2): term {member.term}, vote {vote}")
 
 
+@pytest.mark.ci
 @scenario
 async def test_d_compaction_crash(bench: Bench) -> None:
     """A crash at any step of a log compaction loses no acknowledged entry."""
@@ -135,6 +138,7 @@ async def test_n_commit_beyond_journal(bench: Bench) -> None:
     require(b"not committed" not in member.applied, "an uncommitted entry was applied")
 
 
+@pytest.mark.ci
 @scenario
 async def test_n_never_shrinks(bench: Bench) -> None:
     """Log compaction frees disk space."""

@@ -53,6 +53,7 @@ async def test_e_uninvited(bench: Bench) -> None:
     require(member.leads and member.term == term, f"term {term} -> {member.term}")
 
 
+@pytest.mark.ci
 @scenario
 async def test_f_stale_read(bench: Bench) -> None:
     """A deposed leader does not answer a linearizable read with old data."""

@@ -76,6 +76,7 @@ async def test_c_healthy(bench: Bench) -> None:
     promises.check()
 
 
+@pytest.mark.ci
 @scenario
 async def test_c_truncation(bench: Bench) -> None:
     """The same after a connection was reset while many messages were in flight."""

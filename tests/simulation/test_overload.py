@@ -13,6 +13,8 @@ from tests.simulation.hosts import Host
 from tests.simulation.world import World, run
 from tests.simulation.writers import propose
 
+pytestmark = pytest.mark.ci
+
 TTL_S = 1.0
 OVERLOAD_S = 8.0
 DEAD = 99
@@ -63,7 +65,6 @@ def test_many_seeds() -> None:
     assert [seed for seed in range(4, 200) if ended_sessions(seed) != [DEAD]] == []
 
 
-@pytest.mark.ci
 def test_sessions_would_end_if_overloads_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Overloads, "since", lambda self, moment: 0.0)
     assert any(ended_sessions(seed) != [DEAD] for seed in range(50))

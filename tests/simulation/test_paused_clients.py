@@ -22,6 +22,8 @@ from coordinator_client._transport.reconnect_advice import ReconnectAdvice
 from tests.simulation.loop import Life, SimLoop, simulated
 from tests.support.bus import Bus
 
+pytestmark = pytest.mark.ci
+
 SESSION = 7
 TTL_S = 10.0
 PERIOD_S = TTL_S / 3
@@ -256,7 +258,6 @@ async def starve_while_reconnecting(world: World) -> None:
     assert world.lost and world.removal is None
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("then", ["resumes", "gives up"])
 def test_a_straggler_of_a_reconnect_storm_sends_the_keep_alive_that_waited(run, then) -> None:
     async def scenario(world: World) -> None:
@@ -290,7 +291,6 @@ def test_the_watches_of_a_straggler_wait_until_it_may_have_resumed_its_session(r
     run(scenario)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("answers_are_slow", [False, True])
 def test_leaving_slow_nodes_is_no_crash(run, answers_are_slow) -> None:
     async def scenario(world: World) -> None:

@@ -18,6 +18,8 @@ from tests.simulation.hosts import Host, make_peer
 from tests.simulation.world import World, run
 from tests.simulation.writers import below, propose
 
+pytestmark = pytest.mark.ci
+
 ELECTION_S = 1.2
 STALE_S = 3 * ELECTION_S
 QUICK_S = 0.1
@@ -121,7 +123,6 @@ def in_ward(
 # The disk of the leader.
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("members", [3, 5])
 def test_a_leader_whose_disk_hangs_hands_over_and_no_write_waits(members: int) -> None:
     @in_ward(members)
@@ -143,7 +144,6 @@ def test_one_write_is_enough_to_find_a_disk_that_hangs() -> None:
         assert await ward.world.gap_s(ward.leader) < 2
 
 
-@pytest.mark.ci
 def test_a_leader_whose_disk_hangs_hands_over_when_a_majority_without_it_is_back() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:
@@ -155,7 +155,6 @@ def test_a_leader_whose_disk_hangs_hands_over_when_a_majority_without_it_is_back
         assert await ward.world.gap_s(ward.leader) < STALE_S + 1
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(("pause_s", "within_s"), [(0.05, 5), (3, 10)])
 def test_a_leader_with_a_slow_disk_hands_over_and_no_write_waits(
     pause_s: float, within_s: float
@@ -169,7 +168,6 @@ def test_a_leader_with_a_slow_disk_hands_over_and_no_write_waits(
         assert len(ward.leaders) == 1 and not is_stale(ward.leader)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("delay_s", [0.03, 0.045, 0.07, SLOW_S, 1.5])
 def test_a_leader_hands_over_for_its_disk_exactly_if_that_is_its_trouble(delay_s: float) -> None:
     @in_ward(pause_s=0.01)
@@ -182,7 +180,6 @@ def test_a_leader_hands_over_for_its_disk_exactly_if_that_is_its_trouble(delay_s
         assert (len(ward.leaders), trouble(ward.leader)) == expected
 
 
-@pytest.mark.ci
 def test_a_leader_stays_if_its_disk_is_slow_now_and_then() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:
@@ -192,7 +189,6 @@ def test_a_leader_stays_if_its_disk_is_slow_now_and_then() -> None:
         assert not ward.leaders
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("others_s", [0.07, 0.1, SLOW_S])
 def test_nobody_steps_down_if_all_disks_are_slow(others_s: float) -> None:
     @in_ward()
@@ -203,7 +199,6 @@ def test_nobody_steps_down_if_all_disks_are_slow(others_s: float) -> None:
         assert not ward.leaders and not any(map(is_stale, ward.hosts.running()))
 
 
-@pytest.mark.ci
 def test_nobody_steps_down_or_is_stale_while_all_disks_hang() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:
@@ -216,7 +211,6 @@ def test_nobody_steps_down_or_is_stale_while_all_disks_hang() -> None:
         assert await ward.slowest_write_s(2) < QUICK_S and not ward.leaders
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(("members", "dead"), [(2, 0), (3, 1), (5, 2)])
 def test_a_leader_with_a_slow_disk_stays_if_each_write_needs_it(members: int, dead: int) -> None:
     @in_ward(members)
@@ -262,7 +256,6 @@ def test_a_leader_whose_disk_hangs_hands_over_when_it_is_stopped_and_ends_with_t
 # No flapping.
 
 
-@pytest.mark.ci
 def test_disks_that_are_slow_in_turn_pass_the_leadership_round_once_in_a_minute() -> None:
     @in_ward(pause_s=0.4)
     async def _(ward: Ward) -> None:
@@ -276,7 +269,6 @@ def test_disks_that_are_slow_in_turn_pass_the_leadership_round_once_in_a_minute(
         assert ward.leaders[2] is ward.leader
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(4))
 def test_a_member_that_resigned_leaves_the_next_election_to_others(seed: int) -> None:
     @in_ward(seed=seed, pause_s=60)
@@ -289,7 +281,6 @@ def test_a_member_that_resigned_leaves_the_next_election_to_others(seed: int) ->
         assert ward.leader not in ward.leaders
 
 
-@pytest.mark.ci
 def test_a_member_that_resigned_leads_again_if_no_other_can() -> None:
     @in_ward(pause_s=60)
     async def _(ward: Ward) -> None:
@@ -305,7 +296,6 @@ def test_a_member_that_resigned_leads_again_if_no_other_can() -> None:
         await ward.world.until(lambda: ward.hosts.leader() is ward.leader, 2 * ELECTION_S)
 
 
-@pytest.mark.ci
 def test_a_member_that_resigned_is_better_than_one_whose_disk_hangs() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:
@@ -318,7 +308,6 @@ def test_a_member_that_resigned_is_better_than_one_whose_disk_hangs() -> None:
 # The disk of a follower, and low disks.
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("log", [{}, SHORT_LOG], ids=["entries", "snapshot"])
 @pytest.mark.parametrize("sickness", ["disk-hangs", "disk-low"])
 def test_a_follower_with_a_bad_disk_is_behind_and_returns(sickness: str, log: dict) -> None:
@@ -340,7 +329,6 @@ def test_a_follower_with_a_bad_disk_is_behind_and_returns(sickness: str, log: di
         assert not ward.leaders
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("sickness", ["disk-hangs", "disk-low"])
 def test_a_member_with_a_bad_disk_does_not_campaign(sickness: str) -> None:
     @in_ward(5, **SPACE)
@@ -363,7 +351,6 @@ def test_a_leader_that_is_low_on_disk_hands_over_and_drops_out() -> None:
         assert len(ward.leaders) == 1 and await write(ward.leader) == "BEHIND"
 
 
-@pytest.mark.ci
 def test_two_of_five_drop_out() -> None:
     @in_ward(5, **SPACE)
     async def _(ward: Ward) -> None:
@@ -377,7 +364,6 @@ def test_two_of_five_drop_out() -> None:
         assert await ward.slowest_write_s(2) < QUICK_S
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("log", [{}, SHORT_LOG], ids=["entries", "snapshot"])
 @pytest.mark.parametrize("other", ["is killed", "loses power", "hangs", "loses the leader"])
 def test_a_member_that_dropped_out_returns_when_it_is_needed(other: str, log: dict) -> None:
@@ -403,7 +389,6 @@ def test_a_member_that_dropped_out_returns_when_it_is_needed(other: str, log: di
 # Processors and links.
 
 
-@pytest.mark.ci
 def test_a_starved_leader_hands_over() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:
@@ -414,7 +399,6 @@ def test_a_starved_leader_hands_over() -> None:
         assert trouble(ward.leader) == "starved" and not is_stale(ward.leader)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("who", ["all are starved", "it is busy"])
 def test_a_slow_leader_stays_if_another_would_be_as_slow(who: str) -> None:
     @in_ward()
@@ -441,7 +425,6 @@ def test_members_that_are_all_overloaded_serve_again_after_an_outage(seed: int) 
         await ward.world.until(lambda: not any(map(is_stale, hosts)), 6)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("turn_s", [0.0, 0.13, 0.2, 0.25])
 def test_a_leader_in_a_minority_and_its_follower_are_stale_even_if_it_keeps_stalling(
     turn_s: float,
@@ -455,7 +438,6 @@ def test_a_leader_in_a_minority_and_its_follower_are_stale_even_if_it_keeps_stal
         await ward.world.until(lambda: all(map(is_stale, few)), STALE_S + 2 * ELECTION_S)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_messages_that_waited_during_a_pause_do_not_make_a_member_current(role: str) -> None:
     @in_ward()
@@ -482,7 +464,6 @@ def test_nobody_is_stale_after_all_were_paused() -> None:
         assert not any(changes)
 
 
-@pytest.mark.ci
 def test_a_follower_far_from_its_leader_becomes_current_after_a_pause() -> None:
     @in_ward()
     async def _(ward: Ward) -> None:

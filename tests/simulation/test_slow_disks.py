@@ -73,6 +73,7 @@ def test_a_lost_leader_is_replaced_once(sync_s: float, members: int, power: bool
         assert len(ward.leaders) == 1 and ward.world.terms() == {term}
 
 
+@pytest.mark.ci
 def test_a_fast_candidate_waits_for_a_slow_voter() -> None:
     @in_ward(**DEFAULTS)
     async def _(ward: Ward) -> None:

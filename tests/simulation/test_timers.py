@@ -54,6 +54,7 @@ def test_boots_with_wrong_clocks_bring_nothing_forward(members, errors_s):
     run_timers(members, disturb, 9, errors_s[0])
 
 
+@pytest.mark.ci
 @SIZES
 def test_waits_end_although_no_process_lasts_long(members):
     async def disturb(world):

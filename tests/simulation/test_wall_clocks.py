@@ -18,6 +18,8 @@ from tests.simulation.wall_clocks import HOUR_S, YEAR_S
 from tests.simulation.world import World, run
 from tests.simulation.writers import propose
 
+pytestmark = pytest.mark.ci
+
 WRONG = pytest.mark.parametrize("error_s", [YEAR_S, -YEAR_S, 3 * HOUR_S, -3 * HOUR_S])
 TTL_S = 4
 
@@ -46,7 +48,6 @@ async def expect_expiry(world: World, late_s: float = 3.0) -> None:
     await world.until(lambda: machine.get(b"/zk/ttl") is None, 0.5 + late_s)
 
 
-@pytest.mark.ci
 @WRONG
 @pytest.mark.parametrize("members", [2, 3])
 def test_the_leaders_clock_is_outvoted_from_the_moment_it_jumps(members, error_s):
@@ -96,7 +97,6 @@ def test_a_member_that_starts_with_a_wrong_clock_while_another_is_down(error_s, 
     run(2, 3, work)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("members", [1, 3])
 @pytest.mark.parametrize("restart", [False, True])
 def test_the_time_recovers_without_a_write_after_all_clocks_were_ahead(members, restart):
@@ -175,7 +175,6 @@ async def restore_two_of_three(world: World, backup: list[bytes], error_s: float
     return last
 
 
-@pytest.mark.ci
 @WRONG
 def test_a_restored_cluster_waits_for_a_third_clock_if_two_differ(error_s):
     backup = backup_at(error_s)
@@ -192,7 +191,6 @@ def test_a_restored_cluster_waits_for_a_third_clock_if_two_differ(error_s):
     run(7, 3, work)
 
 
-@pytest.mark.ci
 def test_a_restored_cluster_does_not_wait_for_a_third_clock_for_ever():
     backup = backup_at(0)
 

@@ -11,6 +11,8 @@ from coordinator.state.commands import CreateZnode, SessionOpen
 from coordinator.state.znodes.acls import OPEN
 from tests.simulation.world import World, run
 
+pytestmark = pytest.mark.ci
+
 WRITES = 300
 
 

@@ -26,6 +26,8 @@ from coordinator_client import aio, errors
 from tests.support.ports import find_free_ports
 from tests.support.waiting import soon, until
 
+pytestmark = pytest.mark.ci
+
 SECRET = b"signs the tokens of this cluster"
 CHEAP_HASH = argon2.PasswordHasher(time_cost=1, memory_cost=8, parallelism=1).hash("pw")
 

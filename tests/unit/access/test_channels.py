@@ -68,6 +68,7 @@ async def test_subscribing_needs_the_right_to_read(gated: Gated) -> None:
         await publish(gated, "ann", b"a.1")
 
 
+@pytest.mark.ci
 async def test_a_user_sees_only_channels_that_it_may_read(gated: Gated) -> None:
     await grant(gated, Access.READ)
     stream = gated.stream("root", SUBSCRIBE, pb.SubscribeResponse)
@@ -87,6 +88,7 @@ async def test_a_user_sees_only_channels_that_it_may_read(gated: Gated) -> None:
     stream.cancel()
 
 
+@pytest.mark.ci
 async def test_a_subscription_ends_with_the_right_to_read(gated: Gated) -> None:
     await grant(gated, Access.READ)
     stream = gated.stream("ann", SUBSCRIBE, pb.SubscribeResponse)

@@ -283,6 +283,7 @@ async def test_a_watch_of_etcds_clients(gated: Gated) -> None:
     stream.cancel()
 
 
+@pytest.mark.ci
 async def test_services_that_a_user_may_not_see(gated: Gated) -> None:
     definition = b'{"address":"10.0.0.1","port":80}'
     for service in (b"web", b"db"):

@@ -29,6 +29,7 @@ async def expire(teams, service):
     await teams.node.propose(SessionExpire(teams.node.consensus_status.term, sessions), soon())
 
 
+@pytest.mark.ci
 async def test_a_team_sees_and_dismisses_only_its_own():
     async with sharing() as teams:
         await teams.grant("agent", "/services/shop/")

@@ -45,6 +45,7 @@ async def test_a_node_needs_the_secret_of_its_member(gated: Gated) -> None:
     }
 
 
+@pytest.mark.ci
 async def test_a_certificate_that_names_the_member_is_sufficient(gated: Gated) -> None:
     await add(gated, "n9")
     (joining,) = [m.peer for m in gated.node.members() if m.peer.name == "n9"]

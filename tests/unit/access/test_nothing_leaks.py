@@ -33,6 +33,8 @@ from tests.support.thoroughness import share
 from tests.unit.access.twins import Leak, Seen, Twin, Twins, seen, twins
 from tests.unit.access.user_requests import KEYS, UserRequests
 
+pytestmark = pytest.mark.ci
+
 SEEDS = share(25)
 STEPS = 60
 INTERFACES = ("native", "native", "etcd", "etcd", "json", "dns")
@@ -217,7 +219,6 @@ def webhooks_of_others(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(management, "_may_see", lambda *_: True)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("plant", "interfaces"),
     [

@@ -21,6 +21,8 @@ from coordinator.state.model import Access
 from tests.support.waiting import soon
 from tests.unit.access.conftest import Gated
 
+pytestmark = pytest.mark.ci
+
 KEYS_IN_THE_BODY = {"/txn", "/copy", "/restore", "/sessions", "/webhooks", "/webhooks/{id}"}
 """For these, only the body says which rights are needed."""
 LARGE = b"{" + b" " * ANONYMOUS_SIZE_BYTES_MAX + b"}"
@@ -38,7 +40,6 @@ async def ask(gated: Gated) -> AsyncIterator[Any]:
         yield ask
 
 
-@pytest.mark.ci
 async def test_no_endpoint_parses_a_body_of_a_caller_without_rights(gated: Gated, ask) -> None:
     index = gated.node.consensus_status.commit_index
     endpoints = gated.hosted.host.shared(JsonApi)._endpoints

@@ -21,6 +21,8 @@ from tests.unit.access.teams import (
 )
 from tests.unit.gateways.dns.stage import found
 
+pytestmark = pytest.mark.ci
+
 REGISTER, CATALOG = "/v1/agent/service/register", "/v1/catalog/register"
 TTL = {"TTL": "1h", "Status": "passing"}
 
@@ -52,7 +54,6 @@ async def session_of(teams, user, **fields):
     return (await teams.do(user, "PUT", "/v1/session/create", fields)).json["ID"]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("field", ["vipAddress", "secureVipAddress"])
 async def test_a_virtual_address_needs_the_right_to_register_it(teams, field):
     body = eureka_instance("SHOP", "s", THERE, **{field: "shop,Bank"})
@@ -68,7 +69,6 @@ async def test_a_virtual_address_needs_the_right_to_register_it(teams, field):
     await teams.do("shop", "POST", "/eureka/apps/SHOP", body)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("ended_by", ["expiry", "root"])
 @pytest.mark.parametrize(("author", "listed"), [("shop", []), ("root", ["SHOP"])])
 async def test_the_end_of_a_session_changes_no_author(teams, ended_by, author, listed):
@@ -107,7 +107,6 @@ async def test_another_case_of_a_name_is_no_other_service(teams):
     assert "bank" not in await teams.read("/v1/catalog/services")
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("value", [b"", b"{", {"address": THERE, "port": 80}])
 async def test_a_znode_is_only_unlisted_by_who_may_register_it(teams, value):
     await teams.put("root", "/zk/services/bank/b", {"address": HERE, "port": 80})
@@ -143,7 +142,6 @@ async def test_a_changed_registry_unlists_the_instance_of_an_author_without_the_
     await until(lambda: teams.catalog.service("pay") and not teams.catalog.service("eu-pay"))
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("operator", [False, True])
 async def test_a_record_counts_only_for_the_services_of_its_author(teams, operator):
     body = {
@@ -166,7 +164,6 @@ async def test_a_record_counts_only_for_the_services_of_its_author(teams, operat
     assert found(teams.dns, f"{NODE}.node.consul", "A") == [f"A {HERE}"]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     "change",
     [
@@ -251,7 +248,6 @@ async def test_an_owner_changes_its_machine_for_all_teams_and_no_other(teams):
     assert teams.catalog.on_node("db2") == ()
 
 
-@pytest.mark.ci
 async def test_a_record_is_safe_from_users_who_speak_for_less(teams):
     await teams.do("bank", "PUT", "/v1/agent/check/register", {"Name": "up"} | TTL)
     shop, root = teams.hosted.access.node_of("shop"), "/services/consul-nodes"
@@ -267,7 +263,6 @@ async def test_a_record_is_safe_from_users_who_speak_for_less(teams):
     await teams.do("bank", "PUT", "/v1/agent/check/warn/up")
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("user", ["bank", "root"])
 async def test_ids_of_another_team_are_not_in_the_way(teams, user):
     await teams.do("shop", "PUT", REGISTER, {"Name": "shop", "ID": "bank", "Check": {"TTL": "1h"}})
@@ -284,7 +279,6 @@ async def test_ids_of_another_team_are_not_in_the_way(teams, user):
     assert [len(teams.catalog.service(team)) for team in ("bank", "shop")] == [1, 1]
 
 
-@pytest.mark.ci
 async def test_a_session_depends_on_the_checks_with_which_it_began(teams):
     await teams.do(
         "shop", "PUT", REGISTER, {"Name": "shop", "Check": {"CheckID": "c", "TTL": "1h"}}
@@ -298,7 +292,6 @@ async def test_a_session_depends_on_the_checks_with_which_it_began(teams):
     await until(lambda: not teams.node.state.session(session))
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("own", [{"id": ""}, {"check": "serfHealth"}])
 async def test_the_check_of_a_service_never_passes_for_one_of_the_node(teams, own):
     definition = consul_definition("x", NODE, own.get("check", "c"))

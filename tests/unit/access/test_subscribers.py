@@ -306,6 +306,7 @@ async def test_a_report_reads_lookups_in_steps_while_they_change(members, monkey
     assert sorted(row.address for row in (first, *rows)) == sorted({*addresses} - {addresses[1]})
 
 
+@pytest.mark.ci
 @pytest.mark.virtual_clock
 async def test_reports_and_questions_are_bounded(members, monkeypatch):
     for number in range(1_500):

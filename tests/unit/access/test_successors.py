@@ -15,6 +15,8 @@ from tests.support.guarding import expire_under_guard
 from tests.support.waiting import soon
 from tests.unit.access.teams import HERE, Teams, sharing
 
+pytestmark = pytest.mark.ci
+
 
 async def over_http(teams: Teams, port: int, **fields) -> None:
     body = {"address": HERE, "port": port, **fields}
@@ -68,7 +70,6 @@ async def statuses(teams: Teams) -> list[str]:
     return [each.state.status for each in teams.catalog.service("bank")]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("register", [over_http, over_grpc, over_eureka])
 async def test_only_the_same_program_keeps_its_state_after_an_expiry(register, monkeypatch) -> None:
     async with sharing() as teams:
@@ -111,7 +112,6 @@ async def test_a_drain_stays_one_while_a_client_of_eureka_is_down(port, status) 
         assert await statuses(teams) == [status]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("guard", ["no", "yes", "without history"])
 async def test_a_drain_outlasts_an_expiry_only_if_the_program_has_not_restarted(guard) -> None:
     first, second = (partial(over_eureka, lastDirtyTimestamp=each) for each in (1, 2))
@@ -149,7 +149,6 @@ async def test_lifting_a_maintenance_does_not_make_an_expired_instance_passing(r
         assert await statuses(teams) == ["passing"]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("expires", "reports_first", "port", "fields", "status"),
     [
@@ -177,7 +176,6 @@ async def test_a_report_applies_only_to_its_run(expires, reports_first, port, fi
         assert await statuses(teams) == [status]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(("port", "status"), [(80, "passing"), (81, "critical")])
 async def test_a_probe_of_consul_applies_only_to_its_address(port, status) -> None:
     async def register(port: int) -> None:

@@ -41,6 +41,8 @@ from coordinator_client.pb import (
 from tests.support.waiting import until
 from tests.unit.access.conftest import Gated
 
+pytestmark = pytest.mark.ci
+
 SESSION = 7
 SELECTOR = common_pb2.Selector(key=b"/a/1")
 CREATE = watch_pb2.WatchCreate(watch_id=1, selector=SELECTOR, local=True)
@@ -83,7 +85,6 @@ async def open_stream(gated: Gated, user: str, method: str) -> Any:
     return stream
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("change", [ChangePassword("ann", "new"), DeleteUser("ann")])
 @pytest.mark.parametrize("method", STREAMS)
 async def test_a_stream_ends(gated: Gated, method: str, change: AccountChange) -> None:

@@ -71,6 +71,7 @@ def test_the_interfaces_of_this_host():
         addresses.expand('{{ GetInterfaceIP "^none$" }}', ())
 
 
+@pytest.mark.ci
 async def test_further_addresses_are_published(agent, consul):
     agent.write("wan", advertise_addr_wan='{{ GetInterfaceIP "lo" }}', advertise_addr_ipv6="::1")
     async with agent.running():

@@ -42,6 +42,7 @@ def load(tmp_path, **contents):
     return config.load(list(files.read_all([str(tmp_path)])), Registry())
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "content",
     [HCL.encode(), HCL.replace("\n", "\r\n").encode("utf-8-sig"), HCL.encode("utf-16")],

@@ -58,6 +58,7 @@ async def test_tokens(consul, agent):
     ]
 
 
+@pytest.mark.ci
 async def test_an_address_does_not_lead_to_a_hidden_service(consul, agent):
     root, own = await consul.user("root"), await machine_user(consul, "db1")
     reader = await consul.user("reader", b"/services/a/")

@@ -29,6 +29,7 @@ def records(answer):
     return sorted(str(record) for each in answer.answer for record in each)
 
 
+@pytest.mark.ci
 async def test_only_passing_and_ttls_hold_for_their_agent_alone(agent, consul, tmp_path):
     other = Agent(tmp_path / "other", consul.port, name="db2")
     ttls = {"*": "5s", "w*": "6s", "we*": "7s", "API": "8s"}

@@ -9,6 +9,8 @@ from coordinator.agent.outage import KnownTokens
 from tests.support.waiting import until
 from tests.unit.agent.conftest import Agent, shows
 
+pytestmark = pytest.mark.ci
+
 WEB = {"Name": "web", "Check": {"TTL": "1h", "Status": "passing"}}
 ALIAS = {"Name": "web", "Check": {"AliasNode": "far", "AliasService": "db"}}
 RULES = {
@@ -66,7 +68,6 @@ async def agent(operator, cable, tmp_path):
     return agent
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("end", ["token", "policy", None])
 @pytest.mark.parametrize("stopped", [False, True])
 async def test_an_outage_gives_no_service_back(operator, agent, cable, monkeypatch, end, stopped):
@@ -97,7 +98,6 @@ async def test_an_outage_gives_no_service_back(operator, agent, cable, monkeypat
             assert reply.status == {"token": 403, "policy": 500, None: 200}[end]
 
 
-@pytest.mark.ci
 async def test_a_new_token_changes_the_checks_of_an_old_ones_service(operator, agent):
     old, new, other = [await operator.token(name) for name in ("web", "web", "db")]
     check = {"Name": "more", "ServiceID": "web", "TTL": "1h"}
@@ -123,7 +123,6 @@ async def test_a_program_deregisters_while_the_agent_has_no_valid_token(operator
         await operator.sees()
 
 
-@pytest.mark.ci
 async def test_an_alias_uses_the_newest_token_and_fails_without_one(operator, agent):
     old, new = await operator.token("web", "db"), await operator.token("web", "db")
     await operator.register("db", "passing", "db")
@@ -138,7 +137,6 @@ async def test_an_alias_uses_the_newest_token_and_fails_without_one(operator, ag
         await operator.sees("critical")
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("status", ["", "warning"])
 @pytest.mark.parametrize("hidden", [False, True])
 async def test_an_alias_of_a_missing_service_fails(operator, agent, monkeypatch, status, hidden):

@@ -76,6 +76,7 @@ async def test_named_ports_reach_the_catalog(consul, agent):
                 assert (service["Port"], service["Ports"]) == (80, ports)
 
 
+@pytest.mark.ci
 async def test_a_service_that_its_check_removes_is_dead(consul, agent, monkeypatch):
     monkeypatch.setattr(declared_checks, "DEREGISTER_MS_MIN", 1)
     check = WEB["check"] | {"deregister_critical_service_after": "10ms"}
@@ -500,6 +501,7 @@ async def test_a_check_can_ask_the_agent_itself(agent):
         await until(shows(agent, {"agent": "passing"}))
 
 
+@pytest.mark.ci
 async def test_heartbeats_share_the_rounds_of_other_keep_alives(consul, agent, monkeypatch):
     keep_alive, periodic = consul.node.keep_alive, []
 

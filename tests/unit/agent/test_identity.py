@@ -43,6 +43,7 @@ async def test_a_copy_of_a_machine_leaves_the_original_alone(consul, tmp_path):
         assert (await consul.get("catalog/node/db1")).json
 
 
+@pytest.mark.ci
 async def test_only_its_owner_removes_the_former_host(consul, agent):
     root, tokens = await consul.user("root"), {}
     for name in "db1", "db2":
@@ -57,6 +58,7 @@ async def test_only_its_owner_removes_the_former_host(consul, agent):
     assert (await consul.get("catalog/node/db1", **root)).json
 
 
+@pytest.mark.ci
 async def test_readiness_and_the_leader(consul, cable, tmp_path):
     agent = Agent(tmp_path, cable.port)
 

@@ -17,6 +17,8 @@ from tests.unit.agent.conftest import Agent
 from tests.unit.agent.test_host import WEB, machine_user
 from tests.unit.gateways.consul.conftest import serving
 
+pytestmark = pytest.mark.ci
+
 HOSTS, TEAMS = ("db1", "db2", "db3"), ("shop", "bank")
 ENDS = ("token", "policy", "rules", "role", "expiry")
 LIFE_MS = 3_600_000
@@ -196,7 +198,6 @@ async def test_the_catalog_has_the_true_health_whatever_becomes_of_tokens(
             await stack.aclose()
 
 
-@pytest.mark.ci
 async def test_before_the_upgrade_is_finalized_an_agent_writes_its_record_again(tmp_path):
     async with serving(version=FORMER_RIGHTS_VERSION - 1) as consul:
         old, root = await machine_user(consul, "db1"), await consul.user("root")
@@ -249,7 +250,6 @@ async def test_a_service_that_is_renamed_without_a_token_does_not_stay_passing(c
         await until(lambda: not catalog.service("web")[0].healthy)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("checks", [[], [WEB["check"] | {"id": "old"}]])
 async def test_a_check_that_is_added_after_the_token_has_ended_counts(consul, agent, checks):
     owner, web = await machine_user(consul, "db1"), await consul.user("web", b"/services/web/")

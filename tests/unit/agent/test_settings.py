@@ -27,6 +27,8 @@ from tests.unit.agent import consul_settings
 from tests.unit.agent.conftest import Agent
 from tests.unit.agent.test_host import machine_user
 
+pytestmark = pytest.mark.ci
+
 
 def ignored_of(name, value):
     content = reduce(lambda inner, part: {part: inner}, reversed(name.split(".")), value)
@@ -55,7 +57,6 @@ def test_exactly_the_honoured_settings_are_read():
     assert read == set(consul_settings.HONOURED.split())
 
 
-@pytest.mark.ci
 def test_the_refused_settings_are_errors_unless_they_change_nothing():
     for name in consul_settings.REFUSED.split():
         with pytest.raises(ConfigError, match=f"file: {name}: "):
@@ -63,7 +64,6 @@ def test_the_refused_settings_are_errors_unless_they_change_nothing():
         assert ignored_of(name, known_settings.group_of(name).accepted[0]) == {name}
 
 
-@pytest.mark.ci
 def test_the_harmless_settings_are_reported():
     for name in consul_settings.HARMLESS.split():
         assert ignored_of(name, 7) == {name}
@@ -134,7 +134,6 @@ async def test_changed_files_are_reloaded(agent, monkeypatch):
     await served
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     "settings", [{"tls_min_version": "tls13"}, {"tls": {"defaults": {"tls_cipher_suites": "a"}}}]
 )
@@ -173,7 +172,6 @@ async def cut(agent, cable):
     await until(lambda: agent.host.nodes.down)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("acl", "wanted"),
     [
@@ -204,7 +202,6 @@ async def test_down_policy(consul, cable, tmp_path, impatient, acl, wanted):
         assert (await agent.get("agent/self", X_Consul_Token="r")).status == 200
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("acl", [{"enabled": True}, {"default_policy": "deny"}])
 @pytest.mark.parametrize("end", ["token", "policy", pytest.param("expiry", marks=pytest.mark.ci)])
 async def test_an_outage_brings_no_revoked_right_back(
@@ -266,7 +263,6 @@ async def test_a_token_is_checked_again_after_its_ttl(consul, tmp_path):
         assert (await agent.get("agent/services", **user)).status == 403
 
 
-@pytest.mark.ci
 async def test_the_age_of_old_answers_is_limited(cable, tmp_path, impatient):
     agent = Agent(tmp_path, cable.port)
     agent.write("stale", discovery_max_stale="1h")

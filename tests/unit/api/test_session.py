@@ -114,6 +114,7 @@ async def test_a_repeated_keep_alive_shows_what_became_of_its_sessions(api: Api)
     await stream.done_writing()
 
 
+@pytest.mark.ci
 async def test_keep_alives_are_answered_in_order(api: Api) -> None:
     await opened(api, id=1)
     await opened(api, id=2, ttl_ms=700)

@@ -79,6 +79,7 @@ def shown(instance: Instance | ClientInstance) -> dict[str, Any]:
     }
 
 
+@pytest.mark.ci
 @given(steps())
 def test_the_server_and_the_client_library_agree(steps: list[Step]) -> None:
     index, table = Index(), ServiceTable("s")

@@ -37,7 +37,7 @@ from coordinator.state.model import Access, Cause, Permission
 from tests.support.bus import Bus
 from tests.support.waiting import idle, soon, until
 
-pytestmark = pytest.mark.virtual_clock
+pytestmark = [pytest.mark.ci, pytest.mark.virtual_clock]
 
 KEY = definition_key("pay", "a")
 
@@ -155,7 +155,6 @@ async def stage() -> AsyncIterator[Stage]:
             assert not (holds._by_key or rounds._by_session or rounds._planned or rounds._tasks)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(("ttl_ms", "ping_s"), [(10_000, 2), (3_000, 0.6), (600_000, 2)])
 async def test_an_open_call_gets_pings_and_writes_nothing(stage, ttl_ms, ping_s) -> None:
     call = await stage.call(ttl_ms=ttl_ms)
@@ -234,7 +233,6 @@ async def test_a_program_that_got_no_pings_has_its_ttl_to_find_another_member(st
     assert await stage.time_until_gone() > 5
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("run", ["one", ""])
 async def test_the_next_call_of_a_run_writes_nothing_and_keeps_the_state(stage, run) -> None:
     first = await stage.call(1, run, status="starting")
@@ -250,7 +248,6 @@ async def test_the_next_call_of_a_run_writes_nothing_and_keeps_the_state(stage, 
     assert await stage.time_until_gone() < 1.3
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(("run", "other", "port"), [("one", "two", 80), ("", "", 81)])
 async def test_a_new_run_does_not_inherit_a_drain(stage, run, other, port) -> None:
     first = await stage.call(1, run)
@@ -261,7 +258,6 @@ async def test_a_new_run_does_not_inherit_a_drain(stage, run, other, port) -> No
     assert (stage.status, stage.causes, stage.node.state.session_count) == ("passing", [], 1)
 
 
-@pytest.mark.ci
 async def test_a_run_changes_its_definition_and_keeps_the_state(stage) -> None:
     await stage.call(1)
     await stage.drain()
@@ -271,7 +267,6 @@ async def test_a_run_changes_its_definition_and_keeps_the_state(stage) -> None:
     assert len(stage.node.state.versions_of(KEY)) == 2
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(6))
 async def test_the_instance_is_listed_while_any_call_is_open(stage, seed) -> None:
     chance = random.Random(seed)
@@ -319,7 +314,6 @@ async def test_a_replaced_program_waits_on_any_member_until_its_successor_is_gon
     assert b'"port":1' in stage.node.state.get(KEY).value
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("by_program", [False, True])
 async def test_a_removed_instance_stays_removed_during_the_call(stage, by_program) -> None:
     call = await stage.call(run="")
@@ -333,7 +327,6 @@ async def test_a_removed_instance_stays_removed_during_the_call(stage, by_progra
     await call.is_told(Listing.REGISTERED, "passing")
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("run", "next_run", "pause_s", "status"),
     [
@@ -382,7 +375,6 @@ async def test_a_deregistration_applies_only_to_the_listed_run(stage) -> None:
     await old.is_told(Listing.REGISTERED, "passing")
 
 
-@pytest.mark.ci
 async def test_an_instance_returns_with_its_state_after_the_end_of_its_session(stage) -> None:
     call = await stage.call()
     await stage.drain()
@@ -394,7 +386,6 @@ async def test_an_instance_returns_with_its_state_after_the_end_of_its_session(s
     assert await stage.time_until_gone() < 1.3
 
 
-@pytest.mark.ci
 async def test_an_instance_returns_after_a_restore(stage) -> None:
     call = await stage.call()
     await stage.bus.restore()
@@ -459,7 +450,6 @@ async def test_a_call_fails_within_five_seconds_if_nothing_renews_its_session(st
     assert soon(0) - call.lines[-1] < 4.8
 
 
-@pytest.mark.ci
 async def test_many_calls_are_renewed_in_few_rounds(stage) -> None:
     calls = []
     for number in range(200):
@@ -535,7 +525,6 @@ async def test_a_replaced_program_returns_when_the_guard_keeps_its_successor(
     assert stage.status == "passing" and b'"port":1' in stage.node.state.get(KEY).value
 
 
-@pytest.mark.ci
 async def test_a_run_changes_its_ttl_and_keeps_the_state(stage) -> None:
     first = await stage.call(1)
     await stage.drain()
@@ -545,7 +534,6 @@ async def test_a_run_changes_its_ttl_and_keeps_the_state(stage) -> None:
     assert (stage.status, stage.causes) == ("draining", [])
 
 
-@pytest.mark.ci
 async def test_a_removed_instance_stays_removed_after_the_end_of_its_session(stage) -> None:
     call = await stage.call()
     await registration.deregister(stage.node, "pay", "a", soon())

@@ -76,6 +76,7 @@ def check(index: Index, keys: Keys) -> None:
         assert sorted(index.at(packed), key=repr) == sorted(everywhere, key=repr)
 
 
+@pytest.mark.ci
 @given(
     st.lists(
         st.tuples(st.sampled_from(KEYS), st.sampled_from([None, *VALUES]), st.booleans()),

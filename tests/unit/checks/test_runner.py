@@ -43,6 +43,7 @@ async def test_only_changes_are_written_and_under_the_session_of_the_instance() 
         assert RESULT in on.bus.nodes[0].state.session_keys(SESSION)
 
 
+@pytest.mark.ci
 async def test_without_checks_nothing_is_written() -> None:
     async with stage("abc") as on, target() as aim:
         await on.register("i", aim.port)
@@ -154,6 +155,7 @@ async def test_no_removal_after_the_check_passes_again() -> None:
         assert on.status("i") == "passing"
 
 
+@pytest.mark.ci
 async def test_instances_in_maintenance_are_not_removed() -> None:
     async with stage() as on, target() as aim:
         await on.register("i", aim.port, tcp=TCP | {"deregister_critical_after_ms": 200})

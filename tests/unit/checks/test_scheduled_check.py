@@ -128,6 +128,7 @@ def test_results_of_the_service_itself_are_not_overwritten() -> None:
     )
 
 
+@pytest.mark.ci
 @settings(max_examples=40)
 @given(
     st.integers(1, 4),

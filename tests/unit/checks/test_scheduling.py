@@ -11,6 +11,7 @@ from coordinator.checks.scheduling import ConcurrencyLimit, Schedule
 pytestmark = pytest.mark.virtual_clock
 
 
+@pytest.mark.ci
 @settings(max_examples=40)
 @given(
     st.lists(

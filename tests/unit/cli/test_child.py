@@ -224,6 +224,7 @@ def test_without_proc_the_process_group_is_ended() -> None:
         assert running.returncode == 143
 
 
+@pytest.mark.ci
 def test_the_last_deadline_stands() -> None:
     answers = [0.01]
     child = Child(["sleep", "20"], remaining_s=lambda: answers.pop() if answers else 0)

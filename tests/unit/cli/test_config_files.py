@@ -19,6 +19,8 @@ from coordctl.options import Options
 from coordinator_common.configuration.keys import Place
 from tests.unit.client.stage import StageThread
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module")
 def stage():
@@ -92,7 +94,6 @@ WORDS = st.sampled_from(
 NAMES = st.lists(WORDS, min_size=1, max_size=3).map("-".join).filter(bool)
 
 
-@pytest.mark.ci
 @settings(derandomize=True, deadline=None, max_examples=200)
 @given(st.sets(st.builds(Place, NAMES, NAMES, st.just("main"), st.just("yml")), max_size=6))
 def test_every_document_gets_a_path_of_its_own_within_the_folder(places):
@@ -106,7 +107,6 @@ def test_every_document_gets_a_path_of_its_own_within_the_folder(places):
         assert not path.is_absolute() and not any(part.startswith(".") for part in path.parts)
 
 
-@pytest.mark.ci
 def test_a_repository_is_pushed_in_one_revision(client, tmp_path):
     files = {f"app{number}.yml": "a: 1" for number in range(150)}
     others = {".git/x.json": "{", "README.md": "", "docker-compose.yml": "", "ci/x.yml": "["}
@@ -229,7 +229,6 @@ def test_pull_follows_no_link_out_of_the_folder(client, tmp_path):
     assert not list(tmp_path.rglob("*.yml"))
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("command", ["put", "push"])
 def test_hidden_values_and_empty_files_get_a_warning(client, tmp_path, command):
     def write(text):

@@ -127,6 +127,7 @@ def test_a_version_that_is_not_kept_is_never_guessed(stage, client, config) -> N
     assert config("rollback", "orders", first, "--document", other)["keys"] == [other]
 
 
+@pytest.mark.ci
 def test_only_documents_and_flags_have_a_history_by_prefix(client) -> None:
     client.put("/flags/a", "1")
     client.put("/flags/a", "2")

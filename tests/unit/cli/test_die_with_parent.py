@@ -30,6 +30,7 @@ def test_the_command_ends_with_a_broken_pipe_as_usual() -> None:
     assert (done.returncode, done.stdout) == (-signal.SIGPIPE, "")
 
 
+@pytest.mark.ci
 def test_a_missing_command_and_a_file_that_is_not_executable(tmp_path: Path) -> None:
     done = run("no-such-command-here")
     assert done.returncode == die_with_parent.EXIT_NOT_FOUND

@@ -151,6 +151,7 @@ def test_values_are_checked_as_by_the_commands_of_their_features(live, monkeypat
         assert live.client.get(key).text == good
 
 
+@pytest.mark.ci
 def test_an_emptied_document_gets_a_warning(live):
     live.client.put("/config/a/default.yaml", "a: 1")
     done = live.run("edit", "/config/a/default.yaml", env={"EDITOR": ": >"})
@@ -163,6 +164,7 @@ def test_a_record_is_refused_before_the_editor_opens(live):
     assert "its feature" in done.stderr
 
 
+@pytest.mark.ci
 def test_only_its_owner_edits_a_webhook(live, monkeypatch):
     live.add_ann()
     live.client.put(HOOK_KEY, HOOK)

@@ -36,6 +36,7 @@ def run(clusters, monkeypatch):
     return coordctl
 
 
+@pytest.mark.ci
 def test_writes_and_backups_are_refused(run, clusters, tmp_path):
     backup = tmp_path / "backup"
     for words in (("put", "/a", "1"), ("member", "remove", "c"), ("snapshot", "save", str(backup))):
@@ -58,6 +59,7 @@ def test_status_and_doctor_name_the_other_cluster(run, clusters):
     assert first["check"] == "endpoints" and clusters[1].endpoints[0] in first["problem"]
 
 
+@pytest.mark.ci
 def test_an_endpoint_that_is_down_is_no_other_cluster(run, clusters):
     for last in (NOWHERE, clusters[0].endpoints[2]):
         assert not run("put", "/b", "1", code=0, last=last).stderr

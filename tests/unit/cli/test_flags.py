@@ -176,6 +176,7 @@ def test_ids_match_as_their_text(coordctl, listed):
         assert not flags.get("rule", True, 43)
 
 
+@pytest.mark.ci
 def test_a_definition_may_be_saved_in_any_way(coordctl):
     for encoding in ("utf-8-sig", "utf-16"):
         content = '{"variants": {"a": "é"},\r\n"defaultVariant": "a"}'.encode(encoding)

@@ -40,6 +40,8 @@ from tests.support.hosting import Hosted, listed
 from tests.support.waiting import soon, wait_until
 from tests.unit.client.stage import StageThread
 
+pytestmark = pytest.mark.ci
+
 WAIT_S = 20
 DAY_S = 86_400
 
@@ -128,7 +130,6 @@ def examined(monkeypatch: pytest.MonkeyPatch) -> Iterator[ExaminedCluster]:
         stage.run(examined.hosted.__aexit__)
 
 
-@pytest.mark.ci
 def test_a_healthy_cluster(examined: ExaminedCluster) -> None:
     examined.finds(0)
     assert examined.run("doctor").stdout == "OK: 19 of 19 checks passed\n"
@@ -200,7 +201,6 @@ def test_a_member_that_stopped_for_a_fork_is_not_to_be_started(examined: Examine
     assert "Keep its data folder" in text and "member replace" not in text
 
 
-@pytest.mark.ci
 def test_a_member_that_knows_a_newer_format(examined: ExaminedCluster) -> None:
     own = examined.c._health.polls._vitals
 
@@ -273,7 +273,6 @@ def test_an_advertised_address_of_another_member(examined: ExaminedCluster) -> N
     assert finding["member"] == "c" and "a answers there" in finding["problem"]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("name", ["a", "c"])
 def test_lag(examined: ExaminedCluster, name: str) -> None:
     examined.bus.behind.add("abc".index(name) + 1)
@@ -305,7 +304,6 @@ def test_a_clock_that_is_no_number_is_refused(examined: ExaminedCluster) -> None
         decode_message(encode_message(msgspec.structs.replace(reply, vitals=vitals)))
 
 
-@pytest.mark.ci
 def test_disk_space(examined: ExaminedCluster) -> None:
     examined.bus.disk_free_bytes[2] = 500 << 20
     examined.do(examined.b._space.look)
@@ -344,7 +342,6 @@ def test_the_quota_of_the_state(examined: ExaminedCluster) -> None:
     assert "has reached its quota" in examined.finds(2, "critical quotas")
 
 
-@pytest.mark.ci
 def test_quotas_and_paths_are_shown_to_those_who_may_know_them(examined: ExaminedCluster) -> None:
     examined.b.measures.backups = BackupStatus(60, error="/mnt/secret is full")
     with examined.client(user="root", password="top") as client:
@@ -364,7 +361,6 @@ def test_quotas_and_paths_are_shown_to_those_who_may_know_them(examined: Examine
     examined.run("status", "--user", "root:guess", code=4)
 
 
-@pytest.mark.ci
 def test_large_ranges_are_named_once_and_only_to_root(examined: ExaminedCluster) -> None:
     examined.a.measures.large_ranges = lambda: [LargeRange("", False, 60 << 20, 48 << 20, True)]
     assert "All keys take about 60 MiB" in examined.finds(0, "info large-ranges")
@@ -449,7 +445,6 @@ def test_backups(examined: ExaminedCluster) -> None:
     assert "a has taken no backup for 3 hours" in examined.finds(1, "warning backups a")
 
 
-@pytest.mark.ci
 def test_settings_and_authorities_that_differ(examined: ExaminedCluster) -> None:
     def trust(node: Any, signer: str, *trusted: str, revoked: bool = False) -> None:
         later = time.time() + 100 * DAY_S

@@ -212,6 +212,7 @@ def paged(kvs):
     return answer
 
 
+@pytest.mark.ci
 def test_all_keys_are_listed_page_by_page_as_of_one_revision(coordctl):
     kvs = [KeyValue(b"/%05d" % number, b"1" * (number // 1000), 5, 6, 2) for number in range(3000)]
     coordctl.client.answers["range"] = paged(kvs)

@@ -24,6 +24,8 @@ from coordinator_client import Client, PermissionDenied, connect
 from coordinator_common.purposes import LAYOUT, PURPOSES
 from tests.unit.client.stage import StageThread
 
+pytestmark = pytest.mark.ci
+
 WAIT_S = 20
 
 
@@ -103,7 +105,6 @@ USES: dict[str, Callable[[Client, str], object]] = {
 }
 
 
-@pytest.mark.ci
 def test_one_grant_gives_an_application_its_own_things_and_no_others(team: Team) -> None:
     assert team.role("grant", "--app shop") == "team has --app shop\n"
     for use in USES.values():
@@ -117,7 +118,6 @@ def test_one_grant_gives_an_application_its_own_things_and_no_others(team: Team)
     assert team.root.get("/flags-evaluated/shop.sale") is not None
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("use", USES)
 def test_the_grants_that_refusals_name_allow_the_call(team: Team, use: str) -> None:
     for _ in range(3):
@@ -147,7 +147,6 @@ def test_the_grant_in_a_refusal(need: Need, grant: str | None) -> None:
     assert (found and found[1]) == grant
 
 
-@pytest.mark.ci
 def test_purposes_take_nothing_from_each_other(team: Team) -> None:
     team.role("grant", "--app shop --settings till")
     team.role("revoke", "--app shop")
@@ -194,7 +193,6 @@ def test_random_grants_by_purpose_never_lower_a_right(team: Team, seed: int) -> 
     assert results[0] == results[1]
 
 
-@pytest.mark.ci
 def test_an_unset_variable_does_not_let_a_role_read_everything(team: Team) -> None:
     assert "is empty" in team.role("grant", "--config ''", code=2)
     assert team.role("get") == ""

@@ -100,6 +100,7 @@ def test_interrupts_are_not_handled_outside_of_the_main_thread() -> None:
     assert done == [True]
 
 
+@pytest.mark.ci
 def test_a_second_interrupt_ends_the_program_whatever_it_does() -> None:
     program = (
         "import os, signal, threading\n"

@@ -44,6 +44,7 @@ def test_the_id_tells_nodes_whether_the_file_has_other_servers(endpoints, kind):
     assert file["node"]["id"] == f"coordinator-client{kind}"
 
 
+@pytest.mark.ci
 def test_certificates_have_absolute_paths(tmp_path, monkeypatch):
     certificate, key = Authority(tmp_path).issue("shop")
     monkeypatch.chdir(tmp_path)

@@ -111,6 +111,7 @@ def test_a_callback_can_end_a_watch(blocking: Client) -> None:
         assert list(watch) == []
 
 
+@pytest.mark.ci
 def test_a_session_moves_to_another_node(stage_thread: StageThread, blocking: Client) -> None:
     with blocking.session(TTL_S) as session:
         session.put("/e")

@@ -55,6 +55,7 @@ async def test_no_leader_is_needed(stage: Stage, client: aio.Client) -> None:
             assert await client.publish("more", "") == 1
 
 
+@pytest.mark.ci
 async def test_the_order_of_concurrent_messages(client: aio.Client) -> None:
     async with client.subscribe("a") as messages:
         receivers = await asyncio.gather(*(client.publish("a", str(n)) for n in range(300)))

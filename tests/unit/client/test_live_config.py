@@ -96,6 +96,7 @@ async def test_a_change_that_does_not_fit_is_kept_out(client: aio.Client, into: 
                 await idle(0.01)
 
 
+@pytest.mark.ci
 async def test_a_placeholder_without_a_value(
     client: aio.Client, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -114,6 +115,7 @@ async def test_a_placeholder_without_a_value(
         assert not (await client.range(reports, prefix=True)).kvs
 
 
+@pytest.mark.ci
 async def test_a_program_reports_its_version(
     client: aio.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

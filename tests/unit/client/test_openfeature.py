@@ -184,6 +184,7 @@ def test_events(stage_thread: StageThread, blocking: Client, events: Events) -> 
     events.next(ProviderEvent.PROVIDER_READY)
 
 
+@pytest.mark.ci
 def test_flags_from_a_file_are_stale(
     stage_thread: StageThread, blocking: Client, events: Events, tmp_path: Path
 ) -> None:

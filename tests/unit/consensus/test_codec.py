@@ -64,6 +64,7 @@ def decode_frame(frame: bytes) -> Message:
     return decode_payload(payload, checksum)
 
 
+@pytest.mark.ci
 @given(messages)
 def test_messages_are_decoded_as_they_were_encoded(message: Message) -> None:
     assert decode_frame(encode_frame(message)) == message

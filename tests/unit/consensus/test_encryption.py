@@ -18,7 +18,7 @@ from tests.support.certificates import Authority, needs_openssl
 from tests.support.waiting import until
 from tests.unit.consensus.sockets import End, Stranger, free_peers, hello
 
-pytestmark = needs_openssl
+pytestmark = [pytest.mark.ci, needs_openssl]
 
 
 @pytest.fixture(scope="module")
@@ -71,7 +71,6 @@ async def logged(caplog, text):
     await until(lambda: text in caplog.text)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
 def test_messages_arrive_in_order(authority, run):
     """With asyncio's event loop and with uvloop."""
@@ -117,7 +116,6 @@ def shown_by(kind, authority, stranger_authority):
     }[kind]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     "kind",
     ["another member", "a user", "a server", "a service", "a stranger", "expired", "nothing"],
@@ -138,7 +136,6 @@ async def test_a_client_without_a_member_certificate_is_refused(
         assert not one.listener.connections and not one.listener.messages
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     "kind", ["another member", "a user", "a server", "a service", "a stranger", "expired"]
 )
@@ -238,7 +235,6 @@ async def test_a_removed_member_is_informed(authority):
             await two.listener.until(lambda: two.listener.removals > 0)
 
 
-@pytest.mark.ci
 async def test_members_that_require_tls_neither_accept_nor_make_plain_connections(
     authority, caplog, monkeypatch
 ):
@@ -292,7 +288,6 @@ async def test_changed_files_apply_to_new_connections(tmp_path, monkeypatch, cap
             await both_connected(one, two)
 
 
-@pytest.mark.ci
 async def test_a_revoked_certificate_is_refused(tmp_path, monkeypatch, caplog):
     """The existing connection of that member is closed, too."""
     monkeypatch.setattr(transport, "RENEW_S", 0.01)
@@ -321,7 +316,6 @@ async def test_a_revoked_certificate_is_refused(tmp_path, monkeypatch, caplog):
         peer_tls(ours, 2)
 
 
-@pytest.mark.ci
 def test_a_certificate_that_other_members_would_refuse_is_an_error(tmp_path, stranger_authority):
     ours = Authority(tmp_path)
     good = ours.certify("node", "n1")

@@ -111,6 +111,7 @@ async def test_a_restart_of_all_recovers_everything(tmp_path: Path) -> None:
         assert await cluster.agreement() == before
 
 
+@pytest.mark.ci
 async def test_a_power_failure_of_all_loses_nothing_acknowledged(tmp_path: Path) -> None:
     chance = random.Random(1)
     async with Cluster(tmp_path) as cluster:
@@ -148,6 +149,7 @@ async def test_a_power_failure_does_not_forget_a_vote(tmp_path: Path) -> None:
             await cluster.start(leader)
 
 
+@pytest.mark.ci
 async def test_reads_see_what_was_committed_before_on_every_member(tmp_path: Path) -> None:
     async with Cluster(tmp_path) as cluster:
         leader = await cluster.leader()
@@ -242,6 +244,7 @@ async def test_an_emptied_member_is_refused(tmp_path: Path) -> None:
         await cluster.put(await cluster.leader(), b"20")
 
 
+@pytest.mark.ci
 async def test_five_members_survive_the_loss_of_two(tmp_path: Path) -> None:
     async with Cluster(tmp_path, 5) as cluster:
         for number in range(2):
@@ -281,6 +284,7 @@ async def test_members_send_each_other_payloads(tmp_path: Path) -> None:
         assert not cluster.engines[1].send(3, bytes(9 << 20))
 
 
+@pytest.mark.ci
 async def test_nothing_is_unpickled(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*_: object, **__: object) -> None:
         raise AssertionError("something was unpickled")

@@ -295,6 +295,7 @@ records = st.builds(
 )
 
 
+@pytest.mark.ci
 @given(st.lists(st.one_of(records, st.binary(max_size=30)), max_size=6).map(b"".join))
 def test_a_frame_with_any_payload_is_read_or_reported_as_damage(payload: bytes) -> None:
     with contextlib.suppress(DamageError):

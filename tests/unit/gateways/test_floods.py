@@ -33,6 +33,8 @@ from tests.unit.gateways.zookeeper import conftest as zookeeper
 from tests.unit.work.costs import MIB, measured
 from tests.zookeeper.messages import read
 
+pytestmark = pytest.mark.ci
+
 TURN_S_MAX = 2 * (OVERRUN_S + TURN_S)
 
 

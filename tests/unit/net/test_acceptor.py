@@ -48,6 +48,7 @@ def test_a_busy_node_accepts_many_connections_in_few_turns() -> None:
     assert uvloop.run(turns_for(100)) < 20
 
 
+@pytest.mark.ci
 async def test_handshakes_count_as_connections(authority: Authority) -> None:
     encryption = Encryption(*authority.issue("localhost"))
     context = authority.client_context("h2")

@@ -203,6 +203,7 @@ async def test_a_revoked_certificate_is_refused(tmp_path: Path) -> None:
             writer.close()
 
 
+@pytest.mark.ci
 async def test_unusable_new_files_leave_the_old_certificate_in_use(authority: Authority) -> None:
     certificate, key = authority.issue("localhost")
     old_key = key.read_bytes()

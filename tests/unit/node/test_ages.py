@@ -29,6 +29,7 @@ async def saved():
     return disk
 
 
+@pytest.mark.ci
 async def test_few_marks_cover_many_revisions():
     (ages, state), clock, written_at = started(), asyncio.get_running_loop().time, {}
     for state.revision in range(6, 3000):

@@ -280,6 +280,7 @@ async def test_limits() -> None:
         assert await publish(node, b"a", b"") == [1]
 
 
+@pytest.mark.ci
 async def test_other_work_has_its_turn_while_many_get_a_message() -> None:
     async with Bus("a") as bus:
         turns = 0

@@ -18,7 +18,7 @@ from tests.support.bus import Bus
 from tests.support.clocks import now
 from tests.support.waiting import soon, until
 
-pytestmark = pytest.mark.virtual_clock
+pytestmark = [pytest.mark.ci, pytest.mark.virtual_clock]
 
 TTL_S = 2.0
 WINDOW_S = 6.0
@@ -82,7 +82,6 @@ async def test_every_session_depends_on_a_majority(bus: Bus, failed: bool) -> No
     assert await lifetime_s(bus) == POSTPONED
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("how", ["failed", "reconnected", "stops", "lost many clients", "roams"])
 async def test_a_client_that_may_be_moving_depends_on_all_members(bus: Bus, how: str) -> None:
     if how == "roams":
@@ -153,7 +152,6 @@ async def test_the_sessions_of_a_failed_leader_depend_on_all_members(bus: Bus) -
     assert await lifetime_s(bus) == POSTPONED
 
 
-@pytest.mark.ci
 async def test_elections_do_not_renew_an_extension(bus: Bus) -> None:
     await renew(bus, 1)
     behind(bus, 1)

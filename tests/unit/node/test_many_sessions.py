@@ -37,7 +37,7 @@ from tests.support.bus import Bus
 from tests.support.clocks import freeze, now
 from tests.support.waiting import soon, until
 
-pytestmark = pytest.mark.virtual_clock
+pytestmark = [pytest.mark.ci, pytest.mark.virtual_clock]
 
 IDS = list(range(1, 201))
 TURN = 4
@@ -102,7 +102,6 @@ async def attach(bus: Bus, node: int) -> dict[int, int]:
     return {id: each.attachment for id, each in zip(IDS, renewals, strict=True)}
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("event", ["election", "outage", "broken stream"])
 async def test_no_turn_looks_at_all_sessions(
     bus: Bus, monkeypatch: pytest.MonkeyPatch, event: str
@@ -132,7 +131,6 @@ async def test_a_large_keep_alive_takes_several_turns(
     assert max(looks.values()) <= LOOKS_MAX
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("number", [0, NOT_ATTACHED, ONLY_LOOK])
 async def test_a_new_leader_knows_a_session_that_it_has_not_reached_yet(
     bus: Bus, number: int
@@ -166,7 +164,6 @@ async def test_a_member_reports_its_sessions_before_it_answers_an_overload_poll(
     assert [id for each in reports for id in each.renewed] == IDS
 
 
-@pytest.mark.ci
 async def test_a_keep_alive_that_waits_for_its_turn_comes_before_an_expiry(bus: Bus) -> None:
     expirer = bus.nodes[0]._sessions._expirer
     answers = []
@@ -186,7 +183,6 @@ async def test_a_keep_alive_that_waits_for_its_turn_comes_before_an_expiry(bus: 
     assert renewals is not None and all(each.ttl_ms for each in renewals)
 
 
-@pytest.mark.ci
 async def test_keep_alives_that_wait_too_long_are_refused_and_their_wait_extends_the_ttl(
     bus: Bus,
 ) -> None:
@@ -203,7 +199,6 @@ async def test_keep_alives_that_wait_too_long_are_refused_and_their_wait_extends
     assert now() - began == pytest.approx(TTL_S + wait_s, abs=0.1)
 
 
-@pytest.mark.ci
 async def test_a_report_that_waits_does_not_undo_a_later_keep_alive(bus: Bus) -> None:
     streams = await attach(bus, 0)
     bus.nodes[0].connection_lost(streams)
@@ -213,7 +208,6 @@ async def test_a_report_that_waits_does_not_undo_a_later_keep_alive(bus: Bus) ->
     assert [session.id for session in bus.nodes[0].state.sessions()] == IDS[-1:]
 
 
-@pytest.mark.ci
 async def test_the_guard_judges_all_sessions_that_end_together(bus: Bus) -> None:
     bus.nodes[1]._sessions._expirer._endings._policy = Guard(Limits(), Timing())
     bus.elect(2)
@@ -222,7 +216,6 @@ async def test_the_guard_judges_all_sessions_that_end_together(bus: Bus) -> None
     assert state.key_count == 2 * len(IDS)
 
 
-@pytest.mark.ci
 async def test_a_leader_that_is_deposed_while_it_judges_leaves_nothing_behind(bus: Bus) -> None:
     guard = bus.nodes[0]._sessions._expirer._endings._policy = Guard(Limits(), Timing())
     record = guard._record
@@ -238,7 +231,6 @@ async def test_a_leader_that_is_deposed_while_it_judges_leaves_nothing_behind(bu
     assert not any(service.ending for service in guard._services.values())
 
 
-@pytest.mark.ci
 async def test_keep_alives_do_not_wait_for_a_backlog_of_expiries(bus: Bus) -> None:
     expirer, state = bus.nodes[0]._sessions._expirer, bus.nodes[0].state
     bus.held = True
@@ -252,7 +244,6 @@ async def test_keep_alives_do_not_wait_for_a_backlog_of_expiries(bus: Bus) -> No
     await until(lambda: not state.session_count, TTL_S)
 
 
-@pytest.mark.ci
 async def test_a_session_is_renewed_while_another_of_its_batch_is_being_ended(bus: Bus) -> None:
     expirer, live = bus.nodes[0]._sessions._expirer, IDS[-1]
     await asyncio.sleep(TTL_S / 4)
@@ -267,7 +258,6 @@ async def test_a_session_is_renewed_while_another_of_its_batch_is_being_ended(bu
     assert renewals is not None and [each.ttl_ms for each in renewals] == [0, 1000 * TTL_S]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("at_once", [True, False])
 async def test_an_expiry_stays_open_if_its_repetition_is_refused(bus: Bus, at_once: bool) -> None:
     expirer, loop = bus.nodes[0]._sessions._expirer, asyncio.get_running_loop()
@@ -307,7 +297,6 @@ def fail_once(patch: pytest.MonkeyPatch, owner: object, name: str, call: int = 1
     return errors
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("name", ["_first_is_due", "_still_due", "_groups"])
 async def test_a_check_that_fails_loses_no_session(
     bus: Bus, monkeypatch: pytest.MonkeyPatch, name: str
@@ -320,7 +309,6 @@ async def test_a_check_that_fails_loses_no_session(
     assert len(errors) == 1
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("name", ["_record", "_look_ahead", "keep"])
 async def test_a_policy_that_fails_keeps_no_session_from_ending(
     bus: Bus, monkeypatch: pytest.MonkeyPatch, name: str
@@ -331,7 +319,6 @@ async def test_a_policy_that_fails_keeps_no_session_from_ending(
     assert not guard._expiring
 
 
-@pytest.mark.ci
 async def test_closed_sessions_leave_the_heap_before_their_ttl(bus: Bus) -> None:
     for _ in range(3 * len(IDS)):
         both = (SessionOpen(1_000, 3_600_000), SessionClose(1_000))

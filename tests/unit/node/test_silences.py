@@ -25,7 +25,7 @@ from tests.support.bus import Bus
 from tests.support.clocks import freeze, now
 from tests.support.waiting import soon, until
 
-pytestmark = pytest.mark.virtual_clock
+pytestmark = [pytest.mark.ci, pytest.mark.virtual_clock]
 
 TTL_S = 4.0
 FULL = pytest.approx(TTL_S, abs=0.06)

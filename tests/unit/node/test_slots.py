@@ -79,6 +79,7 @@ def shares(*nodes: SlotAssignment) -> bool:
     return [set(one.held) for one in nodes] == [set(share_of(n, names)) for n in names]
 
 
+@pytest.mark.ci
 async def test_nodes_that_come_and_go_share_the_slots() -> None:
     async with Bus() as bus, holding(bus, 0, LONG_TTL_MS) as a:
         await until(lambda: shares(a) and a.confirmed())

@@ -13,7 +13,7 @@ from coordinator.state.commands import Command, Compact, Put, Selector, Write
 from tests.support.bus import Bus
 from tests.support.waiting import soon
 
-pytestmark = pytest.mark.virtual_clock
+pytestmark = [pytest.mark.ci, pytest.mark.virtual_clock]
 
 ALL = Selector(b"", b"")
 

@@ -186,6 +186,7 @@ async def test_joining_times_out(stage: Stage, tmp_path: Path) -> None:
         await asyncio.wait_for(waiting, 10)
 
 
+@pytest.mark.ci
 async def test_a_node_does_not_join_one_of_two_clusters(stage: Stage, tmp_path: Path) -> None:
     async with Stage() as other:
         with pytest.raises(ConfigError, match=f"different clusters.*{other.endpoints[0]}"):

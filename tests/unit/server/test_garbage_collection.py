@@ -19,6 +19,7 @@ def test_only_present_objects_are_frozen() -> None:
     assert id(after) in seen
 
 
+@pytest.mark.ci
 def test_garbage_is_collected_before_freezing() -> None:
     class Cycle:
         def __del__(self) -> None:

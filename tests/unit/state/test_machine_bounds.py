@@ -89,6 +89,7 @@ def test_refusing_too_much_work_is_quick(machine: StateMachine) -> None:
     assert isinstance(result, DeleteResult) and result.deleted == VISITED_KEYS_MAX
 
 
+@pytest.mark.ci
 def test_the_stored_results_of_a_session_are_limited(machine: StateMachine) -> None:
     do(machine, *(Write(Put(b"%d" % n, b"x" * 1_000_000)) for n in range(4)))
     reads = [Write(Txn((), (Range(ALL),)), RequestId(2, n)) for n in range(1, 10)]

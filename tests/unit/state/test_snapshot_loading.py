@@ -23,6 +23,8 @@ from coordinator.state.machine import StateMachine
 from coordinator.state.model import VERSION
 from tests.unit.state.workload import bundle
 
+pytestmark = pytest.mark.ci
+
 EVERYTHING = Selector(b"", b"\xff")
 
 

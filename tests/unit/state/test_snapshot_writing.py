@@ -105,6 +105,7 @@ def test_parts_of_a_large_revision_have_a_limited_size() -> None:
     assert other.digest() == machine.digest()
 
 
+@pytest.mark.ci
 def test_parts_of_large_results_have_a_limited_size() -> None:
     machine = StateMachine()
     machine.apply(bundle([SessionOpen(id, 1000) for id in (1, 2)]))

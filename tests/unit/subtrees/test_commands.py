@@ -71,6 +71,7 @@ async def test_cp_replaces_keys_only_if_told_to(here):
     assert here.keys("/a/") == {"1": b"v", "2": b"v"}
 
 
+@pytest.mark.ci
 async def test_diff(here, there):
     await here.fill()
     await here.put("/q/gone", "/q/changed")

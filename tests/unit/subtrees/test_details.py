@@ -11,6 +11,8 @@ from coordinator.state.model import SYSTEM, Access, Acl
 from coordinator.state.znodes.acls import OPEN
 from tests.unit.subtrees.conftest import ANNS, BOBS, serving
 
+pytestmark = pytest.mark.ci
+
 MOVES = (("/zk/a/", "/zk/b/c/"), ("/consul/a/", "/consul/b/"), ("/q/", "/r/"))
 
 
@@ -19,7 +21,6 @@ def details(place, zk, consul, queue):
     return place.tree(zk[3:-1]), kv.value, kv.flags, kv.lock_index, place.counters(queue)
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("way", ["http copy", "http move", "cp", "mv", "cp away", "mv away"])
 async def test_copies_have_everything(here, there, any_pages, way):
     await here.fill()
@@ -38,7 +39,6 @@ async def test_copies_have_everything(here, there, any_pages, way):
     assert target.state.get(b"/zk/b/c") is None
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("way", ["http json", "http csv", "json", "csv", "backup"])
 async def test_imports_have_everything(here, there, any_pages, way, tmp_path):
     await here.fill()
@@ -61,7 +61,6 @@ async def test_imports_have_everything(here, there, any_pages, way, tmp_path):
     assert details(there, *olds) == details(here, *olds)
 
 
-@pytest.mark.ci
 async def test_a_backup_and_its_cluster_give_the_same_export(here, tmp_path):
     await here.fill()
     await here.do(c.SessionOpen(7, 600_000))
@@ -88,7 +87,6 @@ async def test_a_backup_has_the_folders_that_have_a_counter_or_an_acl(here, tmp_
     assert done.stdout == (await here.ctl("export", "/")).stdout
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("prefix", ["/zk/a", "/zk/b/"])
 async def test_deleted_znodes_return_from_history(here, any_pages, prefix):
     await here.fill()
@@ -172,7 +170,6 @@ async def test_a_rollback_does_not_revive_documents_of_sessions(here):
     assert [*here.keys()] == ["/config/a/y.json"]
 
 
-@pytest.mark.ci
 async def test_what_would_lose_its_protection_is_refused(here, any_pages):
     await here.fill()
     await here.znodes(c.CreateZnode(b"/open", b"", OPEN))
@@ -242,7 +239,6 @@ async def test_counters_never_go_back(here):
     assert (here.counters("/q/")["jobs/"], here.state.znodes.next_sequence(b"/a")) == (3, 9)
 
 
-@pytest.mark.ci
 async def test_users_move_acls_without_seeing_their_hashes(here, any_pages):
     await here.fill()
     await here.add_user("eve", "/zk/a/", "/zk/b/", "/zk/c/")

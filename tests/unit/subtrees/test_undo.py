@@ -13,6 +13,8 @@ from coordinator_client._sync import keys
 from tests.unit.subtrees.conftest import ANNS, BOBS
 from tests.unit.subtrees.test_commands import before_writes
 
+pytestmark = pytest.mark.ci
+
 
 async def delete(place, *arguments, **options):
     """Deletes a prefix, and returns the arguments of the command that it prints."""
@@ -33,7 +35,6 @@ async def write(place, **values):
     return place.state.revision
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("in_parts", [[], ["--in-parts"]])
 async def test_del_prints_the_command_that_puts_all_back(here, any_pages, monkeypatch, in_parts):
     monkeypatch.setattr(keys, "PART_KEYS_MAX", 4)

@@ -79,6 +79,7 @@ def test_rules(kind, seed):
             flag.evaluate("u" * 60_000, ATTRIBUTES)
 
 
+@pytest.mark.ci
 def test_large_rules_of_real_flags_fit():
     ids = list(range(100_000, 150_000))
     countries = [{"==": [{"var": "country"}, f"c{n}"]} for n in range(800)]
@@ -92,6 +93,7 @@ def test_large_rules_of_real_flags_fit():
 FEW_CALLS = {"calls_max": targeting.SIZE_MAX + 1000, "bytes_max": 8 * MIB}
 
 
+@pytest.mark.ci
 def test_a_long_list_of_constants_takes_few_calls():
     rule = {"in": [{"var": "n"}, {"merge": [list(range(9000))]}]}
     content = definition(rule, {"true": 1, "false": 0})

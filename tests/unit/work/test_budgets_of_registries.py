@@ -24,6 +24,8 @@ from tests.support.thoroughness import share
 from tests.unit.work.costs import MIB, measured
 from tests.zookeeper import messages
 
+pytestmark = pytest.mark.ci
+
 
 def repeated(n: int, piece: str) -> str:
     return ",".join(piece.replace("#N", str(number)) for number in range(n))

@@ -20,6 +20,8 @@ from tests.unit.api.registry.test_service import deregister, instance, register,
 from tests.unit.api.test_kv import put, put_op, refused, txn
 from tests.unit.api.test_session import closed, opened
 
+pytestmark = pytest.mark.ci
+
 ADDED, CHANGED, REMOVED = pb.Change.ADDED, pb.Change.CHANGED, pb.Change.REMOVED
 
 
@@ -167,7 +169,6 @@ async def test_pages_have_a_size_and_filters(small_api: Api) -> None:
     assert (await ids(small_api, healthy=True, limit=59)) == names[1:]
 
 
-@pytest.mark.ci
 async def test_a_large_service_is_listed_and_watched_in_pages(api: Api) -> None:
     count = 2_500
     await define(api, *(f"i-{n}" for n in range(count)))
@@ -176,7 +177,6 @@ async def test_a_large_service_is_listed_and_watched_in_pages(api: Api) -> None:
     assert len(await ids(api)) == len(set(await ids(api))) == count
 
 
-@pytest.mark.ci
 async def test_a_local_read_sees_writes_through_the_same_member(api: Api) -> None:
     for n in range(20):
         reply = await register(api, instance(f"p-{n}"))
@@ -305,7 +305,6 @@ async def test_instances_appear_and_disappear_by_the_filter(api: Api) -> None:
     assert content(await stream.read()) == [(REMOVED, "a", 0)]
 
 
-@pytest.mark.ci
 async def test_large_changes_are_sent_in_parts(small_api: Api) -> None:
     session = (await opened(small_api)).id
     names = [f"i-{n:02}" for n in range(60)]
@@ -327,7 +326,6 @@ async def test_large_changes_are_sent_in_parts(small_api: Api) -> None:
     assert [each[1] for part in parts for each in content(part)] == names
 
 
-@pytest.mark.ci
 async def test_a_slow_watch_gets_a_new_snapshot() -> None:
     limits = Limits(watch_backlog_batches_max=2, watch_message_size_bytes_max=200_000)
     async for api in serving(limits, follows=True):

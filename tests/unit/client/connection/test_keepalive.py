@@ -65,6 +65,7 @@ async def test_sessions_share_a_stream_and_soon_a_message() -> None:
         assert streams <= 2
 
 
+@pytest.mark.ci
 async def test_a_full_stream_is_followed_by_another(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -103,6 +104,7 @@ async def test_all_sessions_move_to_another_node(stage: Stage) -> None:
         assert not any(session.lost.is_set() for session in sessions)
 
 
+@pytest.mark.ci
 def test_a_blocking_callback_does_not_end_other_sessions() -> None:
     waiting = threading.Event()
     done = threading.Event()

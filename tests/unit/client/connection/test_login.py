@@ -97,11 +97,13 @@ async def test_a_wrong_password_is_final(guarded: Stage, root: aio.Client) -> No
             assert "geheim" not in repr(failed.value) + repr(client._connection.login._credentials)
 
 
+@pytest.mark.ci
 async def test_concurrent_calls_share_a_login(ann: aio.Client) -> None:
     await asyncio.gather(*(ann.put(f"/a/{i}", "x") for i in range(50)))
     assert ann._connection.login.number == 1
 
 
+@pytest.mark.ci
 async def test_a_new_password_makes_clients_log_in_again(
     guarded: Stage, root: aio.Client, ann: aio.Client
 ) -> None:
@@ -154,6 +156,7 @@ async def test_a_client_that_changes_its_own_password_continues(
         assert not session.lost.is_set()
 
 
+@pytest.mark.ci
 async def test_authentication_is_switched_off_and_on(root: aio.Client, ann: aio.Client) -> None:
     await ann.put("/a/1", "x")
     async with ann.watch("/a/", prefix=True) as old, ann.session(5) as session:
@@ -240,6 +243,7 @@ async def test_a_view_says_that_no_node_answers(stage: Stage) -> None:
         assert cache.error is None and errors.empty()
 
 
+@pytest.mark.ci
 async def test_a_transaction_is_one_change_for_a_user_of_two_prefixes(
     root: aio.Client, ann: aio.Client
 ) -> None:
@@ -262,6 +266,7 @@ async def store_login(stage: Stage, user: str, password: str) -> None:
         StoredTokens().store(stage.endpoints, user, client._connection.login.token, 60_000)
 
 
+@pytest.mark.ci
 async def test_a_running_program_reads_the_token_of_a_new_login(
     guarded: Stage, root: aio.Client
 ) -> None:
@@ -292,6 +297,7 @@ async def test_locks_and_registrations_report_missing_rights(ann: aio.Client) ->
         await ann.register("web", "10.0.0.1", 80, wait_s=WAIT_S).open()
 
 
+@pytest.mark.ci
 async def test_users_and_roles(root: aio.Client) -> None:
     assert await root.users() == ("ann", "root") and await root.roles() == ("shop",)
     assert await root.get_role("shop") == coordinator_client.Role(
@@ -388,6 +394,7 @@ def test_a_keep_alive_gets_a_user_when_authentication_is_turned_on() -> None:
 # --- stored tokens ------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 async def test_a_stored_token_is_used_until_it_is_invalid(guarded: Stage, root: aio.Client) -> None:
     async with aio.connect(guarded.addresses, user="ann", password="secret") as client:
         await client.get("/a/1")

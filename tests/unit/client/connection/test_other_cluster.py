@@ -18,12 +18,13 @@ from coordinator_client._transport.failures import CallFailed, Code, Failure
 from tests.support.waiting import idle, until
 from tests.unit.client.stage import Stage, StageThread
 
+pytestmark = pytest.mark.ci
+
 WAIT_S = 10
 
 MADE = pytest.mark.parametrize("restored", [False, True], ids=["empty", "restored"])
 
 
-@pytest.mark.ci
 @MADE
 async def test_a_plain_watch_ends_at_once(stage: Stage, client: aio.Client, restored: bool) -> None:
     async with client.watch("/a") as watch:
@@ -36,7 +37,6 @@ async def test_a_plain_watch_ends_at_once(stage: Stage, client: aio.Client, rest
             await watch.next(WAIT_S)
 
 
-@pytest.mark.ci
 @MADE
 async def test_a_view_and_a_cache_follow(
     stage: Stage, client: aio.Client, restored: bool, tmp_path: Path
@@ -82,7 +82,6 @@ async def test_instances_that_the_new_cluster_lacks_are_removed(
         assert (removed.type, removed.instance.id) == (ChangeType.REMOVED, "a")
 
 
-@pytest.mark.ci
 @MADE
 async def test_a_lock_and_its_place_in_the_queue_are_lost(
     stage: Stage, client: aio.Client, restored: bool
@@ -99,7 +98,6 @@ async def test_a_lock_and_its_place_in_the_queue_are_lost(
     assert not await lock.release()
 
 
-@pytest.mark.ci
 @MADE
 async def test_a_waiting_consumer_gets_items_of_the_new_cluster(
     stage: Stage, client: aio.Client, restored: bool
@@ -116,7 +114,6 @@ async def test_a_waiting_consumer_gets_items_of_the_new_cluster(
     assert (await taking).text == "job"
 
 
-@pytest.mark.ci
 @MADE
 async def test_numbered_writes_continue_and_are_applied_once(
     stage: Stage, client: aio.Client, restored: bool
@@ -226,7 +223,6 @@ async def test_a_close_does_not_hide_that_a_plain_write_may_have_been_applied(
             await client.put("/a")
 
 
-@pytest.mark.ci
 async def test_a_listing_never_mixes_two_clusters(
     stage: Stage, client: aio.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -261,7 +257,6 @@ async def test_a_listing_never_mixes_two_clusters(
     assert pages == 4
 
 
-@pytest.mark.ci
 async def test_endpoints_of_two_clusters_are_reported_and_one_cluster_is_used(
     stage: Stage, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -295,7 +290,6 @@ async def test_endpoints_of_two_clusters_are_reported_and_one_cluster_is_used(
     assert [text for text in reported if "different clusters" in text and endpoints[2] in text]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("transport", ["http2", "grpcio"])
 async def test_a_node_that_has_just_returned_keeps_the_client_in_its_cluster(
     stage: Stage, monkeypatch: pytest.MonkeyPatch, transport: str
@@ -317,7 +311,6 @@ async def test_a_node_that_has_just_returned_keeps_the_client_in_its_cluster(
             assert await client.get("/a") is not None
 
 
-@pytest.mark.ci
 def test_the_blocking_client_follows_too(
     stage_thread: StageThread, blocking: coordinator_client.Client
 ) -> None:

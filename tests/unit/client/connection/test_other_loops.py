@@ -101,6 +101,7 @@ def test_an_unused_client_belongs_to_the_loop_of_its_first_use(
     asyncio.run(use())
 
 
+@pytest.mark.ci
 def test_each_loop_can_have_its_own_client(
     stage_thread: StageThread, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -46,6 +46,7 @@ async def test_keys_belong_to_the_session_until_the_block_ends(client: aio.Clien
         await session.put("/e/a")
 
 
+@pytest.mark.ci
 async def test_a_session_is_kept_alive_for_many_ttls(client: aio.Client) -> None:
     async with client.session(0.5) as session:
         await session.put("/e")
@@ -75,6 +76,7 @@ async def test_a_session_moves_to_another_node(stage: Stage, client: aio.Client)
     assert await client.get("/e") is None
 
 
+@pytest.mark.ci
 async def test_a_session_survives_an_election(stage: Stage, client: aio.Client) -> None:
     async with client.session(2) as session:
         await stage.elect(None)

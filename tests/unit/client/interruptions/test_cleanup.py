@@ -145,6 +145,7 @@ async def test_a_task_that_was_started_in_the_background_cleans_up_too():
     await until(lambda: rest.await_count)
 
 
+@pytest.mark.ci
 async def test_a_lock_is_renewed_after_all_tasks_were_cancelled(client: aio.Client, monkeypatch):
     monkeypatch.setattr("coordinator_client._transport.io_async.RESTART_PAUSE_S", 0)
     async with client.lock("job", ttl=1) as lock:

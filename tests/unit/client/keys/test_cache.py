@@ -177,6 +177,7 @@ async def test_changes_are_reported_to_iterators_and_to_a_function(
         await reading
 
 
+@pytest.mark.ci
 async def test_changes_of_one_revision_appear_together(client: aio.Client) -> None:
     async with client.cache("/c/") as cache:
         changes = cache.changes()

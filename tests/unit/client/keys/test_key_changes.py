@@ -56,6 +56,7 @@ async def test_compacted_history_counts_as_a_change(client: aio.Client) -> None:
     assert await await_change(client, "/a", first, Deadline(WAIT_S), any_event)
 
 
+@pytest.mark.ci
 async def test_it_waits_while_no_node_is_reachable(stage: Stage, client: aio.Client) -> None:
     revision = (await client.put("/x")).revision
     for node in range(3):

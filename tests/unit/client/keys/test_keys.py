@@ -155,6 +155,7 @@ async def test_a_range_of_many_pages_is_complete(short_pages):
     assert (len(grouped.kvs), len(grouped.children)) == (27, 4)
 
 
+@pytest.mark.ci
 async def test_a_range_starts_again_if_its_revision_is_compacted(short_pages):
     client = short_pages
     for number in range(40):
@@ -186,6 +187,7 @@ async def test_a_listing_has_no_truth_value(client, blocking):
     assert list(listing) == []
 
 
+@pytest.mark.ci
 async def test_many_keys_are_deleted_in_parts(client, monkeypatch):
     monkeypatch.setattr(transaction, "VISITED_KEYS_MAX", 10)
     monkeypatch.setattr(keys, "PART_KEYS_MAX", 8)

@@ -31,6 +31,8 @@ from tests.unit.client.ledger import WAIT_S, Ledger, arrive, failing, held
 from tests.unit.client.scripted import Answer, Context
 from tests.unit.client.stage import Stage
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture
 async def client(endpoints: list[str]) -> AsyncIterator[aio.Client]:
@@ -134,7 +136,6 @@ async def test_a_retried_write_acknowledges_writes_completed_meanwhile(
     assert ledger.puts[1:] == [("/second", 1, 2, 1), ("/second", 1, 2, 2)]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("answers", "error"),
     [
@@ -312,7 +313,6 @@ def test_a_pending_write_blocks_the_window() -> None:
     assert [numbers.room, numbers.take()] == [3, 4]
 
 
-@pytest.mark.ci
 @given(st.integers(1, 8), st.lists(st.integers(0, 20), max_size=100))
 def test_numbers_are_unique_and_pending_ones_not_acknowledged(
     window: int, choices: list[int]

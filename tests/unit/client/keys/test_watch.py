@@ -40,6 +40,7 @@ async def texts(watch: aio.Watch, count: int) -> list[str]:
     return found
 
 
+@pytest.mark.ci
 async def test_every_change_after_the_start_is_reported(client: aio.Client) -> None:
     await client.put("/w/0", "before")
     async with client.watch("/w/", prefix=True, prev=True) as watch:
@@ -83,6 +84,7 @@ async def test_a_snapshot_and_then_every_change(client: aio.Client) -> None:
         assert await texts(watch, 1) == ["c"]
 
 
+@pytest.mark.ci
 async def test_a_watch_continues_after_each_lost_node(stage: Stage, client: aio.Client) -> None:
     expected, seen = [], []
     nodes = set()

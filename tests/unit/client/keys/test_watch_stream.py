@@ -118,6 +118,7 @@ async def test_a_slow_reader_misses_nothing_and_does_not_delay_others(
         assert slow.served and slow.endpoint == quick.endpoint
 
 
+@pytest.mark.ci
 async def test_a_large_snapshot_can_be_read_at_any_speed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watch_stream, "PENDING_UPDATES_MAX", 3)
     monkeypatch.setattr(watch_stream, "PENDING_SIZE_BYTES_MAX", 3_000)
@@ -175,6 +176,7 @@ async def test_nodes_without_grouped_watches_are_supported() -> None:
             assert (await first.next(WAIT_S)).events[0].kv.name == "/1"
 
 
+@pytest.mark.ci
 def test_each_thread_can_have_a_watch(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(blocking_watch_stream, "PENDING_UPDATES_MAX", 4)
     with StageThread() as stage, connect(stage.endpoints[0]) as client:

@@ -141,6 +141,7 @@ def test_held_locks_still_belong_to_the_parent(blocking: Client) -> None:
     assert lock.release() and election.resign() and semaphore.release()
 
 
+@pytest.mark.ci
 def test_a_child_that_leaves_a_lock_block_gets_an_error(blocking: Client) -> None:
     def leave() -> None:
         with pytest.raises(SessionLost, match="forked"):
@@ -167,6 +168,7 @@ def test_an_unused_lock_object_works_in_forked_processes(blocking: Client) -> No
         assert owner.endswith(f"pid {child.pid}")
 
 
+@pytest.mark.ci
 def test_a_claim_still_belongs_to_the_parent(blocking: Client) -> None:
     queue = blocking.queue("q")
     queue.put("work")
@@ -325,6 +327,7 @@ def test_any_first_use_notices_the_fork(blocking: Client) -> None:
             assert in_child(lambda use=use: (use(), forks.unnoticed())[1]) is False
 
 
+@pytest.mark.ci
 def test_threads_that_notice_the_fork_together_restart_once(blocking: Client) -> None:
     blocking.put("/before")
 

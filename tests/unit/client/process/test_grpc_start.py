@@ -9,6 +9,8 @@ import pytest
 from coordinator_client._transport.choice import GRPCIO, HTTP2, VARIABLE
 from tests.unit.client.stage import StageThread
 
+pytestmark = pytest.mark.ci
+
 FORKS = """
 import os, sys
 import coordinator_client
@@ -41,7 +43,6 @@ def run(program: str, transport: str, *arguments: str, **environment: str) -> st
 
 
 @pytest.mark.parametrize(("transport", "crashes_max"), [(HTTP2, 0), (GRPCIO, 1)])
-@pytest.mark.ci
 def test_children_of_an_idle_client_work(
     stage_thread: StageThread, transport: str, crashes_max: int
 ) -> None:
@@ -53,7 +54,6 @@ def test_children_of_an_idle_client_work(
     assert setting == "None"
 
 
-@pytest.mark.ci
 def test_a_child_warns_that_the_fork_support_of_grpc_is_off(stage_thread: StageThread) -> None:
     settings = {"GRPC_ENABLE_FORK_SUPPORT": "false", "GRPC_EXPERIMENTS": "-pollset_alternative"}
     printed = run(FORKS, GRPCIO, stage_thread.addresses, **settings)

@@ -111,6 +111,7 @@ def test_a_handler_can_make_calls_and_close_everything(connect, prepare, stride)
         each_point(connect, prepare, Interrupter(stride), attempt)
 
 
+@pytest.mark.ci
 @cases([put, unary_call, watch])
 def test_a_handler_can_wait_for_other_threads_and_return(connect, prepare, stride):
     def attempt(interrupter):

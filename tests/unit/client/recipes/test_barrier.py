@@ -107,6 +107,7 @@ async def test_arguments_are_checked_first() -> None:
 # --- DoubleBarrier ----------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 async def test_they_enter_together_and_leave_together(client: aio.Client) -> None:
     ours = [client.double_barrier("d", 3) for _ in range(3)]
     entering = [asyncio.create_task(barrier.enter(WAIT_S)) for barrier in ours[:2]]
@@ -145,6 +146,7 @@ async def test_rounds_follow_each_other_and_never_mix(client: aio.Client) -> Non
     assert not inside
 
 
+@pytest.mark.ci
 async def test_a_participant_that_dies_before_entering_does_not_count(client: aio.Client) -> None:
     dead, late = client.double_barrier("d", 2), client.double_barrier("d", 2)
     dying = asyncio.create_task(dead.enter(WAIT_S))
@@ -161,6 +163,7 @@ async def test_a_participant_that_dies_before_entering_does_not_count(client: ai
     await asyncio.gather(client.double_barrier("d", 2).enter(WAIT_S), waiting)
 
 
+@pytest.mark.ci
 async def test_a_participant_that_dies_inside_counts_as_having_left(client: aio.Client) -> None:
     ours = [client.double_barrier("d", 3) for _ in range(3)]
     await asyncio.gather(*(barrier.enter(WAIT_S) for barrier in ours))
@@ -185,6 +188,7 @@ async def test_a_round_whose_participants_all_died_is_over(client: aio.Client) -
     await asyncio.gather(*(client.double_barrier("d", 2).enter(WAIT_S) for _ in range(2)))
 
 
+@pytest.mark.ci
 async def test_a_participant_that_times_out_does_not_count(client: aio.Client) -> None:
     first = client.double_barrier("d", 2)
     with pytest.raises(DeadlineExceeded, match="fewer than 2 participants entered"):
@@ -214,6 +218,7 @@ async def test_a_late_participant_waits_for_the_end_of_the_round(client: aio.Cli
     await waiting
 
 
+@pytest.mark.ci
 async def test_leaving_can_be_waited_for_again(client: aio.Client) -> None:
     one, two = client.double_barrier("d", 2), client.double_barrier("d", 2)
     await asyncio.gather(one.enter(WAIT_S), two.enter(WAIT_S))
@@ -225,6 +230,7 @@ async def test_leaving_can_be_waited_for_again(client: aio.Client) -> None:
     await leaving
 
 
+@pytest.mark.ci
 async def test_a_later_round_of_others_is_not_entered(client: aio.Client) -> None:
     one, two = client.double_barrier("d", 2), client.double_barrier("d", 2)
     await asyncio.gather(one.enter(WAIT_S), two.enter(WAIT_S))
@@ -235,6 +241,7 @@ async def test_a_later_round_of_others_is_not_entered(client: aio.Client) -> Non
     await one.leave(0)
 
 
+@pytest.mark.ci
 async def test_a_round_that_begins_at_the_deadline_is_entered(
     stage: Stage, client: aio.Client
 ) -> None:
@@ -265,6 +272,7 @@ async def test_a_failed_block_leaves_at_once(client: aio.Client) -> None:
     await other.leave(WAIT_S)
 
 
+@pytest.mark.ci
 def test_the_blocking_client_has_both_barriers(blocking: Client) -> None:
     barrier = blocking.barrier("b")
     barrier.create()

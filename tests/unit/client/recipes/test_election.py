@@ -60,6 +60,7 @@ async def test_a_leader_changes_what_it_proclaims(client: aio.Client) -> None:
     await election.resign()
 
 
+@pytest.mark.ci
 async def test_observers_see_every_leader(stage: Stage, client: aio.Client) -> None:
     first, second = client.election("a"), client.election("a")
     async with (
@@ -206,6 +207,7 @@ def test_the_blocking_loop_refuses_a_coroutine(blocking: coordinator_client.Clie
         blocking.election("a").run(lead)
 
 
+@pytest.mark.ci
 async def test_run_does_not_wait_with_a_value_that_never_fits(client: aio.Client) -> None:
     with pytest.raises(aio.LimitExceeded):
         await asyncio.wait_for(client.election("a").run(forever, bytes(2 << 20)), WAIT_S)

@@ -58,6 +58,7 @@ async def test_clients_get_the_lock_one_at_a_time_in_order(client: aio.Client) -
     assert await keys_of(client, "/locks/") == []
 
 
+@pytest.mark.ci
 async def test_each_client_only_waits_for_its_predecessor(client: aio.Client) -> None:
     holder = client.lock("a")
     await holder.acquire()
@@ -115,6 +116,7 @@ async def test_a_reentrant_lock_counts(client: aio.Client) -> None:
         assert lock.fence > fence
 
 
+@pytest.mark.ci
 async def test_a_lost_reentrant_lock_can_not_be_reentered(client: aio.Client) -> None:
     lock = client.lock("a", reentrant=True, ttl=0.6)
     await lock.acquire()
@@ -129,6 +131,7 @@ async def test_a_lost_reentrant_lock_can_not_be_reentered(client: aio.Client) ->
     assert await lock.release()
 
 
+@pytest.mark.ci
 async def test_readers_share_the_lock_and_writers_do_not(client: aio.Client) -> None:
     shared = client.rwlock("a")
     readers = [shared.reader() for _ in range(3)]

@@ -23,6 +23,8 @@ from tests.support.waiting import idle
 from tests.unit.client.stage import Stage
 from tests.unit.client.turnstile import WAIT_S, keys_of, replace_txn, wait_count
 
+pytestmark = pytest.mark.ci
+
 
 async def test_a_waiting_client_does_not_poll(stage: Stage, client: aio.Client) -> None:
     async with aio.connect(stage.addresses) as waiter, client.lock("a") as holder:
@@ -203,7 +205,6 @@ async def test_deleting_its_key_ends_the_wait(client: aio.Client) -> None:
         await holder.acquire()
 
 
-@pytest.mark.ci
 async def test_without_a_node_the_wait_ends_with_the_ttl(stage: Stage) -> None:
     async with aio.connect(stage.addresses, timeout_s=0.3) as client:
         holder = client.lock("a", ttl=30)

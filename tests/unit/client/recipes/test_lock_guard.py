@@ -54,6 +54,7 @@ async def test_a_lock_that_is_not_held_can_not_guard_writes(client: aio.Client) 
             await client.guarded_put("/x", holder="/k", fence=fence)  # type: ignore[arg-type]  # wrong on purpose
 
 
+@pytest.mark.ci
 async def test_a_loss_is_reported_at_once_and_only_once(stage: Stage, client: aio.Client) -> None:
     reported: list[aio.Lock] = []
     lock = client.lock("a", ttl=0.6, on_lost=reported.append)

@@ -147,6 +147,7 @@ async def test_a_lost_reply_loses_no_item(client: aio.Client) -> None:
     assert loss.lost == 2
 
 
+@pytest.mark.ci
 async def test_more_items_than_are_read_at_once(
     client: aio.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -290,6 +291,7 @@ async def test_many_workers_process_each_item_once(clients: list[aio.Client]) ->
     assert sorted(done, key=int) == [str(number) for number in range(30)]
 
 
+@pytest.mark.ci
 def test_the_blocking_client_has_queues(blocking: Client) -> None:
     taken: list[str] = []
 

@@ -33,6 +33,7 @@ async def test_the_number_of_holders_is_limited(client: aio.Client) -> None:
     assert await keys_of(client, "/semaphores/") == []
 
 
+@pytest.mark.ci
 async def test_permits_are_given_in_order(client: aio.Client) -> None:
     holders = [client.semaphore("a", 2) for _ in range(2)]
     for holder in holders:

@@ -10,6 +10,8 @@ from tests.support.ports import NOWHERE
 from tests.support.waiting import until
 from tests.unit.client.turnstile import keys_of
 
+pytestmark = pytest.mark.ci
+
 each_kind = pytest.mark.parametrize(
     "make",
     [
@@ -53,7 +55,6 @@ async def test_without_a_node_it_is_not_taken(make):
             await make(client).try_acquire()
 
 
-@pytest.mark.ci
 async def test_it_is_not_taken_if_the_nodes_fail_during_the_wait(stage, monkeypatch):
     async with aio.connect(stage.addresses, timeout_s=0.5) as client, client.lock("a"):
         watches, watch = [], client.watch

@@ -70,6 +70,7 @@ def test_requests_are_spread_and_only_name_the_service(
         client.get("http://example.org/")
 
 
+@pytest.mark.ci
 def test_an_unreachable_instance_fails_no_request(
     view: View, servers: list[WebServer], connect: Open
 ) -> None:
@@ -95,6 +96,7 @@ def test_repeatable_requests_are_retried_when_their_instance_dies(
     assert client.post(f"{URL}/{how}-a", headers={"Idempotency-Key": "7"}).text == "b"
 
 
+@pytest.mark.ci
 def test_other_requests_are_not_retried(
     view: View, servers: list[WebServer], connect: Open
 ) -> None:
@@ -137,6 +139,7 @@ def test_a_request_waits_for_an_instance_that_restarts(
     assert answers == ["b"]
 
 
+@pytest.mark.ci
 def test_an_instance_is_avoided_for_the_time_in_retry_after(
     view: View, servers: list[WebServer], connect: Open
 ) -> None:
@@ -199,6 +202,7 @@ def test_a_streamed_response_is_read_as_it_arrives(
             assert part == b"a"
 
 
+@pytest.mark.ci
 def test_the_timeout_applies_to_each_attempt(
     view: View, servers: list[WebServer], connect: Open
 ) -> None:
@@ -273,6 +277,7 @@ async def test_the_asyncio_transport(servers: list[WebServer]) -> None:
         await asyncio.to_thread(servers[1].wait_open, 0)
 
 
+@pytest.mark.ci
 async def test_a_canceled_request_leaves_no_connection(servers: list[WebServer]) -> None:
     view = AioView(servers[0].instance())
     transport = aio.http_transport(view)

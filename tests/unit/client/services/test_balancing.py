@@ -115,6 +115,7 @@ def test_the_less_loaded_of_two_random_instances() -> None:
     assert collections.Counter(call.instance.id for call in calls) == {"i-1": 5, "i-2": 5}
 
 
+@pytest.mark.ci
 def test_few_keys_move_when_instances_change() -> None:
     world = World(*(make(number) for number in range(1, 11)))
     balancer = world.balancer(ConsistentHash())

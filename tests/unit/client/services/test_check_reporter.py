@@ -116,6 +116,7 @@ async def test_a_missing_report_is_critical_until_the_next_one(client: aio.Clien
             )
 
 
+@pytest.mark.ci
 async def test_a_replaced_registration_does_not_report_for_its_successor(
     client: aio.Client,
 ) -> None:
@@ -211,6 +212,7 @@ async def test_invalid_reports_are_refused(client: aio.Client) -> None:
         await mine.report("loop")
 
 
+@pytest.mark.ci
 def test_threads_can_report_concurrently(blocking: coordinator_client.Client) -> None:
     failed: list[Exception] = []
     with blocking.register("pay", "127.0.0.1", 80, id="i-1", checks={"loop": TtlCheck(30)}) as mine:

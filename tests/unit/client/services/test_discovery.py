@@ -88,6 +88,7 @@ async def test_all_clients_see_the_same_order(stage: Stage, client: aio.Client) 
             assert ids(view) == names
 
 
+@pytest.mark.ci
 async def test_a_view_stays_current_despite_lost_nodes_and_compaction(
     stage: Stage, client: aio.Client
 ) -> None:
@@ -168,6 +169,7 @@ async def test_without_a_node_a_view_can_not_start() -> None:
             await client.discover("pay").open()
 
 
+@pytest.mark.ci
 async def test_a_view_can_be_filtered(client: aio.Client) -> None:
     async with (
         client.discover("pay", healthy=True, tag="new", zone="a") as view,
@@ -190,6 +192,7 @@ async def test_a_view_can_be_filtered(client: aio.Client) -> None:
             client.discover("pay", healthy=3)  # type: ignore[arg-type]  # on purpose
 
 
+@pytest.mark.ci
 async def test_a_view_reports_that_it_is_stale(stage: Stage, client: aio.Client) -> None:
     async with (
         client.register("pay", "10.0.0.1", 80, id="i-1"),

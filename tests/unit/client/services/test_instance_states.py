@@ -102,6 +102,7 @@ async def test_draining_ends_with_the_registration(client: aio.Client) -> None:
     assert await client.instances("pay") == ()
 
 
+@pytest.mark.ci
 async def test_an_operator_deregisters_an_instance_and_the_cause_is_reported(
     client: aio.Client,
 ) -> None:

@@ -33,6 +33,7 @@ WAIT_S = 10
 DEFINITION, STATE = "/services/pay/instances/i-1", "/services/pay/state/i-1"
 
 
+@pytest.mark.ci
 async def test_both_keys_are_written_with_one_session_in_one_revision(client: aio.Client) -> None:
     async with client.register("pay", "127.0.0.1", 80, id="i-1", metadata={"k": "v"}) as mine:
         assert mine.registered and mine.session is not None
@@ -83,6 +84,7 @@ async def test_a_write_does_not_wait_behind_all_new_registrations(client: aio.Cl
     await asyncio.gather(*(each.close() for each in many))
 
 
+@pytest.mark.ci
 async def test_an_instance_registers_again_after_a_lost_session(client: aio.Client) -> None:
     async with (
         client.discover("pay") as view,
@@ -102,6 +104,7 @@ async def test_an_instance_registers_again_after_a_lost_session(client: aio.Clie
         assert mine.instance == (await client.instances("pay"))[0]
 
 
+@pytest.mark.ci
 async def test_an_instance_registers_again_after_all_nodes_were_down(
     stage: Stage, client: aio.Client
 ) -> None:
@@ -289,6 +292,7 @@ async def other(stage: Stage):
         yield client
 
 
+@pytest.mark.ci
 async def test_runs_return_with_their_states_and_to_their_places(client, other) -> None:
     async def listed():
         return [(each.session, each.state.status) for each in await client.instances("pay")]
@@ -378,6 +382,7 @@ async def test_a_failed_change_of_state_is_written_later_unless_an_operator_has_
         assert await status_of(client) == expected
 
 
+@pytest.mark.ci
 async def test_an_update_during_a_break_keeps_the_maintenance(client: aio.Client) -> None:
     async with client.register("pay", "127.0.0.1", 80, id="i-1") as old:
         await client.set_instance_state("pay", "i-1", "maintenance")
@@ -636,6 +641,7 @@ async def test_an_invalid_definition_is_overwritten(client: aio.Client) -> None:
         assert await client.instances("pay") == (mine.instance,)
 
 
+@pytest.mark.ci
 async def test_an_instance_stays_deregistered_after_compaction(
     stage: Stage, client: aio.Client
 ) -> None:
@@ -753,6 +759,7 @@ async def test_a_refusal_is_raised_at_once(client: aio.Client) -> None:
         assert fine.registered
 
 
+@pytest.mark.ci
 async def test_a_connection_that_can_never_work_is_an_error(stage: Stage) -> None:
     async with aio.connect(stage.addresses, tls=aio.Tls()) as client:
         with pytest.raises(TlsMismatch, match="does not speak TLS"):

@@ -25,6 +25,7 @@ def ids(view: aio.ServiceView | coordinator_client.ServiceView) -> list[str]:
     return [instance.id for instance in view.instances()]
 
 
+@pytest.mark.ci
 async def test_a_program_starts_without_a_cluster_and_catches_up(
     stage: Stage, client: aio.Client, tmp_path: Path
 ) -> None:

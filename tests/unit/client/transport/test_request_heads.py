@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import hpack
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -37,6 +38,7 @@ def test_heads_are_encoded_once_and_bounded() -> None:
         assert len(heads._heads) <= HEADS_MAX
 
 
+@pytest.mark.ci
 @given(st.floats(1e-6, 1e9))
 def test_a_timeout_is_never_rounded_down(timeout_s: float) -> None:
     found = rounded_ms(timeout_s)

@@ -65,6 +65,7 @@ async def test_a_node_that_only_closes_connections_has_no_fault(authority):
         assert find_tls_fault(NOWHERE, tls) == ""
 
 
+@pytest.mark.ci
 @needs_openssl
 async def test_a_node_without_tls_is_reported_at_once(stage, authority):
     began_s = now()

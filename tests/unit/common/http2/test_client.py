@@ -123,6 +123,7 @@ def test_an_early_response_also_ends_the_request() -> None:
     assert served.get(hf.RstStreamFrame(stream_id, 0)) == []
 
 
+@pytest.mark.ci
 def test_frames_after_a_cancelled_request_are_ignored() -> None:
     served = Served()
     stream_id = served.ask()

@@ -250,6 +250,7 @@ OCTETS = st.sampled_from(
 )
 
 
+@pytest.mark.ci
 @given(st.lists(st.lists(OCTETS | st.binary(max_size=4), max_size=6).map(b"".join), max_size=6))
 def test_agrees_with_hpack_on_any_bytes(blocks: list[bytes]) -> None:
     decoder, witness = Decoder(1 << 20), hpack.Decoder(1 << 20)

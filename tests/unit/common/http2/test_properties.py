@@ -6,6 +6,7 @@ import itertools
 
 import h2.events
 import h2.settings
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -79,6 +80,7 @@ CONVERSATIONS = st.builds(
 )
 
 
+@pytest.mark.ci
 @given(st.lists(CONVERSATIONS | st.binary(max_size=100), max_size=3), st.booleans())
 def test_any_bytes(pieces: list[bytes], acts: bool) -> None:
     connection = make()

@@ -12,6 +12,8 @@ from tests.support.waiting import until
 from tests.unit.features.flags.conftest import open_stage
 from tests.unit.features.flags.test_rollouts import rollout
 
+pytestmark = pytest.mark.ci
+
 PATH = "/api/v1/flags/a"
 LATER = [{"percent": 100, "after_s": 3600}]
 

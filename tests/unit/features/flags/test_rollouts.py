@@ -45,6 +45,7 @@ async def register(stage: Stage, id: str, state: str = "passing") -> None:
     await stage.put(f"/services/web/state/{id}", json.dumps({"state": state}))
 
 
+@pytest.mark.ci
 async def test_steps_are_taken_once_each(stage: Stage) -> None:
     await stage.write("a", rollout=rollout(1, 10, 50, 100))
     found = await stage.wait_rollout("a", 100)
@@ -52,6 +53,7 @@ async def test_steps_are_taken_once_each(stage: Stage) -> None:
     assert history(stage, "a") == [(1, False), (10, True), (50, True), (100, True)]
 
 
+@pytest.mark.ci
 async def test_steps_continue_under_another_leader(stage: Stage) -> None:
     stage.bus.elect(None)
     await asyncio.sleep(0)
@@ -123,6 +125,7 @@ async def test_a_share_of_a_service_ends_a_rollout(stage: Stage) -> None:
     assert found["stopped"] == "1 of 3 instances of service web are healthy, less than 60 %"
 
 
+@pytest.mark.ci
 async def test_a_metric_ends_a_rollout(stage: Stage) -> None:
     gates = [{"metric": "errors", "max": 0.05}, {"metric": "sales", "min": 10}]
     await stage.write("a", rollout=rollout(50, gates=gates))
@@ -146,6 +149,7 @@ async def test_a_higher_share_skips_steps(stage: Stage) -> None:
     assert (await stage.wait_rollout("a", 50))["steps"] == later[2:]
 
 
+@pytest.mark.ci
 async def test_faulty_flags_stop_no_rollout(stage: Stage) -> None:
     for depth in range(940, 1000, 3):
         await stage.put(f"/flags/{depth}", '{"variants":{"v":%s}}' % ("[" * depth + "]" * depth))

@@ -67,6 +67,7 @@ def test_without_a_date_our_clock_is_used():
     assert 7_000 < retry_after_s({"Retry-After": value}) <= 7_200
 
 
+@pytest.mark.ci
 async def test_the_last_requests_are_listed_each_once(stage, target):
     id = await stage.create(target)
     revisions = []
@@ -100,6 +101,7 @@ async def test_a_request_is_repeated_after_the_pause_that_was_asked_for(tmp_path
         assert times[1] - times[0] >= 0.29
 
 
+@pytest.mark.ci
 async def test_a_wait_outlasts_its_node_until_the_webhook_is_resumed(stage, target):
     target.answer = answering(503, "1800")
     id = await stage.create(target)
@@ -170,6 +172,7 @@ async def test_a_test_is_signed_and_changes_nothing(stage, target):
     assert (shown["state"], shown["deliveries"]) == ("active", [])
 
 
+@pytest.mark.ci
 async def test_only_the_owner_tests_a_webhook_and_once_at_a_time(stage, target):
     await stage.use_accounts()
     ann, body = stage.login("ann"), {"url": target.url(), "prefix": "/a/"}

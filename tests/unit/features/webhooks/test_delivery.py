@@ -59,6 +59,7 @@ async def test_a_request_is_repeated_until_it_is_accepted(stage: Stage, target: 
     assert "error" not in healthy
 
 
+@pytest.mark.ci
 async def test_a_dead_target_does_not_delay_others(stage: Stage, target: Target) -> None:
     async with open_target() as dead:
         hanging = asyncio.Event()
@@ -77,6 +78,7 @@ async def test_a_dead_target_does_not_delay_others(stage: Stage, target: Target)
         hanging.set()
 
 
+@pytest.mark.ci
 async def test_another_member_continues_where_one_stopped(tmp_path: Path, target: Target) -> None:
     async with open_stage(tmp_path, "ab") as stage:
         await stage.create(target)
@@ -117,6 +119,7 @@ async def test_lost_history_is_reported_before_newer_changes(stage: Stage, targe
     assert (first["type"], first["revision"]) == ("compacted", revision)
 
 
+@pytest.mark.ci
 async def test_an_idle_webhook_survives_the_deletion_of_history(
     tmp_path: Path, target: Target, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -187,6 +190,7 @@ async def test_a_new_user_does_not_inherit_a_webhook(stage: Stage, target: Targe
     assert await stage.ask("GET", "", Authorization=stage.login("ann")) == {"webhooks": []}
 
 
+@pytest.mark.ci
 async def test_rights_are_checked_again_before_a_request_is_repeated(
     stage: Stage, target: Target
 ) -> None:
@@ -267,6 +271,7 @@ async def test_a_deleted_webhook_leaves_nothing_behind(stage: Stage, target: Tar
     await until(lambda: not node.state.session_count)
 
 
+@pytest.mark.ci
 async def test_large_changes_come_in_several_requests(tmp_path: Path, target: Target) -> None:
     async with open_stage(tmp_path, webhook_body_bytes_max=5_000) as stage:
         await stage.create(target)

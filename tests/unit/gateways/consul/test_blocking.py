@@ -44,6 +44,7 @@ def block(consul, monkeypatch):
     return start
 
 
+@pytest.mark.ci
 async def test_many_share_one_watch_and_one_answer(consul, block, answers):
     await consul.put("kv/a/1", b"1")
     watches = consul.node.watch_count

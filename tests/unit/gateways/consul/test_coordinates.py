@@ -75,6 +75,7 @@ async def test_only_the_owner_places_a_node_and_only_who_sees_it_reads_that(cons
     assert (await consul.get("coordinate/node/n1", **shop)).status == 404
 
 
+@pytest.mark.ci
 async def test_near_sorts_by_distance(consul, tmp_path):
     await register(consul, "n1", "n2", "n3", "n4")
     await consul.ask("POST", "query", {"Name": "q", "Service": {"Service": "web", "Near": "n3"}})

@@ -71,6 +71,7 @@ async def log_in(consul, token=None, method="ci", **headers):
     return await consul.ask("POST", "acl/login", body, **headers)
 
 
+@pytest.mark.ci
 async def test_a_log_in_gives_what_the_rules_say_until_the_log_out(consul, monkeypatch):
     events = []
     monkeypatch.setattr(AuditLog, "record", lambda self, event: events.append(event))

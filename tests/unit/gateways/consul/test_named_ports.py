@@ -12,6 +12,8 @@ from coordinator.tools.migration.systems import Survey
 from tests.support.waiting import until
 from tests.unit.gateways.consul.conftest import serving
 
+pytestmark = pytest.mark.ci
+
 
 def port(name, number, default=False):
     return {"Name": name, "Port": number, "Default": default}

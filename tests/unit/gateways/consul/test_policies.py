@@ -18,6 +18,8 @@ from coordinator.state.commands import DeleteRole, Put, Range, RevokePermission,
 from coordinator.state.model import Access
 from coordinator.work.workers import Workers
 
+pytestmark = pytest.mark.ci
+
 READS = 'key_prefix "" { policy = "read" }\n'
 WRITES = 'key_prefix "app/" { policy = "write" }\n'
 SECRETS = 'key_prefix "app/secret/" { policy = "read" }\n'
@@ -76,7 +78,6 @@ def test_rules_that_permissions_cannot_express_are_refused(rules, status):
     assert refusal.value.status is status
 
 
-@pytest.mark.ci
 def test_rules_for_services_and_nodes():
     common = rule("node_prefix", "", "read") + rule("session_prefix", "", "write")
     every = checked(common + rule("service_prefix", "", "write"))
@@ -86,7 +87,6 @@ def test_rules_for_services_and_nodes():
     assert not one.allow(ownership.registering("web")) and not ownership.owns(one, "db2")
 
 
-@pytest.mark.ci
 async def test_a_token_follows_its_policies(consul, admin):
     reads = (await admin("PUT", "policy", Name="reads", Rules=READS)).json
     writes = (await admin("PUT", "policy", Name="writes", Rules=WRITES)).json
@@ -114,7 +114,6 @@ async def test_a_token_follows_its_policies(consul, admin):
     assert [user.name for user in consul.node.state.accounts.users()] == ["root"]
 
 
-@pytest.mark.ci
 async def test_a_token_follows_its_role(consul, admin):
     await admin("PUT", "policy", Name="writes", Rules=WRITES)
     role = (await admin("PUT", "role", Name="team", Policies=[{"Name": "writes"}])).json
@@ -126,7 +125,6 @@ async def test_a_token_follows_its_role(consul, admin):
     assert await access(consul, token) == ""
 
 
-@pytest.mark.ci
 async def test_no_policy_narrows_another_of_the_same_token(admin):
     await admin("PUT", "policy", Name="writes", Rules=WRITES)
     await admin("PUT", "policy", Name="secrets", Rules=SECRETS)
@@ -138,7 +136,6 @@ async def test_no_policy_narrows_another_of_the_same_token(admin):
     assert (await admin("PUT", f"policy/{other}", Name="other", Rules=SECRETS)).status == 501
 
 
-@pytest.mark.ci
 async def test_rules_that_differ_from_the_permissions_are_not_shown(consul, admin):
     await admin("PUT", "policy", Name="reads", Rules=READS)
     forged = rb'{"rules": "key_prefix \"\" { policy = \"write\" }"}'
@@ -146,7 +143,6 @@ async def test_rules_that_differ_from_the_permissions_are_not_shown(consul, admi
     assert (await admin("GET", "policy/name/reads")).json["Rules"] == policies.CHANGED
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["key", "service"])
 def test_the_longest_rule_decides_or_the_policies_are_refused(kind):
     chance, levels, accepted = random.Random(1), ["read", "write", "deny"], 0
@@ -184,7 +180,6 @@ def test_the_longest_rule_decides_or_the_policies_are_refused(kind):
     assert accepted > 100
 
 
-@pytest.mark.ci
 def test_usual_policies_of_other_programs():
     scheduler = checked(
         'acl = "write"\noperator = "write"\nmesh = "write"\nkeyring = "read"\n'
@@ -208,7 +203,6 @@ async def token_with(admin, rules, name="p"):
     return {"X_Consul_Token": token["SecretID"]}
 
 
-@pytest.mark.ci
 async def test_what_is_denied_is_not_listed(consul, admin):
     rules = WRITES + rule("key_prefix", "app/secret/", "deny") + rule("service", "db", "deny")
     own = await token_with(admin, rules + rule("service_prefix", "", "read"))
@@ -223,7 +217,6 @@ async def test_what_is_denied_is_not_listed(consul, admin):
     assert {"db", "web"} & set((await consul.get("catalog/services", **own)).json) == {"web"}
 
 
-@pytest.mark.ci
 async def test_the_rule_acl_manages_accounts(consul, admin):
     reader = await token_with(admin, 'acl = "read"', "reads")
     writer = await token_with(admin, 'acl = "write"', "writes")
@@ -241,7 +234,6 @@ async def test_the_rule_acl_manages_accounts(consul, admin):
     assert (await consul.put("acl/token", {}, **writer)).status == 403
 
 
-@pytest.mark.ci
 async def test_the_rule_acl_must_last_until_the_body_has_arrived(consul, admin, monkeypatch):
     secret = (await token_with(admin, 'acl = "write"'))["X_Consul_Token"]
     checked, has = asyncio.Event(), administration._has
@@ -258,7 +250,6 @@ async def test_the_rule_acl_must_last_until_the_body_has_arrived(consul, admin, 
         assert answer.status == 403
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("query", ["", "?stale"])
 async def test_the_rule_acl_counts_by_the_current_state(consul, admin, monkeypatch, query):
     writer, read = await token_with(admin, 'acl = "write"'), UserNode.read
@@ -273,7 +264,6 @@ async def test_the_rule_acl_counts_by_the_current_state(consul, admin, monkeypat
     assert (await consul.put(f"acl/token{query}", wanted, **writer)).status == 403
 
 
-@pytest.mark.ci
 async def test_a_session_outlasts_its_token(consul, admin):
     old, other = await token_with(admin, WRITES), await token_with(admin, READS, "other")
     same = (await admin("PUT", "token", Policies=[{"Name": "p"}])).json
@@ -294,14 +284,12 @@ async def test_a_session_outlasts_its_token(consul, admin):
             assert (await consul.put(f"session/{verb}/{id}", **new)).status == 200
 
 
-@pytest.mark.ci
 async def test_a_policy_of_an_earlier_release_keeps_its_rules(consul, admin):
     await token_with(admin, rules := rule("agent", "db1", "read") + READS)
     await consul.change(RevokePermission("consul-policy:p", b"/system/agents/db1", None))
     assert (await admin("GET", "policy/name/p")).json["Rules"] == rules
 
 
-@pytest.mark.ci
 async def test_callers_without_a_token_get_the_anonymous_one(consul, admin):
     path = f"token/{anonymous.TOKEN.id}"
     await admin("PUT", "policy", Name="reads", Rules=READS)
@@ -319,7 +307,6 @@ async def test_callers_without_a_token_get_the_anonymous_one(consul, admin):
     assert [user.name for user in consul.node.state.accounts.users()] == ["root"]
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize(
     ("rules", "status"),
     [

@@ -90,6 +90,7 @@ async def test_the_life_of_a_query(fleet):
     assert (await resolve(fleet, "back.query.consul.")).rcode() == dns.rcode.NXDOMAIN
 
 
+@pytest.mark.ci
 async def test_the_template_with_the_longest_prefix_applies(fleet):
     await create(fleet, {"Template": TEMPLATE, "Service": {"Service": "${name.full}"}})
     template = TEMPLATE | {"Regexp": r"^geo-(\w+)(-(\w+))?$", "RemoveEmptyTags": True}

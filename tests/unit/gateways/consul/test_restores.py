@@ -19,6 +19,8 @@ from coordinator.state.view import with_prefix
 from tests.unit.agent.conftest import Agent, statuses
 from tests.unit.gateways.consul.conftest import serving
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture
 def save(tmp_path):
@@ -44,7 +46,6 @@ async def register(consul, node, service, status="passing", **headers):
     assert (await consul.put("catalog/register", wanted, **headers)).status == 200
 
 
-@pytest.mark.ci
 async def test_keys_and_queries_return_and_nothing_else(consul, save, tmp_path):
     for number in range(300):
         await consul.propose(Write(Put(b"/consul/k%03d" % number, b"old")))
@@ -71,7 +72,6 @@ async def test_keys_and_queries_return_and_nothing_else(consul, save, tmp_path):
     assert consul.node.state.get(b"/other").value == b"new"
 
 
-@pytest.mark.ci
 async def test_locks_stay_with_their_present_holders(consul, save):
     async def lock(name, behavior="release"):
         wanted = {"Behavior": behavior, "LockDelay": "0s"}
@@ -92,7 +92,6 @@ async def test_locks_stay_with_their_present_holders(consul, save):
     assert keys_of(consul)["released"][0] == released.encode()
 
 
-@pytest.mark.ci
 async def test_external_nodes_return_and_programs_keep_their_registrations(consul, save, tmp_path):
     for node in "changed", "removed", "db1":
         await register(consul, node, "db")
@@ -116,7 +115,6 @@ async def test_external_nodes_return_and_programs_keep_their_registrations(consu
     assert consul.node.state.revision == revision
 
 
-@pytest.mark.ci
 async def test_a_node_that_became_external_keeps_its_older_services(consul, save):
     await consul.put("agent/service/register", {"Name": "older"})
     archive = await save(consul)
@@ -125,7 +123,6 @@ async def test_a_node_that_became_external_keeps_its_older_services(consul, save
     assert [*(await consul.get("catalog/services")).json] == ["consul", "older"]
 
 
-@pytest.mark.ci
 async def test_entries_of_the_catalog_keep_their_authors(consul, save):
     root = await consul.user("root")
     for name in "ann", "bob":
@@ -146,7 +143,6 @@ async def test_entries_of_the_catalog_keep_their_authors(consul, save):
     assert consul.node.state.accounts.user("bob") is None
 
 
-@pytest.mark.ci
 async def test_an_instance_stays_while_it_loses_its_author(consul, save, monkeypatch):
     root = await consul.user("root")
     await register(consul, "ann", "db", **await consul.user("ann", b"/services/"))
@@ -166,7 +162,6 @@ async def test_an_instance_stays_while_it_loses_its_author(consul, save, monkeyp
     assert None not in seen and (seen[-1].value, seen[-1].version) == (saved.value, 1)
 
 
-@pytest.mark.ci
 async def test_a_failed_restore_says_so_and_can_be_repeated(consul, save, monkeypatch):
     async def fail(*_):
         raise RequestError(Status.UNAVAILABLE, "NO_LEADER", "no leader", {"applied": "no"})
@@ -180,7 +175,6 @@ async def test_a_failed_restore_says_so_and_can_be_repeated(consul, save, monkey
     assert not keys_of(consul)
 
 
-@pytest.mark.ci
 async def test_bad_archives_change_nothing(consul, save, monkeypatch):
     archive = await save(consul)
     consul.bus.members[0].snapshot_content = b"no snapshot"

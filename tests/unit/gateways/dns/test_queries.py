@@ -120,6 +120,7 @@ SEEDS = [
 ]
 
 
+@pytest.mark.ci
 @given(mutated(SEEDS) | st.binary(max_size=100).map(lambda junk: HEAD + junk))
 def test_queries_are_parsed_as_by_dnspython(packet: bytes) -> None:
     try:

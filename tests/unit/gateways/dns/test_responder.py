@@ -102,6 +102,7 @@ def test_a_datagram_is_as_large_as_both_sides_allow() -> None:
     assert len(texts(whole.answer)) == 500 and not whole.flags & dns.flags.TC
 
 
+@pytest.mark.ci
 def test_a_datagram_is_as_large_as_the_client_announces() -> None:
     responder = make_responder(full(200), udp_size=DnsSettings().dns_udp_size_bytes_max)
     answer = ask(responder, PAY, "SRV", 16_000)
@@ -128,6 +129,7 @@ def test_what_is_cut_is_a_stable_subset_with_its_addresses() -> None:
     assert len(set().union(*(part(stock, bytes([10, 0, 0, n])) for n in range(20)))) == 90
 
 
+@pytest.mark.ci
 def test_above_the_rate_large_answers_need_tcp() -> None:
     responder = make_responder(full(40), rate=3)
     asked = query(PAY, "A")

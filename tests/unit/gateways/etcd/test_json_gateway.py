@@ -154,6 +154,7 @@ async def test_a_watch_sends_a_line_for_each_response(
     await until(lambda: etcd.node.watch_count == others, 5)
 
 
+@pytest.mark.ci
 async def test_a_stream_ends_with_an_error_when_the_server_stops(etcd: Etcd) -> None:
     async with (
         hosting(etcd) as hosted,

@@ -18,6 +18,8 @@ from coordinator.state.results import RangeResult
 from coordinator.work.steps import TimeSlicer
 from tests.unit.gateways.etcd.conftest import Etcd
 
+pytestmark = pytest.mark.ci
+
 
 async def fill(etcd: Etcd) -> None:
     """Writes six keys with different versions and values; k1 is written last."""
@@ -88,7 +90,6 @@ async def stream(etcd: Etcd, **fields: Any) -> Any:
     return call
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("page", [1, 2, 3, 1_000])
 async def test_the_parts_of_a_stream_are_those_of_a_range(
     etcd: Etcd, page: int, monkeypatch: pytest.MonkeyPatch
@@ -183,7 +184,6 @@ async def fill_beyond_a_reply(etcd: Etcd) -> list[bytes]:
     return names
 
 
-@pytest.mark.ci
 async def test_a_page_that_is_too_large_ends_early(small_etcd: Etcd) -> None:
     names = await fill_beyond_a_reply(small_etcd)
     pages = [await small_etcd.range(b"a", b"b", limit=10_000)]
@@ -195,7 +195,6 @@ async def test_a_page_that_is_too_large_ends_early(small_etcd: Etcd) -> None:
     assert [key for page in pages for key in keys(page)] == names
 
 
-@pytest.mark.ci
 async def test_only_the_returned_keys_count_for_the_size_of_a_reply(small_etcd: Etcd) -> None:
     names = await fill_beyond_a_reply(small_etcd)
     newest = {"sort_target": "MOD", "sort_order": "DESCEND"}

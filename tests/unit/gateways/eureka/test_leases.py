@@ -131,6 +131,7 @@ async def test_concurrent_changes_of_metadata_are_all_kept(eureka: Eureka) -> No
     assert await eureka.listed("metadata") == {"a": dict.fromkeys("wxyz", "1 +")}
 
 
+@pytest.mark.ci
 async def test_the_guard_keeps_instances_up_while_no_other_one_is(eureka: Eureka) -> None:
     for id in "abcd":
         await eureka.register("WEB", id, status="DOWN" if id == "d" else "UP")

@@ -37,6 +37,7 @@ from tests.unit.gateways.eureka.conftest import Eureka, serving
 HERE = {"address": "127.0.0.1", "port": 80}
 
 
+@pytest.mark.ci
 async def test_instances_of_other_interfaces_appear(eureka: Eureka) -> None:
     await eureka.put("web/instances/a", **HERE, ports={"https": 8443}, zone="eu", weight=3)
     await eureka.put("web/state/a", state="warning")

@@ -86,6 +86,7 @@ async def test_conditional_reads(rest: Rest) -> None:
     assert (await rest.get("/keys/a", If_Match='"1"')).status == 412
 
 
+@pytest.mark.ci
 async def test_a_read_can_wait(rest: Rest) -> None:
     reading = asyncio.create_task(rest.get("/keys/a?wait=30"))
     await waiting(rest)

@@ -13,6 +13,8 @@ from tests.support.waiting import until
 from tests.unit.access.teams import HERE, THERE, eureka_instance, sharing
 from tests.zookeeper import messages
 
+pytestmark = pytest.mark.ci
+
 MACHINE = f"/api/v1/machines/{HERE}"
 
 
@@ -85,7 +87,6 @@ async def test_a_drain_covers_all_interfaces_and_can_be_repeated(teams):
     assert states(teams) == dict.fromkeys(here, "passing") | there
 
 
-@pytest.mark.ci
 async def test_the_end_of_a_drain_gives_no_work_to_an_instance_that_had_none(teams):
     for state in ("up", "warning", "critical", "starting", "draining", "maintenance"):
         await register(teams, state, state=state)

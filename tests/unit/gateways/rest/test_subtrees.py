@@ -166,6 +166,7 @@ async def test_an_edit_keeps_the_session_or_says_that_it_does_not(rest: Rest) ->
     assert (stored().value, stored().session) == (b"4", 0)
 
 
+@pytest.mark.ci
 async def test_search(rest: Rest) -> None:
     await write(rest, {b"/a/%04d" % n: b"value %d" % n for n in range(30)})
     await write(rest, {b"/b/Colour": b"", b"/b/2": b"x" * 2000 + b"COLOUR", b"/c": b"colour"})

@@ -13,6 +13,8 @@ from coordinator.state.model import Access, Permission
 from tests.unit.access.conftest import ACCOUNTS
 from tests.unit.gateways.rest.conftest import Reply, Rest, change
 
+pytestmark = pytest.mark.ci
+
 WEB = {"address": "10.0.0.1", "port": 80}
 
 

@@ -36,6 +36,7 @@ async def test_events_in_order_and_resumed(rest: Rest) -> None:
         assert (change["value"], change["truncated"], change["size"]) == ("", True, 1)
 
 
+@pytest.mark.ci
 async def test_a_stream_shows_that_it_is_alive(rest: Rest, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watch, "PING_S", 0.05)
     async with rest.events("/watch?prefix=/a") as events:
@@ -115,6 +116,7 @@ async def test_a_client_that_reads_nothing_is_disconnected(tmp_path: Path) -> No
                     assert change["changes"][0]["key"] == f"/{number}"
 
 
+@pytest.mark.ci
 async def test_a_slow_client_misses_nothing(tmp_path: Path) -> None:
     async with (
         serving(tmp_path, Limits(watch_backlog_batches_max=2)) as rest,

@@ -20,6 +20,7 @@ GET = read(Op.GET_DATA, b"/a")
 LARGE = b"x" * 1_000_000
 
 
+@pytest.mark.ci
 async def test_alternating_reads_and_writes_keep_their_order_and_share_entries(members, work_clock):
     # With a real clock, the speed of the machine would decide how many writes are proposed together.
     talk = await members.connect(1)

@@ -24,6 +24,8 @@ from coordinator.state.model import Access, Permission
 from tests.unit.gateways.zookeeper.conftest import serving
 from tests.zookeeper.messages import auth, create, fields, read, set_data, set_watches
 
+pytestmark = pytest.mark.ci
+
 GET = read(Op.GET_DATA, b"/a")
 ANN = auth(b"digest", b"ann:secret")
 

@@ -189,6 +189,7 @@ async def test_a_write_to_a_client_that_is_gone_logs_no_error(begun: bool, caplo
     assert [each.message for each in caplog.records if each.levelname == "ERROR"] == []
 
 
+@pytest.mark.ci
 async def test_a_closed_connection_leaves_no_memory() -> None:
     def held() -> int:
         gc.collect()

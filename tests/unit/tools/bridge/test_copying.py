@@ -167,6 +167,7 @@ async def test_a_removed_copy_does_not_return_during_an_outage(trouble: str) -> 
         assert (ours.writes, ours.services()) == (2, ["b"])
 
 
+@pytest.mark.ci
 async def test_a_lost_copy_returns_when_the_outage_ends() -> None:
     theirs, ours = Memory("old", "a", "b"), Memory(OURS)
     async with running(theirs, ours):
@@ -370,6 +371,7 @@ async def test_copies_do_not_expire_behind_many_new_ones() -> None:
         assert len(ours.all()) == 120 and not ours.lapses
 
 
+@pytest.mark.ci
 async def test_it_says_if_renewals_leave_no_time_for_new_copies() -> None:
     theirs, ours = Memory("old", *map(str, range(120))), Memory(OURS)
     ours.call_s = 1.0

@@ -24,6 +24,8 @@ from tests.unit.gateways.consul import conftest as consuls
 from tests.unit.gateways.zookeeper import conftest as zookeepers
 from tests.unit.tools.migration.conftest import Lines
 
+pytestmark = pytest.mark.ci
+
 DEFAULTS = {"path": "/", "user": None, "digests": (), "once": False, "dry_run": False}
 DEFAULTS |= {"overwrite": False, "prefix": "", "token": "", "consul_token": ""}
 DEFAULTS |= {"keys_only": False, "vouched": False}
@@ -97,7 +99,6 @@ async def trees(monkeypatch):
         yield found
 
 
-@pytest.mark.ci
 async def test_acls_are_followed_and_znodes_of_others_stay(trees) -> None:
     old, new = trees
     await old.do("create", "/kafka/a/b", makepath=True)
@@ -117,7 +118,6 @@ async def test_acls_are_followed_and_znodes_of_others_stay(trees) -> None:
     assert await new.do("create", "/x/y/a/", sequence=True) == "/x/y/a/0000000002"
 
 
-@pytest.mark.ci
 @pytest.mark.parametrize("importing", [True, False])
 @pytest.mark.parametrize(("source", "target"), [("/app", ""), ("", "/app")])
 async def test_only_one_side_has_a_chroot(trees, importing, source, target) -> None:
@@ -146,7 +146,6 @@ async def test_an_empty_top_keeps_its_protection(trees) -> None:
         await to_thread(copy, command.zookeeper, new.address, old.address, path="/app")
 
 
-@pytest.mark.ci
 async def test_ensembles_are_told_apart(trees) -> None:
     old, new = trees
     await old.do("create", "/a/b", makepath=True)
@@ -184,7 +183,6 @@ async def lists(registry, *names: str) -> None:
     await until(holds)
 
 
-@pytest.mark.ci
 async def test_consuls_are_told_apart_and_an_empty_prefix_is_no_success(registries) -> None:
     old, new = registries
     await register(old, "web")
@@ -198,7 +196,6 @@ async def test_consuls_are_told_apart_and_an_empty_prefix_is_no_success(registri
     assert not complete and lines[-1].endswith("nothing was found to copy")
 
 
-@pytest.mark.ci
 async def test_one_bad_instance_neither_stops_others_nor_stays_healthy(registries, monkeypatch):
     old, new = registries
     ask = Api.ask
@@ -224,7 +221,6 @@ async def test_one_bad_instance_neither_stops_others_nor_stays_healthy(registrie
     assert (await new.get("catalog/node/n")).json is None
 
 
-@pytest.mark.ci
 async def test_the_instances_of_an_earlier_import_are_only_deleted_on_request(registries) -> None:
     old, new = registries
     for name in ("a", "b"):
@@ -250,7 +246,6 @@ async def test_a_key_that_ends_with_its_session_gets_no_lasting_copy(registries)
     assert (await new.get("kv/?keys")).json == ["release"]
 
 
-@pytest.mark.ci
 async def test_later_edits_of_copied_znodes_stay(trees) -> None:
     old, new = trees
     for name in "abc":

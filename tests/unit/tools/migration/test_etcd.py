@@ -221,6 +221,7 @@ async def test_settings_that_are_too_small_are_named(stores, dry_run) -> None:
     assert other.node.state.key_count == (0 if dry_run else 3)
 
 
+@pytest.mark.ci
 async def test_differences_are_found(stores) -> None:
     one, other = stores
     for number in range(8):
@@ -292,6 +293,7 @@ async def test_later_edits_of_copies_stay(stores) -> None:
     assert await keys(other) == {b"changed": (b"own", 0)}
 
 
+@pytest.mark.ci
 async def test_keys_below_the_prefix_of_a_service_are_named(stores) -> None:
     for key in (
         "pay/a:1",

@@ -140,6 +140,7 @@ def test_folders_fill_the_gaps_of_each_other(tmp_path: Path) -> None:
     assert open_snapshot(tmp_path / "out").load().digest() == state_after(entries(KEYS)).digest()
 
 
+@pytest.mark.ci
 def test_a_backup_takes_the_place_of_a_damaged_snapshot(tmp_path: Path) -> None:
     folder = write_folder(tmp_path / "d", snapshot_of=15, contents=large_entries())
     (snapshot,) = folder.glob("snapshot-*")
@@ -160,6 +161,7 @@ def test_a_damaged_snapshot_is_read_as_far_as_possible(tmp_path: Path) -> None:
     assert f"the changes after revision {lost[0] + 1}" in found.losses[1]
 
 
+@pytest.mark.ci
 def test_the_least_damaged_snapshot_is_read(tmp_path: Path) -> None:
     one = write_folder(tmp_path / "1", snapshot_of=20, contents=large_entries())
     two = shutil.copytree(one, tmp_path / "2")
@@ -216,6 +218,7 @@ def test_a_damaged_snapshot_is_joined_with_a_backup_and_the_journal(
     assert state.accounts.user("eve") and "revoked rights" in losses
 
 
+@pytest.mark.ci
 def test_authentication_stays_on_after_a_damaged_snapshot(tmp_path: Path) -> None:
     changes = AddUser("root"), GrantRole("root", "root"), EnableAuth(b"secret")
     contents = large_entries()
@@ -248,6 +251,7 @@ def test_any_damage_gives_a_backup_that_loads_or_a_clear_error(tmp_path: Path, s
             open_snapshot(tmp_path / str(attempt)).load()
 
 
+@pytest.mark.ci
 def test_sources_that_do_not_belong_together_are_refused(tmp_path: Path) -> None:
     folder, output = write_folder(tmp_path / "d"), tmp_path / "out"
     with pytest.raises(ConfigError, match="different clusters"):

@@ -86,6 +86,7 @@ def test_a_power_cut_at_any_step_leaves_all_or_nothing(tmp_path, monkeypatch, br
     assert outcomes[0] == BEFORE and outcomes[-1] == (undone[-1] if broken else AFTER)
 
 
+@pytest.mark.ci
 def test_data_that_the_node_may_have_written_to_stays_when_the_command_is_interrupted(tmp_path):
     machine = Machine(tmp_path)
 

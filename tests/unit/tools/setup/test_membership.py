@@ -99,6 +99,7 @@ def test_a_new_node_gets_the_settings_and_aliases_of_the_others(site):
     assert set(describe(files["node-n4.pem"]).hosts) == {"10.0.0.4", "all.example"}
 
 
+@pytest.mark.ci
 def test_interrupted_commands_can_be_repeated(site):
     for words, numbers in (
         (("add", "10.0.0.4", "10.0.0.5"), (1, 2, 3, 4, 5)),

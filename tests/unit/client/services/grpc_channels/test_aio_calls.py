@@ -70,6 +70,7 @@ async def test_the_first_call_waits_for_the_connection(
     assert await stream.code() is grpc.StatusCode.OK
 
 
+@pytest.mark.ci
 async def test_a_stopped_server_fails_only_calls_in_flight(
     aio_view: AioView, aio_servers: list[AioEcho], open_aio_channel: Open
 ) -> None:

@@ -112,6 +112,7 @@ async def test_a_call_can_wait_for_an_instance(aio_view: AioView, open_aio_chann
     assert await call == b"a"
 
 
+@pytest.mark.ci
 async def test_options(
     aio_view: AioView, aio_servers: list[AioEcho], open_aio_channel: Open
 ) -> None:

@@ -27,6 +27,7 @@ from tests.unit.client.services.grpc_channels.echoes import (
 )
 
 
+@pytest.mark.ci
 def test_all_kinds_of_calls(view: View, servers: list[Echo], open_channel: Open) -> None:
     channel = open_channel(view)
     wait_ready(channel, 2)

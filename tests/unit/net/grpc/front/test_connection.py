@@ -167,6 +167,7 @@ async def test_an_idle_client_is_pinged(
         silent[1].close()
 
 
+@pytest.mark.ci
 @pytest.mark.idle_clock
 async def test_many_connections_are_checked_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     from coordinator.net.grpc.front import server

@@ -170,6 +170,7 @@ async def test_a_request_is_answered() -> None:
         assert front.statistics.calls_open == 0
 
 
+@pytest.mark.ci
 @needs_openssl
 async def test_handlers_know_whether_the_connection_is_encrypted(
     tmp_path_factory: pytest.TempPathFactory,

@@ -97,6 +97,7 @@ async def both(**options: Any) -> AsyncIterator[tuple[server.FrontServer, int]]:
         await listener.stop(1)
 
 
+@pytest.mark.ci
 async def test_http1_is_passed_to_the_http_server() -> None:
     async with both() as (front, port), connected(port) as client:
         async with httpx.AsyncClient(base_url=f"http://127.0.0.1:{port}") as http:
@@ -127,6 +128,7 @@ async def test_the_connection_limit_of_the_http_server_applies() -> None:
             writer.close()
 
 
+@pytest.mark.ci
 @needs_openssl
 async def test_http1_over_tls(tmp_path_factory: pytest.TempPathFactory) -> None:
     authority = Authority(tmp_path_factory.mktemp("certificates"))
@@ -194,6 +196,7 @@ async def test_a_preface_in_pieces() -> None:
         await client.close()
 
 
+@pytest.mark.ci
 @needs_openssl
 async def test_a_diverted_host_is_greeted_late(tmp_path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def divert(_: Echoing, stream: Any) -> None:
