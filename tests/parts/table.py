@@ -17,7 +17,7 @@ BY_FILE = ("--dist=loadfile", "--no-loadscope-reorder")
 
 @dataclass(frozen=True)
 class Part:
-    """Tests that take less than 15 minutes on two cores; only `systemd` takes longer."""
+    """Tests that run together. On two cores, most parts take less than 20 minutes, and none takes an hour."""
 
     name: str
     paths: tuple[str, ...]
