@@ -176,7 +176,7 @@ MUTATIONS = [
         "coordinator/consensus/engine/elections.py",
         " or core.now() < self._undecided_until",
         "",
-        SLOW_DISKS,
+        "tests/unit/consensus/test_elections.py",
     ),
     Mutation(
         "the-first-note-waits-on-a-slow-disk",

@@ -202,9 +202,13 @@ def test_losses_before_the_window_do_not_count() -> None:
     assert cluster.listed() == {"i8", "i9"}
 
 
-def test_kept_instances_are_deleted_after_the_window() -> None:
+@pytest.mark.parametrize("status", ["passing", "maintenance", "draining"])
+def test_kept_instances_are_deleted_after_the_window(status: str) -> None:
     cluster = Cluster()
-    (successor,) = cluster.expire(*cluster.register(*names(0, 5))).successors
+    sessions = cluster.register(*names(0, 5))
+    state = json.dumps({"state": status}).encode()
+    cluster.apply(Write(Put(b"/services/pay/state/i0", state, session=sessions[0])))
+    (successor,) = cluster.expire(*sessions).successors
     assert len(cluster.listed()) == 5
     cluster.now += 10
     assert cluster.expire(successor.id) == Inheritance()

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+from pysyncobj import syncobj
+
 from coordinator.consensus.codec import (
     Append,
     AppendAck,
@@ -23,6 +26,7 @@ from coordinator.consensus.interface import Peer, Role
 from coordinator.consensus.journal import MEMBERS
 from coordinator.consensus.member_set import encode_member_set, member_set_of, without
 from coordinator.errors import MemberRemoved
+from coordinator.metrics.measures import DiskLatency
 from tests.unit.consensus.stage import Stage, make_peers
 
 
@@ -318,3 +322,25 @@ async def test_a_leader_that_is_being_removed_steps_down_without_a_quorum(tmp_pa
 
         await stage.until(given_up)
         assert core.leader is None
+
+
+async def test_a_synced_vote_has_as_long_to_arrive_as_its_sync_took(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A pre-vote that is granted earlier would let a rival depose the candidate that the vote is about to elect."""
+    async with Stage(tmp_path, 5) as stage:
+
+        async def grants_pre_vote() -> bool:
+            stage.receive(3, PreVote(2, 1, 0))
+            await stage.settle()
+            return bool(stage.take(PreVoteGrant))
+
+        now_s = syncobj.monotonicTime()
+        monkeypatch.setattr(syncobj, "monotonicTime", lambda: now_s)
+        monkeypatch.setattr(DiskLatency, "observe", lambda latency, _: latency.probed(5.0))
+        stage.receive(2, RequestVote(1, 1, 0))
+        await stage.until(lambda: bool(stage.kept(Vote)))
+        now_s += 4.9
+        assert not await grants_pre_vote()
+        now_s += 0.2
+        assert await grants_pre_vote()
