@@ -32,6 +32,7 @@ from tests.support.waiting import wait_until
 pytestmark = [
     pytest.mark.ci,
     pytest.mark.timeout(300),
+    pytest.mark.usefixtures("front_only"),
     pytest.mark.skipif(sys.platform != "linux", reason="finding descendants needs /proc"),
 ]
 

@@ -68,7 +68,7 @@ async def test_a_wrong_ttl_writes_nothing(client, wrong):
 
 
 async def test_without_a_node_nothing_is_written():
-    async with aio.connect(NOWHERE, timeout_s=0.01) as client:
+    async with aio.connect(NOWHERE, timeout_s=0.5) as client:
         with pytest.raises(Unavailable):
             await client.put("/a", ttl_s=60)
 

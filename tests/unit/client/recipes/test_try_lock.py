@@ -50,7 +50,7 @@ async def test_acquire_says_that_it_is_taken(client, make):
 
 @each_kind
 async def test_without_a_node_it_is_not_taken(make):
-    async with aio.connect(NOWHERE, timeout_s=0.01) as client:
+    async with aio.connect(NOWHERE, timeout_s=0.5) as client:
         with pytest.raises(Unavailable):
             await make(client).try_acquire()
 
