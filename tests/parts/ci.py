@@ -43,7 +43,7 @@ WITH_LOWEST = (
     "tests/unit/settings",
     "tests/unit/test_cli.py",
 )
-"""Tests that run with the oldest allowed dependencies."""
+"""Tests that run with the oldest allowed dependencies, including those that are marked `ci`."""
 
 
 def seed_of(commit: str) -> int:
@@ -142,7 +142,7 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
                 newcomer.OLDEST,
                 "SEED=1",
                 "PINS=tests/pins/lowest.txt",
-                f"ARGS=--quiet {' '.join(WITH_LOWEST)}",
+                f"ARGS=--quiet -m 'not full' {' '.join(WITH_LOWEST)}",
             )
         ],
         "slice": [slice_of([*PARTS.values()], commit, left_s)],
