@@ -14,6 +14,11 @@ from benchmarks.comparison.usage import cpu_s
 
 CONNECTIONS = 8
 OPENERS = 64
+KEY_WRITERS = 8
+"""The number of concurrent puts that give the sessions their keys, which is not measured.
+
+On a slow machine, many more puts delay etcd's keep-alives until its leases expire.
+"""
 TTL_S = 5.0
 LAG_S_MAX = 60.0
 PREFIX = "/sessions/"
@@ -92,7 +97,7 @@ class Holding:
             place, connection = divmod(number, CONNECTIONS)
             await self._connections[connection].own(place, f"{PREFIX}{number}")
 
-        await each(self._count, own)
+        await each(self._count, own, KEY_WRITERS)
         await self._watching.watch_removals(PREFIX, note)
         # Wait until the creation of the keys is done, and keep-alives are regular.
         await asyncio.sleep(TTL_S / 2)
@@ -120,8 +125,8 @@ class Holding:
             await self._watching.close()
 
 
-async def each(count: int, do: Callable[[int], Awaitable[None]]) -> None:
-    """Calls a function for every number, a few dozen at a time. Raises the first error."""
+async def each(count: int, do: Callable[[int], Awaitable[None]], callers: int = OPENERS) -> None:
+    """Calls a function for every number, `callers` at a time. Raises the first error."""
     numbers = iter(range(count))
 
     async def run() -> None:
@@ -129,5 +134,5 @@ async def each(count: int, do: Callable[[int], Awaitable[None]]) -> None:
             await do(number)
 
     async with asyncio.TaskGroup() as tasks:
-        for _ in range(OPENERS):
+        for _ in range(callers):
             tasks.create_task(run())
