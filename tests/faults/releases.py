@@ -17,8 +17,10 @@ FOURTH = "2aa2b15d"
 """The second release that is called 0.2.0."""
 FIFTH = "d66f0abd"
 """Release 0.3.0. It supports version 4 of the state."""
-LAST = "82f0a555"
-"""The newest release, 0.4.0. It supports version 5 of the state."""
+SIXTH = "82f0a555"
+"""Release 0.4.0. It supports version 5 of the state."""
+LAST = "f180e1f8"
+"""The newest release, 0.5.0. It supports version 5 of the state."""
 
 
 def unpack(commit: str, folder: Path) -> Path | None:

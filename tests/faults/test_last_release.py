@@ -32,7 +32,8 @@ RELEASES = [
     pytest.param(releases.THIRD, "0.2.0", 3, id="third"),
     pytest.param(releases.FOURTH, "0.2.0", 3, id="fourth"),
     pytest.param(releases.FIFTH, "0.3.0", 4, id="fifth"),
-    pytest.param(releases.LAST, "0.4.0", 5, id="last"),
+    pytest.param(releases.SIXTH, "0.4.0", 5, id="sixth"),
+    pytest.param(releases.LAST, "0.5.0", 5, id="last"),
 ]
 """With the version that each reports, and its format."""
 
