@@ -1,4 +1,4 @@
-"""Logs the connections that are closed because of a limit, for all protocols.
+"""Logs the connections that are closed because of a limit or a refused TLS handshake, for all protocols.
 
 Most protocols can't tell the client why it was disconnected, and the client reconnects at once. So the log is the only
 place where the operator can learn the reason, and its lines need a rate limit.
@@ -47,8 +47,21 @@ _periods: dict[str, _Period] = {}
 
 def report_closed(client: str, excess: Excess) -> None:
     """Logs that the connection of the client at an address is closed."""
-    now, line = time.monotonic(), (client, excess.what)
-    period = _periods.setdefault(excess.setting, _Period(now))
+    fields = excess._asdict() | {"setting": excess.setting or None}
+    _report(
+        "a client is disconnected because of a limit", excess.setting, client, excess.what, fields
+    )
+
+
+def report_refused_handshake(client: str, reason: str) -> None:
+    """Logs why the client at an address gets no TLS connection."""
+    _report("refused a client's TLS handshake", "TLS", client, reason, {"reason": reason})
+
+
+def _report(event: str, group: str, client: str, what: str, fields: dict[str, Any]) -> None:
+    """Logs a line, unless its group has had the same one, or too many, in this period."""
+    now, line = time.monotonic(), (client, what)
+    period = _periods.setdefault(group, _Period(now))
     if now - period.began >= PERIOD_S:
         period.began, period.logged = now, set()
     if line in period.logged or len(period.logged) >= LINES_MAX:
@@ -56,12 +69,9 @@ def report_closed(client: str, excess: Excess) -> None:
         return
     period.logged.add(line)
     left_out, period.left_out = period.left_out, 0
-    fields = excess._asdict() | {
-        "setting": excess.setting or None,
-        "similar_left_out": left_out or None,
-    }
+    fields = fields | {"similar_left_out": left_out or None}
     known = {name: value for name, value in fields.items() if value is not None}
-    log.warning("a client is disconnected because of a limit", client=client, **known)
+    log.warning(event, client=client, **known)
 
 
 def address_of(link: Link) -> str:

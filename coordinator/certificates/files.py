@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ssl
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -37,15 +36,15 @@ class Renewable(Generic[T]):
     def _look(self) -> list[Stamp]:
         return [_stamp(file) for file in self._files]
 
-    def renew(self) -> bool:
-        """Reads the files again if one changed; returns whether `current` is new.
+    def renew(self, force: bool = False) -> bool:
+        """Reads the files again if one changed, or with `force`; returns whether `current` is new.
 
         It stays as it is if they can't be used, for instance while only some of them have been replaced.
         """
         if time.time() >= self._warn_s:
             self._warn()
         stamps = self._look()
-        if stamps == self._stamps:
+        if stamps == self._stamps and not force:
             return False
         self._stamps = stamps
         files = [str(file) for file in self._files]
@@ -89,45 +88,6 @@ class Renewable(Generic[T]):
                     file=str(file),
                     expires=time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(validity.expires_s)),
                 )
-
-
-def load_certificate(context: ssl.SSLContext, certificate: Path, key: Path) -> None:
-    """Lets a context present a certificate. Raises ConfigError."""
-    _check_readable(certificate)
-    _check_readable(key)
-    try:
-        # Without a password OpenSSL would ask for that of an encrypted key on the terminal.
-        context.load_cert_chain(certificate, key, password="")
-    except ssl.SSLError as error:
-        if error.reason == "KEY_VALUES_MISMATCH":
-            raise ConfigError(
-                f"the key in {key} is not that of the certificate in {certificate}"
-            ) from None
-        raise ConfigError(
-            f"{certificate} and {key} are not a certificate and its key, in PEM and without a password"
-        ) from None
-    except OSError as error:
-        raise ConfigError(f"can't read {certificate} and {key}: {error.strerror}") from None
-
-
-def load_authorities(context: ssl.SSLContext, authorities: Path) -> None:
-    """Lets a context require a certificate that one of these authorities signed. Raises ConfigError."""
-    _check_readable(authorities)
-    try:
-        context.load_verify_locations(authorities)
-    except ssl.SSLError:
-        raise ConfigError(f"there is no certificate in PEM in {authorities}") from None
-    except OSError as error:
-        raise ConfigError(f"can't read {authorities}: {error.strerror}") from None
-    context.verify_mode = ssl.CERT_REQUIRED
-
-
-def _check_readable(file: Path) -> None:
-    """Raises ConfigError: the errors of OpenSSL don't name the file."""
-    try:
-        file.read_bytes()
-    except OSError as error:
-        raise ConfigError(f"can't read {file}: {error.strerror}") from None
 
 
 def _stamp(file: Path) -> Stamp:

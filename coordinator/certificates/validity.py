@@ -66,6 +66,18 @@ def validity_of_authorities(file: Path) -> Validity:
     return Validity(*max(map(_times, found), default=(math.inf, math.inf)), authorities=labels)
 
 
+def completed_chain(file: Path, authorities: Path) -> bytes:
+    """Returns a single certificate followed by its issuers, in PEM; empty: there is nothing to add."""
+    from cryptography.hazmat.primitives.serialization import Encoding
+
+    chain, known = _read(file), _read(authorities)
+    if len(chain) != 1:
+        return b""
+    while found := [each for each in known if each not in chain and is_signed_by(chain[-1], each)]:
+        chain.append(max(found, key=_times))
+    return b"".join(each.public_bytes(Encoding.PEM) for each in chain) if chain[1:] else b""
+
+
 def label_of(authority: x509.Certificate) -> str:
     """Returns a text by which people and members tell authorities apart."""
     from cryptography import x509

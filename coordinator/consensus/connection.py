@@ -10,6 +10,7 @@ import socket
 import ssl
 from typing import Protocol, cast
 
+from coordinator.certificates.contexts import explain
 from coordinator.consensus.codec import (
     HEADER,
     HELLO_SIZE_BYTES_MAX,
@@ -19,7 +20,7 @@ from coordinator.consensus.codec import (
     Ping,
     decode_payload,
 )
-from coordinator.consensus.encryption import TlsStream, begins_tls, explain
+from coordinator.consensus.encryption import TlsStream, begins_tls
 from coordinator.consensus.settings import EngineSettings
 from coordinator_common.sizes import over_limit
 

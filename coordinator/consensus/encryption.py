@@ -11,7 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from coordinator.certificates.files import Renewable, load_authorities, load_certificate
+from coordinator.certificates.contexts import explain, make_context
+from coordinator.certificates.files import Renewable
 from coordinator.certificates.names import member_uri, members_in
 from coordinator.certificates.revocation import Revocations, read_revocations
 from coordinator.certificates.revoked_by_cluster import RevokedByCluster
@@ -20,7 +21,6 @@ from coordinator.errors import ConfigError
 
 RECORD_SIZE_BYTES_MAX = 16 * 1024
 HANDSHAKE_FLIGHTS_MAX = 4
-_ALERTS = ("SSLV3_ALERT_", "TLSV1_ALERT_", "TLSV13_ALERT_")
 
 
 @dataclass(frozen=True)
@@ -62,9 +62,9 @@ class PeerTls:
         """The validity periods of the certificate in use and of the CAs' certificates."""
         return self._contexts.validities
 
-    def renew(self) -> bool:
-        """Reloads the certificate files if they have changed, for new connections. Returns whether it reloaded them."""
-        return self._contexts.renew()
+    def renew(self, force: bool = False) -> bool:
+        """Reloads the files for new connections, if they have changed or with `force`. Returns whether it did."""
+        return self._contexts.renew(force)
 
     def open(self, *, dialed: bool) -> TlsStream:
         """Returns the TLS stream for a new connection. `dialed` is true if this member made the connection."""
@@ -77,24 +77,15 @@ class PeerTls:
         return self.revoked.include(shown) or self._contexts.current.revocations.include(shown)
 
     def _make_contexts(self) -> _Contexts:
+        files = self._certificate, self._key, self._authorities
         made = _Contexts(
-            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
-            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),
+            make_context(*files),
+            make_context(*files, server=False),
             read_revocations(self._authorities),
         )
         # The host name is not checked: a certificate contains the member's name instead, because a member's address may
         # change.
         made.client.check_hostname = False
-        made.server.num_tickets = 0
-        for context in (made.server, made.client):
-            context.minimum_version = ssl.TLSVersion.TLSv1_2
-            context.set_ciphers("ECDHE+AESGCM:ECDHE+CHACHA20")
-            context.options |= ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION
-            # Accept a chain that does not end at a root CA: the CA file may contain nothing but the intermediate CA
-            # that signs this cluster's certificates.
-            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-            load_authorities(context, self._authorities)
-            load_certificate(context, self._certificate, self._key)
         self._check_own_certificate(made)
         return made
 
@@ -178,18 +169,3 @@ def begins_tls(data: bytes | bytearray | memoryview) -> bool:
     be a length above the size limit of that message.
     """
     return data[0] == 22 and data[1] == 3 and data[2] != 0
-
-
-def explain(error: ssl.SSLError) -> str:
-    """Returns a readable explanation of why a handshake failed."""
-    if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is not accepted: {error.verify_message}"
-    reason = error.reason or "unknown error"
-    for alert in _ALERTS:
-        if reason.startswith(alert):
-            return f"it refuses this connection: {_words(reason.removeprefix(alert))}"
-    return f"TLS failed: {_words(reason)}"
-
-
-def _words(reason: str) -> str:
-    return reason.lower().replace("_", " ")

@@ -12,10 +12,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import structlog
 
-from coordinator.certificates.files import Renewable, load_authorities, load_certificate
+from coordinator.certificates.contexts import explain, make_context
+from coordinator.certificates.files import Renewable
 from coordinator.certificates.revocation import Revocations, read_revocations
 from coordinator.certificates.revoked_by_cluster import CERTIFICATES_CACHED_MAX, RevokedByCluster
 from coordinator.certificates.validity import Validity
+from coordinator.limit_log import report_refused_handshake
 
 if TYPE_CHECKING:
     import grpc
@@ -86,6 +88,15 @@ class Encryption:
         """Of the certificate in use, and of the clients' authorities if there are any."""
         return self._current.validities
 
+    def handshake_failed(self, error: OSError, host: str) -> None:
+        """Logs why the handshake with the client at `host` was refused, by either side, at a limited rate.
+
+        A client that just disconnects or stays silent, as a load balancer's check does, is not logged.
+        """
+        left = ssl.SSLEOFError | ssl.SSLZeroReturnError | ssl.SSLSyscallError
+        if isinstance(error, ssl.SSLError) and not isinstance(error, left):
+            report_refused_handshake(host, explain(error))
+
     def refuses(self, transport: asyncio.BaseTransport) -> bool:
         """Returns whether the certificate of a connected client is revoked."""
         encrypted = transport.get_extra_info("ssl_object") if self.has_revocations else None
@@ -118,9 +129,9 @@ class Encryption:
             self._refused_hosts.add(host)
             log.warning("refused a client whose certificate is revoked", client=host)
 
-    def renew(self) -> bool:
+    def renew(self, force: bool = False) -> bool:
         """Takes changed files into use; returns whether it did. The old ones stay if the new ones can't be used."""
-        renewed = self._current.renew()
+        renewed = self._current.renew(force)
         if renewed:
             self.renewals += 1
             self._is_revoked_pem.cache_clear()
@@ -133,15 +144,8 @@ class Encryption:
         return _Files(*contexts, revocations)
 
     def _context(self, *protocols: str) -> ssl.SSLContext:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.minimum_version = ssl.TLSVersion.TLSv1_2
-        # For TLS 1.2 what RFC 9113, section 9.2.2, leaves: forward secrecy and authenticated encryption.
-        context.set_ciphers("ECDHE+AESGCM:ECDHE+CHACHA20")
-        context.options |= ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION
+        context = make_context(self._certificate, self._key, self._client_authorities)
         context.set_alpn_protocols(list(protocols))
-        if self._client_authorities is not None:
-            load_authorities(context, self._client_authorities)
-        load_certificate(context, self._certificate, self._key)
         return context
 
     def credentials(self) -> grpc.ServerCredentials:

@@ -8,7 +8,7 @@ import time
 import pytest
 import structlog.testing
 
-from coordinator.certificates import files
+from coordinator.certificates import contexts
 from coordinator.certificates.files import Renewable
 from coordinator.certificates.validity import DAY_S
 from coordinator.errors import ConfigError
@@ -16,9 +16,9 @@ from tests.support.certificates import Authority, needs_openssl
 
 
 def test_authorities_that_are_deleted_while_they_are_read_are_an_error(tmp_path, monkeypatch):
-    monkeypatch.setattr(files, "_check_readable", lambda file: None)
+    monkeypatch.setattr(contexts, "_check_readable", lambda file: None)
     with pytest.raises(ConfigError, match=r"can't read .*gone\.pem: No such file"):
-        files.load_authorities(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), tmp_path / "gone.pem")
+        contexts.load_authorities(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), tmp_path / "gone.pem")
 
 
 @needs_openssl
