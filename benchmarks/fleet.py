@@ -4,11 +4,14 @@
 measures their cost at rest, and the time until all have seen a new instance, with the CPU time that the nodes and
 the programs each need for that. Then the leader is killed, the leader is paused, all connections break at once, and all
 three nodes are killed and started. Each fault is followed at once by a change. The study reports the time from the
-fault until all programs have seen it, and counts the live instances that are removed, or marked by the guard
-(self-preservation).
+fault until all programs have seen it, with the CPU time of the nodes and of the programs until then. It counts the live
+instances that are removed, or marked by the guard (self-preservation).
 
-The study exits with 1 if Coordinator removes a live instance. It then prints the leader's reason, and what the program
-did meanwhile. It also fails if a program does not see a change within two minutes.
+The system `minimal` is Coordinator with the minimal programs that etcd gets. It differs from `etcd` only in the nodes,
+and from `coordinator` only in the programs and their API.
+
+The study exits with 1 if `coordinator` removes a live instance. It then prints the leader's reason, and what the
+program did meanwhile. It also fails if a program does not see a change within two minutes.
 
     --reconnects   instead: 100 programs with a disconnect grace of 0.25 s, whose connections are broken 10,000 times
 """
@@ -40,10 +43,18 @@ import uvloop
 
 from benchmarks.comparison.options import StudyParser
 from benchmarks.comparison.programs import SHARED, TTL_S, EtcdProgram, Fleet, serve
-from benchmarks.comparison.systems import MEMBERS, SYSTEMS, System
-from benchmarks.comparison.usage import resident_mib, used_s
+from benchmarks.comparison.security import SECURE_HELP
+from benchmarks.comparison.systems import MEMBERS, SYSTEMS, System, secure_systems
+from benchmarks.comparison.usage import cpu_s_by_process, resident_mib, used_s
 from coordinator.gateways.etcd.pb import mvcc_pb2
 
+SETUPS = {
+    "coordinator": ("coordinator", False),
+    "grpcio": ("grpcio", False),
+    "minimal": ("coordinator", True),
+    "etcd": ("etcd", True),
+}
+"""For each name in `--systems`: the servers, and whether the programs are the minimal ones."""
 PROCESSES = 2
 HUGE_PAGES = {"PYTHONMALLOC": "malloc", "GLIBC_TUNABLES": "glibc.malloc.hugetlb=1"}
 """For the programs: thousands in one heap cause misses of the TLB that real programs don't have."""
@@ -94,11 +105,11 @@ class Process:
 class Study:
     """One system with its fleet."""
 
-    def __init__(self, system: System, fleet: Fleet, folder: Path) -> None:
-        self._system, self._fleet, self._folder = system, fleet, folder
+    def __init__(self, name: str, system: System, fleet: Fleet, folder: Path) -> None:
+        self._name, self._system, self._fleet, self._folder = name, system, fleet, folder
         self._processes = [Process(fleet) for _ in range(PROCESSES)]
-        self._observer = EtcdProgram(fleet.endpoints)
-        self._writer = EtcdProgram(fleet.endpoints)
+        self._observer = EtcdProgram(fleet.endpoints, fleet.tls)
+        self._writer = EtcdProgram(fleet.endpoints, fleet.tls)
         self._written_s = 0.0
         """When the last change was acknowledged."""
         self._removed: dict[int, tuple[float, int]] = {}
@@ -109,7 +120,7 @@ class Study:
         """Whether a target was missed."""
 
     def _report(self, what: str, value: object) -> None:
-        print(f"{self._system.name:12} {what:62} {value}", flush=True)
+        print(f"{self._name:12} {what:62} {value}", flush=True)
 
     async def _all(self, name: str, *arguments: object) -> list[Any]:
         return await asyncio.gather(*(each.call(name, *arguments) for each in self._processes))
@@ -122,6 +133,18 @@ class Study:
     def _memory_mib(self) -> float:
         return sum(map(resident_mib, self._system.processes))
 
+    def _cpu_s(self) -> dict[str, dict[int, float]]:
+        return {
+            "nodes": cpu_s_by_process(self._system.processes),
+            "programs": cpu_s_by_process([each.pid for each in self._processes]),
+        }
+
+    def _report_cpu_since(self, before: dict[str, dict[int, float]]) -> None:
+        """Takes an earlier result of `_cpu_s`. A node that has started since then counts with all its time."""
+        for name, times_s in self._cpu_s().items():
+            spent_s = sum(now_s - before[name].get(pid, 0.0) for pid, now_s in times_s.items())
+            self._report(f"  CPU time of the {name} until then (s)", round(spent_s, 2))
+
     def _report_files(self, when: str) -> None:
         counts = [len(os.listdir(f"/proc/{pid}/fd")) for pid in self._system.processes]
         self._report(f"open files of the nodes {when}", counts)
@@ -129,13 +152,14 @@ class Study:
     async def start(self) -> None:
         """Starts the programs, and measures their cost at rest."""
         count = self._fleet.count
-        before_mib, began = self._memory_mib(), time.monotonic()
+        before_mib, before_s, began = self._memory_mib(), self._cpu_s(), time.monotonic()
         starts = [
             each.call("start", range(at, count, PROCESSES))
             for at, each in enumerate(self._processes)
         ]
         await asyncio.wait_for(asyncio.gather(*starts), START_S_MAX)
         self._report(f"{count} programs start (s)", round(time.monotonic() - began, 1))
+        self._report_cpu_since(before_s)
         await asyncio.wait_for(self._observer.watch(["/services/"], self._note), STEP_S_MAX)
         await asyncio.sleep(SETTLE_S)
         for name, cores in (await self._cores(asyncio.sleep(REST_S)))[0].items():
@@ -162,7 +186,7 @@ class Study:
         await asyncio.wait_for(self._writer.create(key), STEP_S_MAX)
         self._written_s = time.monotonic()
         last, number = max(await self._all("last_to_see", STEP_S_MAX))
-        if last - began > LATE_S and self._fleet.system != "etcd":
+        if last - began > LATE_S and not self._fleet.minimal:
             print(f"  i{number} is the last to see the change:", flush=True)
             await self._print_trace(number, min(last, time.monotonic()))
         if last == math.inf:
@@ -188,10 +212,10 @@ class Study:
             self._report(f"  CPU time of the {name} for it (s)", round(each_s, 2))
 
     async def crash(self) -> None:
-        """Measures the time until a program that was killed is gone. etcd only notices that after the TTL."""
+        """Measures the time until a program that was killed is gone. A minimal one stays until its TTL ends."""
         times_s = []
         for number in range(
-            self._fleet.count, self._fleet.count + (1 if self._fleet.system == "etcd" else CRASHES)
+            self._fleet.count, self._fleet.count + (1 if self._fleet.minimal else CRASHES)
         ):
             times_s.append(await asyncio.wait_for(self._time_crash(number), STEP_S_MAX))
         self._report("a crashed program is gone after (s)", round(statistics.median(times_s), 2))
@@ -213,11 +237,12 @@ class Study:
         self, when: str, fault: Awaitable[object], seconds: float = FAULT_S
     ) -> None:
         """Causes a fault, and reports the recovery and the instances that were removed since the last report."""
-        began = time.monotonic()
+        before_s, began = self._cpu_s(), time.monotonic()
         await asyncio.wait_for(fault, STEP_S_MAX)
         current_s = time.monotonic() - began + await self._time_change()
         self._report(f"writes resume after {when} (s)", round(self._written_s - began, 2))
         self._report(f"all views are current after {when} (s)", round(current_s, 2))
+        self._report_cpu_since(before_s)
         await asyncio.sleep(max(0.0, began + seconds - time.monotonic()))
         # A read moves the observer away from a member that hangs. It catches up during one more change.
         await asyncio.wait_for(self._observer.read(f"/services/{SHARED}/"), STEP_S_MAX)
@@ -225,7 +250,7 @@ class Study:
         self._report(f"live instances removed when {when}", len(self._removed))
         self.missed |= bool(self._removed)
         removed, self._removed = self._removed, {}
-        if removed and self._fleet.system != "etcd":
+        if removed and not self._fleet.minimal:
             await self._explain(removed, began)
 
     async def _explain(self, removed: dict[int, tuple[float, int]], began: float) -> None:
@@ -286,14 +311,15 @@ class Study:
 
 
 @contextlib.asynccontextmanager
-async def study_of(name: str, count: int, grace_s: float) -> AsyncIterator[Study]:
+async def study_of(name: str, count: int, grace_s: float, secure: bool) -> AsyncIterator[Study]:
     """Runs a system and its programs."""
+    servers, minimal = SETUPS[name]
     with tempfile.TemporaryDirectory() as folder:
-        system = SYSTEMS[name](Path(folder) / name)
+        system = (secure_systems() if secure else SYSTEMS)[servers](Path(folder) / name)
         try:
             await (await system.connect()).close()
-            fleet = Fleet(name, system.etcd_endpoints, count, grace_s)
-            async with contextlib.aclosing(Study(system, fleet, Path(folder))) as study:
+            fleet = Fleet(minimal, system.etcd_endpoints, count, grace_s, system.user.tls)
+            async with contextlib.aclosing(Study(name, system, fleet, Path(folder))) as study:
                 await study.start()
                 yield study
         finally:
@@ -303,33 +329,41 @@ async def study_of(name: str, count: int, grace_s: float) -> AsyncIterator[Study
 async def main(options: argparse.Namespace) -> bool:
     """Returns whether Coordinator missed a target."""
     if options.reconnects:
-        async with study_of("coordinator", RECONNECTING, 0.25) as study:
+        async with study_of("coordinator", RECONNECTING, 0.25, options.secure) as study:
             await study.crash()
             await study.reconnects()
             return study.missed
     missed = False
     for name in options.systems.split(","):
+        _, minimal = SETUPS[name]
         try:
-            async with study_of(name, options.programs, options.grace) as study:
+            async with study_of(name, options.programs, options.grace, options.secure) as study:
                 await study.changes()
                 await study.crash()
                 await study.faults(options.spread)
-                missed |= study.missed and name != "etcd"
+                missed |= study.missed and not minimal
         except TimeoutError:
             print(f"{name:12} does not keep up on this machine; try fewer --programs", flush=True)
-            missed |= name != "etcd"
+            missed |= not minimal
     return missed
 
 
 if __name__ == "__main__":
     parser = StudyParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--programs", type=int, default=10_000)
-    parser.add_argument("--systems", default="coordinator,etcd", help="separated by commas")
+    parser.add_argument(
+        "--systems", default="coordinator,etcd", help=f"of {', '.join(SETUPS)}; separated by commas"
+    )
+    parser.add_argument("--secure", action="store_true", help=SECURE_HELP)
     parser.add_argument("--grace", type=float, default=1.0, help="the disconnect grace, in seconds")
     parser.add_argument(
         "--spread", type=float, default=SPREAD_S, help="seconds to wait after a node has returned"
     )
     parser.add_argument("--reconnects", action="store_true")
+    given = parser.parse_args()
+    known = [name for name in SETUPS if not given.secure or SETUPS[name][0] in secure_systems()]
+    if unknown := set(given.systems.split(",")) - set(known):
+        parser.error(f"can't run {', '.join(sorted(unknown))}; choose from {', '.join(known)}")
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    sys.exit(uvloop.run(main(parser.parse_args())))
+    sys.exit(uvloop.run(main(given)))

@@ -24,6 +24,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 import uvloop
 
 from benchmarks.comparison.options import StudyParser
+from benchmarks.comparison.security import SECURE_HELP, Login, enable_users
 from benchmarks.comparison.usage import resident_mib, used_s
 from coordinator.tools.localcluster.layout import plan_next_node
 from coordinator_client import aio
@@ -55,12 +56,15 @@ class Study:
         self._views: list[aio.ServiceView] = []
         """Those of the service that changes."""
 
-    async def start(self, programs: int, each: int) -> None:
+    async def start(self, programs: int, each: int, login: Login) -> None:
         """Starts programs with `each` instances."""
+        root, user = enable_users(self._cluster.path, self._cluster.endpoints[0], login)
         endpoints = [node.client for node in self._planned]
-        self._client = await self._enter(aio.connect(self._cluster.endpoints, timeout_s=TIMEOUT_S))
+        self._client = await self._enter(
+            aio.connect(self._cluster.endpoints, timeout_s=TIMEOUT_S, tls=root.tls)
+        )
         for number in range(programs):
-            client = await self._enter(aio.connect(endpoints, timeout_s=TIMEOUT_S))
+            client = await self._enter(aio.connect(endpoints, timeout_s=TIMEOUT_S, tls=user.tls))
             made = (client.register(f"s{number}", "127.0.0.1", 8000 + n) for n in range(each))
             # They end with their client: closing them one by one would take long.
             self._registered += await asyncio.gather(*(mine.open() for mine in made))
@@ -112,7 +116,8 @@ class Study:
 async def measure(cluster: Cluster, options: argparse.Namespace) -> None:
     async with AsyncExitStack() as stack:
         study = Study(cluster, stack)
-        await study.start(options.programs, options.instances)
+        login = Login.CERTIFICATE if options.secure else Login.NONE
+        await study.start(options.programs, options.instances, login)
         for learners in range(LEARNERS + 1):
             if learners:
                 await study.add_learner()
@@ -126,6 +131,7 @@ def main() -> None:
     parser.add_argument("--programs", type=int, default=600)
     parser.add_argument("--instances", type=int, default=1, help="of each program")
     parser.add_argument("--seconds", type=float, default=20.0, help="length of each rest")
+    parser.add_argument("--secure", action="store_true", help=SECURE_HELP)
     options = parser.parse_args()
     reconnect_advice.SETTLE_S = MOVE_S
     logging.disable(logging.WARNING)
@@ -133,7 +139,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(Path(folder) / "cluster")
         try:
-            cluster.start(VOTERS)
+            cluster.start(VOTERS, tls=options.secure)
             uvloop.run(measure(cluster, options))
         finally:
             cluster.close()

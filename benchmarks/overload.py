@@ -10,6 +10,9 @@ callers. Two floods follow:
 All rates are per second of the leader's CPU time, since the load comes from a process on the same machine.
 `share` is the served rate divided by the capacity. The study exits with 1 if that is under a half, if there is an
 election, if a live instance is removed, or if a node is still slow five seconds later.
+
+With `--secure`, each new connection has a full TLS handshake with a client certificate, except for DNS. The load
+`hellos` only exists in that mode: it begins handshakes and abandons them, which costs its sender almost nothing.
 """
 
 from __future__ import annotations
@@ -35,8 +38,9 @@ import uvloop
 
 from benchmarks.comparison import floods
 from benchmarks.comparison.options import StudyParser
+from benchmarks.comparison.security import SECURE_HELP, Login, enable_users
 from benchmarks.comparison.usage import cpu_s, peak_resident_mib
-from coordinator_client import Put, aio, errors
+from coordinator_client import Put, Tls, aio, errors
 from tests.cluster.harness import Cluster
 
 assert sys.platform == "linux"  # as in floods.py
@@ -48,6 +52,7 @@ LOADS: dict[str, tuple[str, floods.Flood, int]] = {
     "writes": ("client", floods.Calls(floods.PUT), 300),
     "gets": ("client", floods.Gets(reuse=True), 60),
     "connections": ("client", floods.Gets(reuse=False), 60),
+    "hellos": ("client", floods.Hellos(), 60),
     "rest": ("http", floods.Http(f"/api/v1/services/{floods.CHANGING}"), 60),
     "consul": ("consul", floods.Http(QUERY), 300),
     "eureka": ("eureka", floods.Http(f"/eureka/apps/{floods.CHANGING}"), 60),
@@ -81,6 +86,9 @@ class Callers:
         self._counts = Counter[str]()
         self._patient = True
 
+    def _begin(self) -> None:
+        self._counts["offered"] += self._flood.begin()
+
     def ended(self, served: bool) -> None:
         self._counts["served" if served else "refused"] += 1
         if served:
@@ -90,11 +98,11 @@ class Callers:
 
     def _ask_again(self) -> None:
         if self._patient:
-            self._flood.begin()
+            self._begin()
 
     async def add_patient(self, count: int) -> None:
         for number in range(count):
-            self._flood.begin()
+            self._begin()
             if number % 20 == 0:
                 await asyncio.sleep(TICK_S)
 
@@ -106,14 +114,14 @@ class Callers:
             before_s, used_s = used_s, cpu_s([self._pid])
             due = min(due + per_cpu_s * (used_s - before_s), WAITING_MAX)
             for _ in range(min(int(due), BEGUN_PER_TICK_MAX)):
-                self._flood.begin()
+                self._begin()
                 due -= 1
             self._counts["given_up"] += self._flood.give_up(WAITING_MAX)
 
     async def rates(self, seconds: float) -> dict[str, float]:
         """Lets the load settle for half of this time, and then measures for all of it."""
         await asyncio.sleep(seconds / 2)
-        self._counts = Counter(served=0, refused=0)
+        self._counts = Counter(offered=0, served=0, refused=0)
         began, before_s = time.monotonic(), cpu_s([self._pid])
         await asyncio.sleep(seconds)
         used_s = max(cpu_s([self._pid]) - before_s, TICK_S)
@@ -122,12 +130,17 @@ class Callers:
 
 
 async def offer(
-    load: str, address: str, pid: int, options: argparse.Namespace, pipe: Connection
+    load: str,
+    address: str,
+    tls: Tls | None,
+    pid: int,
+    options: argparse.Namespace,
+    pipe: Connection,
 ) -> None:
     """Sends the figures when the load ends. The requests stay open until the process is ended."""
-    _, flood, few = LOADS[load]
+    port, flood, few = LOADS[load]
     callers = Callers(flood, pid)
-    await flood.open(address, callers.ended)
+    await flood.open(address, callers.ended, None if port == "dns" else tls)
     await callers.add_patient(few)
     capacity = (await callers.rates(CAPACITY_S))["served"]
     await callers.add_patient(options.callers - few)
@@ -172,11 +185,11 @@ async def change(client: aio.Client, waits_s: list[float]) -> None:
         await asyncio.sleep(CHANGE_PAUSE_S)
 
 
-async def answer_s(endpoint: str) -> float:
+async def answer_s(endpoint: str, tls: Tls | None) -> float:
     """Returns how long one node takes for a new client's put, get and watch; at most a few seconds."""
     began = time.monotonic()
     with contextlib.suppress(errors.CoordinatorError):
-        async with aio.connect(endpoint, timeout_s=RECOVERY_S) as client:
+        async with aio.connect(endpoint, timeout_s=RECOVERY_S, tls=tls) as client:
             await client.put("/probe", "x")
             await client.get("/probe")
             async with client.watch("/probe"):
@@ -190,6 +203,12 @@ async def definitions(client: aio.Client) -> set[tuple[bytes, int]]:
     return {(kv.key, kv.mod_revision) for kv in found.kvs}
 
 
+def port_of(load: str, secure: bool) -> str:
+    """Returns the port that is flooded. With TLS, only the client port serves the HTTP API."""
+    port = LOADS[load][0]
+    return "client" if secure and port == "http" else port
+
+
 def term_of(cluster: Cluster) -> int:
     return max(status.term for status in cluster.statuses().values())
 
@@ -197,12 +216,14 @@ def term_of(cluster: Cluster) -> int:
 async def measure(cluster: Cluster, load: str, options: argparse.Namespace) -> dict[str, Any]:
     """Returns the figures of one kind of load."""
     endpoints, waits_s = cluster.endpoints, list[float]()
+    login = Login.CERTIFICATE if options.secure else Login.NONE
+    tls = enable_users(cluster.path, endpoints[0], login)[1].tls
     async with contextlib.AsyncExitStack() as stack:
-        client = await stack.enter_async_context(aio.connect(endpoints))
+        client = await stack.enter_async_context(aio.connect(endpoints, tls=tls))
         await fill(client, floods.LARGE, INSTANCES)
         await fill(client, floods.CHANGING, CHANGING)
         for number in range(LIVE):
-            program = await stack.enter_async_context(aio.connect(endpoints))
+            program = await stack.enter_async_context(aio.connect(endpoints, tls=tls))
             await stack.enter_async_context(program.register("live", "127.0.0.1", 8000 + number))
         live, term = await definitions(client), await asyncio.to_thread(term_of, cluster)
         stack.callback(asyncio.create_task(change(client, waits_s)).cancel)
@@ -210,7 +231,14 @@ async def measure(cluster: Cluster, load: str, options: argparse.Namespace) -> d
         context = multiprocessing.get_context("spawn")
         pipe, other = context.Pipe()
         leader = cluster.nodes[await asyncio.to_thread(cluster.leader) - 1]
-        arguments = load, leader.addresses[LOADS[load][0]], leader.pid, options, other
+        arguments = (
+            load,
+            leader.addresses[port_of(load, options.secure)],
+            tls,
+            leader.pid,
+            options,
+            other,
+        )
         process = context.Process(target=run_offer, args=arguments)
         process.start()
         stack.callback(process.kill)
@@ -218,7 +246,7 @@ async def measure(cluster: Cluster, load: str, options: argparse.Namespace) -> d
         figures: dict[str, Any] = await asyncio.to_thread(pipe.recv)
 
         await asyncio.sleep(RECOVERY_S)
-        after_s = max([await answer_s(endpoint) for endpoint in endpoints])
+        after_s = max([await answer_s(endpoint, tls) for endpoint in endpoints])
         return figures | {
             "elections": await asyncio.to_thread(term_of, cluster) - term,
             "removed": len(live - await definitions(client)),
@@ -228,11 +256,11 @@ async def measure(cluster: Cluster, load: str, options: argparse.Namespace) -> d
         }
 
 
-def limit_connections(flooded: str) -> None:
-    """Leaves the open files to one port. With too few for all, a node would lower all its limits."""
+def limit_connections(*flooded: str) -> None:
+    """Leaves the open files to some ports. With too few for all, a node would lower all its limits."""
     for port in ("client", "http", "consul", "eureka", "zookeeper", "redis"):
         name = f"COORDINATOR_LIMITS_{port.upper()}_CONNECTIONS_MAX".replace("CLIENT_", "")
-        if port == flooded:
+        if port in flooded:
             os.environ.pop(name, None)
         else:
             os.environ[name] = "200"
@@ -252,16 +280,19 @@ def main() -> None:
         default=3.0,
         help="impatient callers offer so many times the capacity",
     )
+    parser.add_argument("--secure", action="store_true", help=SECURE_HELP)
     options = parser.parse_args()
-    if unknown := set(options.loads) - set(LOADS):
-        parser.error(f"no such load: {', '.join(sorted(unknown))}")
+    loads = [load for load in LOADS if options.secure or load != "hellos"]
+    if unknown := set(options.loads) - set(loads):
+        parser.error(f"no such load in this mode: {', '.join(sorted(unknown))}")
     missed = False
-    for load in options.loads or LOADS:
-        limit_connections(LOADS[load][0])
+    for load in options.loads or loads:
+        # HTTP on the client port counts towards both limits.
+        limit_connections(LOADS[load][0], port_of(load, options.secure))
         with tempfile.TemporaryDirectory() as folder:
             cluster = Cluster(Path(folder) / "cluster")
             try:
-                cluster.start(3)
+                cluster.start(3, tls=options.secure)
                 found = uvloop.run(measure(cluster, load, options))
             finally:
                 cluster.close()

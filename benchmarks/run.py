@@ -17,7 +17,15 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 import msgspec
 
 from benchmarks.comparison.crashes import CRASHED
-from benchmarks.comparison.document import SUMMARY, machine, version_of, write, write_crashes
+from benchmarks.comparison.document import (
+    HEADLINES,
+    SUMMARY,
+    machine,
+    version_of,
+    write,
+    write_crashes,
+    write_secure,
+)
 from benchmarks.comparison.plan import Scale, cells, measure, units
 from benchmarks.comparison.registries import INSTALLERS, install
 from benchmarks.comparison.report import OURS, table
@@ -32,6 +40,7 @@ from benchmarks.comparison.runs import (
     facts_of,
     joined,
 )
+from benchmarks.comparison.security import SECURE_HELP
 from benchmarks.comparison.systems import JAR, SYSTEMS, etcd_program
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -62,6 +71,11 @@ def make_parser() -> argparse.ArgumentParser:
         type=float,
         default=SECONDS,
         help="length of each loop; faults and idle periods last a multiple of it",
+    )
+    parser.add_argument(
+        "--secure",
+        action="store_true",
+        help=f"{SECURE_HELP}; only for Coordinator and etcd, and by default only the README's workloads",
     )
     parser.add_argument("--quick", action="store_true", help="run one short round")
     parser.add_argument(
@@ -96,12 +110,18 @@ def chosen(
             f"unknown system: {', '.join(sorted(unknown))}; choose from {', '.join(NAMES)}"
         )
     words = (options.workloads or "").split(";")
-    unit_of = units(options.quick, options.keys)
+    unit_of = units(options.quick, options.keys, options.secure)
     rows = [row for row in unit_of if any(word in row for word in words)]
+    if options.secure and options.workloads is None:
+        rows = [row for row in rows if row in HEADLINES]
     if not rows:
         parser.error(f"unknown workload; choose from: {'; '.join(unit_of)}")
-    needed = {name for row, name in cells(options.quick, options.keys) if row in rows}
+    needed = {
+        name for row, name in cells(options.quick, options.keys, options.secure) if row in rows
+    }
     systems = [name for name in systems if name in needed]
+    if not systems:
+        parser.error(f"these workloads only run on: {', '.join(sorted(needed))}")
     for name in [name for name in systems if not installed(name)]:
         print(
             f"{name} is not installed, so it is left out. To install all systems: make peers",
@@ -116,7 +136,8 @@ def measure_rounds(run: Run, rows: list[str]) -> None:
     # A ZooKeeper client needs a connection for each session.
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    scale = Scale(run.conditions.seconds, run.conditions.quick, run.conditions.keys)
+    given = run.conditions
+    scale = Scale(given.seconds, given.quick, given.keys, given.secure)
     for number in range(run.rounds):
         for name in run.versions:
             print(f"round {number + 1} of {run.rounds}: {name} ...", flush=True)
@@ -131,11 +152,13 @@ def only_crashes(runs: list[Run], rows: list[str]) -> bool:
 
 def check_writable(runs: list[Run], rows: list[str]) -> None:
     """Raises ValueError unless the runs will fill the manual's tables once the last has measured `rows`."""
-    possible = cells(False, runs[0].conditions.keys)
+    possible = cells(False, runs[0].conditions.keys, runs[0].conditions.secure)
     planned = [(row, name) for row, name in possible if row in rows and name in runs[-1].versions]
     # Some rows of the summary are not possible without h2load.
     needed = [*((row, OURS) for row in SUMMARY), *possible]
-    if only_crashes(runs, rows):
+    if runs[0].conditions.secure:
+        needed = [(row, name) for row, name in needed if row in HEADLINES]
+    elif only_crashes(runs, rows):
         needed = [(row, name) for row, name in needed if row == CRASHED]
     check_publishable(runs, needed, planned)
 
@@ -153,10 +176,14 @@ def main() -> None:
             runs.append(msgspec.json.decode(Path(file).read_bytes(), type=Run))
         except (OSError, msgspec.DecodeError) as error:
             parser.error(f"can't add {file}: {error}")
+        if options.secure and not runs[-1].conditions.secure:
+            parser.error(f"can't add {file}: it was measured without --secure")
     rows: list[str] = []
     if options.rounds > 0:
         systems, rows = chosen(parser, options)
-        conditions = Conditions(machine(), options.seconds, options.keys, options.quick)
+        conditions = Conditions(
+            machine(), options.seconds, options.keys, options.quick, options.secure
+        )
         versions = {name: version_of(name) for name in systems}
         runs.append(Run(conditions, versions, f"{datetime.now(UTC):%Y-%m-%d}", options.rounds, {}))
     try:
@@ -173,7 +200,9 @@ def main() -> None:
     results, facts = joined(runs, unit_of), facts_of(runs)
     print("\n" + "\n".join(facts) + "\n")
     print(table(results, unit_of))
-    if options.write:
+    if options.write and runs[0].conditions.secure:
+        write_secure(results, unit_of, facts, ROOT)
+    elif options.write:
         write_crashes(runs, ROOT)
         if not only_crashes(runs, rows):
             write(results, unit_of, facts, ROOT)

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import Protocol
 
-from coordinator_client import EventType, Key, Put, aio
+from coordinator_client import EventType, Key, Put, Tls, aio
 
 Seen = Callable[[int, bytes, int], None]
 """Called with the number of a watcher, the value that it received, and the value's revision."""
@@ -103,9 +103,11 @@ class CoordinatorClient(Background):
 
     exact = True
 
-    def __init__(self, endpoints: list[str], *, user: str = "", password: str = "") -> None:
+    def __init__(
+        self, endpoints: list[str], *, user: str = "", password: str = "", tls: Tls | None = None
+    ) -> None:
         super().__init__()
-        self._client = aio.connect(endpoints, user=user or None, password=password or None)
+        self._client = aio.connect(endpoints, user=user or None, password=password or None, tls=tls)
 
     async def prepare(self, keys: list[str], value: bytes) -> None:
         await asyncio.gather(*(self._client.put(key, value) for key in keys))
@@ -168,8 +170,8 @@ class CoordinatorClient(Background):
 class CoordinatorSessions:
     """Sessions of one Coordinator client."""
 
-    def __init__(self, endpoints: list[str], ttl_s: float) -> None:
-        self._client = aio.connect(endpoints)
+    def __init__(self, endpoints: list[str], ttl_s: float, tls: Tls | None = None) -> None:
+        self._client = aio.connect(endpoints, tls=tls)
         self._ttl_s = ttl_s
         self._sessions: list[aio.Session] = []
 

@@ -2,6 +2,7 @@
 
 Each of these is inserted into a hand-written page, between the comments `BEGIN` and `END`. The table of crashed
 programs begins with `BEGIN_CRASHES` and names the run that it comes from, so that it can be measured and written alone.
+So does the table of headline figures, which are those of the secure mode; it begins with `BEGIN_SECURE`.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from tests.consul.servers import VERSION as CONSUL_VERSION
 
 BEGIN, END = "<!-- `make bench ARGS=--write` writes this. -->\n", "<!-- End of the figures. -->\n"
 BEGIN_CRASHES = "<!-- `make bench ARGS='--workloads crashed --write'` writes this. -->\n"
+BEGIN_SECURE = "<!-- `make bench ARGS='--secure --write'` writes this. -->\n"
 PLOTS = Path("docs/images/benchmarks")
 LIBRARIES = ("grpcio", "uvloop", "kazoo")
 SYSTEMS = {"coordinator": "Coordinator", "etcd": "etcd", "zookeeper": "ZooKeeper"}
@@ -144,11 +146,15 @@ def machine() -> list[str]:
 
 
 def summary(results: Results, units: Mapping[str, str], rows: Mapping[str, str]) -> str:
-    """Returns a table of some rows, with a column for each system."""
-    lines = [f"| | {' | '.join(SYSTEMS.values())} |", "|---|" + "---:|" * len(SYSTEMS)]
+    """Returns a table of some rows, with a column for each system that was measured."""
+    systems = [system for system in SYSTEMS if any(system in by for by in results.values())]
+    lines = [
+        f"| | {' | '.join(SYSTEMS[each] for each in systems)} |",
+        "|---|" + "---:|" * len(systems),
+    ]
     for row, title in rows.items():
         if row in results:
-            cells = (shown_spread(results[row].get(system, ())) for system in SYSTEMS)
+            cells = (shown_spread(results[row].get(system, ())) for system in systems)
             lines.append(f"| {title} ({units[row]}) | {' | '.join(cells)} |")
     return "\n".join(lines)
 
@@ -186,15 +192,30 @@ def draw(results: Results, plot: Plot, folder: Path) -> None:
     plt.close(figure)
 
 
-def write_pages(results: Results, units: Mapping[str, str], facts: list[str], root: Path) -> None:
-    """Replaces the figures in the pages below the root of the project. `facts`: those of `facts_of`."""
-    run = "\n".join(f"- {fact}" for fact in facts[:-1])
-    plots = [f"![{plot.title}](../images/benchmarks/{plot.file})" for plot in FIGURES]
-    headlines = summary(results, units, {row: SUMMARY[row] for row in HEADLINES})
+def _caption(mode: str, facts: list[str]) -> str:
     peers = " and ".join(fact for fact in facts if fact.startswith(("etcd ", "ZooKeeper ")))
-    caption = f"Medians, with the lowest and the highest result, beside {peers}.\nMeasured on {facts[-1]}."
+    return f"{mode}\nMedians, with the lowest and the highest result, beside {peers}.\nMeasured on {facts[-1]}."
+
+
+def write_secure(results: Results, units: Mapping[str, str], facts: list[str], root: Path) -> None:
+    """Like `write_pages`, for the figures of the secure mode."""
+    run = "\n".join(f"- {fact}" for fact in facts[:-1])
+    caption = _caption("Secure mode: TLS for clients and peers, and a user who is not root.", facts)
+    headlines = summary(results, units, {row: SUMMARY[row] for row in HEADLINES})
     for name, parts in {
         "README.md": [caption, headlines],
+        "docs/operate/performance.md": [caption, headlines, run],
+        "docs/reference/benchmarks.md": [caption, table(results, units, targets=False)],
+    }.items():
+        _replace(root / name, BEGIN_SECURE, parts)
+
+
+def write_pages(results: Results, units: Mapping[str, str], facts: list[str], root: Path) -> None:
+    """Replaces the plain figures in the pages below the root of the project. `facts`: those of `facts_of`."""
+    run = "\n".join(f"- {fact}" for fact in facts[:-1])
+    plots = [f"![{plot.title}](../images/benchmarks/{plot.file})" for plot in FIGURES]
+    caption = _caption("Plain mode: no TLS and no authentication.", facts)
+    for name, parts in {
         "docs/operate/performance.md": [caption, summary(results, units, SUMMARY), *plots, run],
         "docs/reference/benchmarks.md": [caption, table(results, units, targets=False)],
     }.items():

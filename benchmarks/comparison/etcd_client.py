@@ -5,13 +5,16 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import grpc
 
 from benchmarks.comparison.clients import Background, Seen
+from benchmarks.comparison.security import PLAIN, Credentials
 from coordinator.gateways.etcd.pb import kv_pb2 as pb
 from coordinator.gateways.etcd.pb import lease_pb2, maintenance_pb2, mvcc_pb2, watch_pb2
+from coordinator_common.tls import secured
 
 KEEP_ALIVES_PER_TTL = 3
 STAND_S_MAX = 60.0
@@ -32,27 +35,33 @@ class EtcdClient(Background):
 
     exact = True
 
-    def __init__(self, endpoint: str) -> None:
+    def __init__(self, endpoint: str, user: Credentials = PLAIN) -> None:
         super().__init__()
-        self._channel = grpc.aio.insecure_channel(endpoint, options=NO_LIMITS)
+        if user.tls is None:
+            self._channel = grpc.aio.insecure_channel(endpoint, options=NO_LIMITS)
+        else:
+            credentials = secured(user.tls).credentials
+            self._channel = grpc.aio.secure_channel(endpoint, credentials, options=NO_LIMITS)
+        self._metadata = (("token", user.token),) if user.token else None
         self._put = self._stub("KV/Put", pb.PutResponse)
         self._range = self._stub("KV/Range", pb.RangeResponse)
         self._txn = self._stub("KV/Txn", pb.TxnResponse)
         self._status = self._stub("Maintenance/Status", maintenance_pb2.StatusResponse)
 
     def _stub(self, method: str, response: type[Any]) -> Any:
-        return self._channel.unary_unary(
+        call = self._channel.unary_unary(
             f"/etcdserverpb.{method}",
             request_serializer=_serialize,
             response_deserializer=response.FromString,
         )
+        return partial(call, metadata=self._metadata)
 
     def _stream(self, method: str, response: type[Any]) -> Any:
         return self._channel.stream_stream(
             f"/etcdserverpb.{method}",
             request_serializer=_serialize,
             response_deserializer=response.FromString,
-        )()
+        )(metadata=self._metadata)
 
     async def prepare(self, keys: list[str], value: bytes) -> None:
         await asyncio.gather(*(self.put(key, value) for key in keys))
@@ -172,8 +181,8 @@ class EtcdClient(Background):
 class EtcdSessions(EtcdClient):
     """Leases, which share one keep-alive stream."""
 
-    def __init__(self, endpoint: str, ttl_s: float) -> None:
-        super().__init__(endpoint)
+    def __init__(self, endpoint: str, ttl_s: float, user: Credentials = PLAIN) -> None:
+        super().__init__(endpoint, user)
         self._ttl_s = ttl_s
         self._grant = self._stub("Lease/LeaseGrant", lease_pb2.LeaseGrantResponse)
         self._leases: list[int] = []

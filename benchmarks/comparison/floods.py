@@ -6,10 +6,12 @@ They send bytes that were encoded once, and read only as much of a reply as show
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import re
 import select
 import socket
+import ssl
 import struct
 import sys
 from collections import OrderedDict
@@ -24,6 +26,7 @@ from coordinator_common.http2 import frames
 from coordinator_common.http2.errors import ErrorCode
 from coordinator_common.http2.header_compression import encode_block
 from coordinator_common.http2.messages import PREFIX_BYTES, message_prefix
+from coordinator_common.tls import Tls
 
 # It needs epoll. Type checkers for other systems skip the rest.
 assert sys.platform == "linux"
@@ -182,10 +185,19 @@ class _Http2(asyncio.Protocol):
 class Flood:
     """Requests of one kind to one port."""
 
-    async def open(self, address: str, ended: Ended) -> None:
+    _ALPN: tuple[str, ...] = ()
+
+    async def open(self, address: str, ended: Ended, tls: Tls | None) -> None:
         """Prepares what requests share."""
         host, _, port = address.rpartition(":")
         self._address, self._ended = (host, int(port)), ended
+        self._context: ssl.SSLContext | None = None
+        if tls is not None and tls.cert_file is not None:
+            # The node's certificate is not checked, so that a handshake costs less here than on the node.
+            self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            self._context.check_hostname, self._context.verify_mode = False, ssl.CERT_NONE
+            self._context.load_cert_chain(tls.cert_file, tls.key_file)
+            self._context.set_alpn_protocols(self._ALPN)
 
     def begin(self) -> bool:
         """Begins a request; returns False if the node doesn't read what was sent before."""
@@ -199,27 +211,61 @@ class Flood:
 class Calls(Flood):
     """A gRPC call on a few connections that all callers share."""
 
+    _ALPN = ("h2",)
+
     def __init__(self, call: Call) -> None:
         self._call = call
 
-    async def open(self, address: str, ended: Ended) -> None:
-        await super().open(address, ended)
+    async def open(self, address: str, ended: Ended, tls: Tls | None) -> None:
+        await super().open(address, ended, tls)
         connect, made = asyncio.get_running_loop().create_connection, []
         for _ in range(CONNECTIONS):
-            made.append((await connect(lambda: _Http2(self._call, ended), *self._address))[1])
+            opened = connect(lambda: _Http2(self._call, ended), *self._address, ssl=self._context)
+            made.append((await opened)[1])
         self._connections = itertools.cycle(made)
 
     def begin(self) -> bool:
         return next(self._connections).begin()
 
 
+class _Encryption:
+    """The TLS state of one connection. It never resumes a session."""
+
+    def __init__(self, context: ssl.SSLContext) -> None:
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing)
+        self._held = b""
+
+    def encrypt(self, data: bytes = b"") -> bytes:
+        """Returns what must be sent next. It holds `data` back until the handshake is complete."""
+        self._held += data
+        if self._held:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                self._tls.do_handshake()
+                self._tls.write(self._held)
+                self._held = b""
+        return self._outgoing.read()
+
+    def decrypt(self, data: bytes) -> bytes:
+        """Returns the plain text of the records that `data` completes."""
+        self._incoming.write(data)
+        plain = b""
+        with contextlib.suppress(ssl.SSLWantReadError):
+            while self._incoming.pending and (part := self._tls.read(1 << 16)):
+                plain += part
+        return plain
+
+
 class _Exchange:
     """A request on a socket of its own, which has carried `earlier` ones."""
 
-    __slots__ = ("earlier", "received", "socket", "unsent")
+    __slots__ = ("earlier", "received", "socket", "tls", "unsent")
 
-    def __init__(self, connection: socket.socket, earlier: int, request: bytes) -> None:
-        self.socket, self.earlier, self.unsent, self.received = connection, earlier, request, b""
+    def __init__(
+        self, connection: socket.socket, tls: _Encryption | None, earlier: int, request: bytes
+    ) -> None:
+        self.socket, self.tls, self.earlier, self.received = connection, tls, earlier, b""
+        self.unsent = tls.encrypt(request) if tls else request
 
 
 class _SocketFlood(Flood):
@@ -230,11 +276,11 @@ class _SocketFlood(Flood):
 
     _KIND = socket.SOCK_STREAM
 
-    async def open(self, address: str, ended: Ended) -> None:
-        await super().open(address, ended)
+    async def open(self, address: str, ended: Ended, tls: Tls | None) -> None:
+        await super().open(address, ended, tls)
         self._poll = select.epoll()
         self._waiting: OrderedDict[int, _Exchange] = OrderedDict()
-        self._idle: list[tuple[socket.socket, int]] = []
+        self._idle: list[tuple[socket.socket, _Encryption | None, int]] = []
         asyncio.get_running_loop().add_reader(self._poll.fileno(), self._serve)
 
     def _request(self, earlier: int) -> bytes:
@@ -252,12 +298,13 @@ class _SocketFlood(Flood):
 
     def begin(self) -> bool:
         if self._idle:
-            connection, earlier = self._idle.pop()
+            connection, tls, earlier = self._idle.pop()
         else:
             connection, earlier = socket.socket(type=self._KIND | socket.SOCK_NONBLOCK), 0
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
             connection.connect_ex(self._address)
-        exchange = _Exchange(connection, earlier, self._request(earlier))
+            tls = _Encryption(self._context) if self._context else None
+        exchange = _Exchange(connection, tls, earlier, self._request(earlier))
         self._waiting[connection.fileno()] = exchange
         try:
             self._send(exchange)
@@ -281,7 +328,7 @@ class _SocketFlood(Flood):
             served, reusable = outcome
             if reusable:
                 self._poll.unregister(number)
-                self._idle.append((exchange.socket, exchange.earlier + 1))
+                self._idle.append((exchange.socket, exchange.tls, exchange.earlier + 1))
             else:
                 exchange.socket.close()
             ended.append(served)
@@ -295,15 +342,22 @@ class _SocketFlood(Flood):
                 self._send(exchange)
                 self._poll.modify(exchange.socket, select.EPOLLIN)
                 return None
-            data = exchange.socket.recv(1 << 16)
+            if not (data := exchange.socket.recv(1 << 16)):
+                return False, False
+            if exchange.tls:
+                data = exchange.tls.decrypt(data)
+                if answer := exchange.tls.encrypt():
+                    exchange.socket.sendall(answer)
         except OSError:
             return False, False
         exchange.received += data
-        return self._outcome(exchange.received) if data else (False, False)
+        return self._outcome(exchange.received) if data else None
 
 
 class Gets(_SocketFlood):
     """Gets over gRPC. Without `reuse`, each has a new connection."""
+
+    _ALPN = ("h2",)
 
     def __init__(self, *, reuse: bool) -> None:
         self._reuse = reuse
@@ -322,8 +376,29 @@ class Gets(_SocketFlood):
         return None
 
 
+class Hellos(_SocketFlood):
+    """New connections that all send the same ClientHello, and end when the node has answered it with its own."""
+
+    _ALPN = ("h2",)
+    _HANDSHAKE_RECORD = 22
+
+    async def open(self, address: str, ended: Ended, tls: Tls | None) -> None:
+        await super().open(address, ended, tls)
+        assert self._context is not None
+        self._hello = _Encryption(self._context).encrypt(_GREETING)
+        self._context = None  # The sockets send these bytes as they are.
+
+    def _request(self, earlier: int) -> bytes:
+        return self._hello
+
+    def _outcome(self, received: bytes) -> Outcome:
+        return received[0] == self._HANDSHAKE_RECORD, False
+
+
 class Http(_SocketFlood):
     """GET of a path, in which `{index}` stands for the latest index that Consul's API has returned."""
+
+    _ALPN = ("http/1.1",)
 
     def __init__(self, path: str) -> None:
         self._path, self._index = path, 1

@@ -30,12 +30,14 @@ from benchmarks.comparison.registry_loads import (
     measure_eureka,
 )
 from benchmarks.comparison.report import OURS, Sample
+from benchmarks.comparison.security import Login
 from benchmarks.comparison.systems import (
     SYSTEMS,
     CoordinatorOnGrpcio,
     Servers,
     System,
     ZooKeeper,
+    secure_systems,
 )
 from benchmarks.comparison.unary import ECHO, measure_echo, run_unary, unary_rows
 from benchmarks.comparison.users import measure_users, user_rows
@@ -58,6 +60,7 @@ class Scale:
     quick: bool
     many_keys: int
     """Number of keys for memory and recovery, which are not measured if `quick` is set."""
+    secure: bool = False
     began_s: float = 0.0
     """The time at which the cluster was started."""
 
@@ -257,8 +260,23 @@ class Group:
     systems: Mapping[str, Callable[[Path], Servers]] = field(default_factory=lambda: SYSTEMS)
 
 
-def groups(quick: bool, many_keys: int) -> list[Group]:
-    """Returns all groups of measurements."""
+def groups(quick: bool, many_keys: int, secure: bool) -> list[Group]:
+    """Returns all groups of measurements of the plain or the secure mode."""
+    plain = _plain_groups(quick, many_keys)
+    if not secure:
+        return plain
+    return [
+        Group(
+            {row: unit for row, unit in group.units.items() if row not in (APART, ECHO, START)},
+            group.run,
+            secure_systems(Login.TOKEN if group.run is run_unary_calls else Login.CERTIFICATE),
+        )
+        for group in plain
+        if group.systems is SYSTEMS and group.run is not run_users
+    ]
+
+
+def _plain_groups(quick: bool, many_keys: int) -> list[Group]:
     held = sessions_held(quick)
     watching = {row: "ms" if WATCHING[row].per_s else "events/s" for row in WATCHING}
     sessions = {OPENS: "ops/s", HELD.format(held): "cores", LAG.format(held): "ms"}
@@ -284,16 +302,18 @@ def groups(quick: bool, many_keys: int) -> list[Group]:
     ]
 
 
-def units(quick: bool, many_keys: int) -> dict[str, str]:
+def units(quick: bool, many_keys: int, secure: bool = False) -> dict[str, str]:
     """Returns the unit of every row."""
-    return {row: unit for group in groups(quick, many_keys) for row, unit in group.units.items()}
+    return {
+        row: unit for group in groups(quick, many_keys, secure) for row, unit in group.units.items()
+    }
 
 
-def cells(quick: bool, many_keys: int) -> list[tuple[str, str]]:
+def cells(quick: bool, many_keys: int, secure: bool = False) -> list[tuple[str, str]]:
     """Returns each row with each system on which it is measured."""
     return [
         (row, name)
-        for group in groups(quick, many_keys)
+        for group in groups(quick, many_keys, secure)
         for row in group.units
         for name in group.systems
         if measured(name, group) and (row, name) != (ECHO, "etcd")
@@ -314,7 +334,7 @@ def measured(name: str, group: Group) -> bool:
 def measure(name: str, rows: list[str], scale: Scale) -> Found:
     """Measures rows on a system. Each group gets a new cluster, and a new process without the garbage of others."""
     found: Found = {}
-    for group in groups(scale.quick, scale.many_keys):
+    for group in groups(scale.quick, scale.many_keys, scale.secure):
         wanted = [row for row in group.units if row in rows and measured(name, group)]
         if wanted:
             with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
@@ -324,7 +344,9 @@ def measure(name: str, rows: list[str], scale: Scale) -> Found:
 
 def measure_group(name: str, rows: list[str], scale: Scale) -> Found:
     """Measures rows that belong to one group."""
-    group = next(each for each in groups(scale.quick, scale.many_keys) if rows[0] in each.units)
+    group = next(
+        each for each in groups(scale.quick, scale.many_keys, scale.secure) if rows[0] in each.units
+    )
 
     async def run(folder: Path) -> Found:
         began = replace(scale, began_s=time.perf_counter())

@@ -1,10 +1,10 @@
 """The programs of the fleet study, and the processes that run thousands of them.
 
 Each program has a client of its own, registers an instance, and follows three services. Programs for Coordinator use
-its client library. Programs for etcd do the same with a lease, two keys and four watches (a registration watches its
-own key), on the library's HTTP/2 transport. Like the library's view of a service, they read the existing instances,
-decode each one, and wake a task for a change. They go to a random other member at once when their connection fails, or
-when a keep-alive has no answer within the TTL.
+its client library. Minimal programs do the same through etcd's API, with a lease, two keys and four watches (a
+registration watches its own key), on the library's HTTP/2 transport. Like the library's view of a service, they read
+the existing instances, decode each one, and wake a task for a change. They go to a random other member at once when
+their connection fails, or when a keep-alive has no answer within the TTL.
 """
 
 from __future__ import annotations
@@ -33,6 +33,7 @@ from coordinator_client import aio
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._transport.failures import Backoff, CallFailed
 from coordinator_client._transport.link_async import Link
+from coordinator_common.tls import Tls, secured
 
 TTL_S = 10
 CONNECT_S = 20.0
@@ -63,10 +64,12 @@ WATCH = Method("/etcdserverpb.Watch/Watch", watch_pb2.WatchRequest, watch_pb2.Wa
 class Fleet:
     """What all programs have in common."""
 
-    system: str
+    minimal: bool
+    """Whether they are minimal clients of etcd's API, instead of using the library."""
     endpoints: Sequence[str]
     count: int
     grace_s: float
+    tls: Tls | None
 
     def services_of(self, number: int) -> tuple[str, list[str]]:
         """Returns the service of a program, and those that it follows."""
@@ -78,9 +81,12 @@ class Fleet:
 class EtcdProgram:
     """A client of etcd's API with one connection, which moves to another member when that fails."""
 
-    def __init__(self, endpoints: Sequence[str]) -> None:
+    def __init__(self, endpoints: Sequence[str], tls: Tls | None) -> None:
+        # As in the library, each client has one TLS context for all its connections.
+        loaded = None if tls is None else secured(tls)
         self._links = [
-            Link(each, transport="http2") for each in random.sample(endpoints, len(endpoints))
+            Link(each, secured=loaded, transport="http2")
+            for each in random.sample(endpoints, len(endpoints))
         ]
         self._links[0].allow(CONNECT_S)
         self._tasks: list[asyncio.Task[None]] = []
@@ -223,7 +229,7 @@ class Programs:
 
     async def start(self, numbers: range) -> None:
         """Starts programs; returns when all are registered and follow their services."""
-        start = self._start_for_etcd if self._fleet.system == "etcd" else self._start
+        start = self._start_minimal if self._fleet.minimal else self._start
         self._numbers += numbers
         waiting = iter(numbers)
 
@@ -235,7 +241,7 @@ class Programs:
         await asyncio.gather(*(start_some() for _ in range(STARTING_MAX)))
 
     async def _start(self, number: int, service: str, followed: list[str]) -> None:
-        client = aio.connect(self._fleet.endpoints, timeout_s=60)
+        client = aio.connect(self._fleet.endpoints, timeout_s=60, tls=self._fleet.tls)
         registration = client.register(
             service, "127.0.0.1", 8000, id=f"i{number}", disconnect_grace=self._fleet.grace_s
         )
@@ -248,7 +254,7 @@ class Programs:
 
         self._kept += [client, registration, views, asyncio.create_task(look())]
 
-    async def _start_for_etcd(self, number: int, service: str, followed: list[str]) -> None:
+    async def _start_minimal(self, number: int, service: str, followed: list[str]) -> None:
         known: dict[bytes, object] = {}
         changes = asyncio.Queue[bytes]()
 
@@ -261,7 +267,7 @@ class Programs:
             while await changes.get():
                 self._seen_at[number] = time.monotonic()
 
-        program = EtcdProgram(self._fleet.endpoints)
+        program = EtcdProgram(self._fleet.endpoints, self._fleet.tls)
         keys = [f"/services/{service}/{kind}/i{number}" for kind in ("instances", "state")]
         await program.register(keys)
         prefixes = [f"/services/{name}/" for name in followed]

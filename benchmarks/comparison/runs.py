@@ -20,6 +20,7 @@ class Conditions:
     seconds: float
     keys: int
     quick: bool
+    secure: bool = False
 
 
 @dataclass(frozen=True)
@@ -94,7 +95,9 @@ def facts_of(runs: Sequence[Run]) -> list[str]:
     extent = f"{least} to " * (least < most) + f"{most} round" + "s" * (most != 1)
     given = runs[0].conditions
     options = f"--rounds {most} --seconds {given.seconds:g} --keys {given.keys}"
-    command = f"make bench ARGS='{'--quick' if given.quick else options}'"
+    command = (
+        f"make bench ARGS='{'--secure ' * given.secure}{'--quick' if given.quick else options}'"
+    )
     return [
         *dict.fromkeys(version for run in runs for version in run.versions.values()),
         *given.machine,

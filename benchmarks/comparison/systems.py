@@ -10,6 +10,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 from typing import Protocol, TypeVar
 from unittest.mock import patch
@@ -19,9 +20,20 @@ import coordinator_client
 import coordinator_common
 from benchmarks.comparison.clients import Client, CoordinatorClient, CoordinatorSessions, Sessions
 from benchmarks.comparison.etcd_client import EtcdClient, EtcdSessions
+from benchmarks.comparison.security import (
+    PASSWORD,
+    PLAIN,
+    USER,
+    Credentials,
+    Login,
+    enable_users,
+    issue,
+)
 from benchmarks.comparison.zookeeper_adapter import ZooKeeperAdapter, ZooKeeperSessions
 from benchmarks.comparison.zookeeper_client import ZooKeeperClient
+from coordinator.tools.localcluster import certificates
 from coordinator.tools.localcluster.cluster import LocalCluster
+from coordinator.tools.localcluster.layout import Node
 from tests.support.ports import find_base_port, find_free_ports
 
 START_TIMEOUT_S = 60.0
@@ -56,6 +68,8 @@ class System(Servers, Protocol):
 
     grpc_host: str
     """The gRPC server of the nodes; only for Coordinator."""
+    user: Credentials
+    """Those with which its clients connect."""
 
     @property
     def etcd_endpoints(self) -> list[str]:
@@ -93,20 +107,46 @@ async def until(attempt: Callable[[], Awaitable[T]], timeout_s: float = START_TI
             await asyncio.sleep(RETRY_S)
 
 
+def _enable_users_or_stop(
+    system: System, folder: Path, login: Login
+) -> tuple[Credentials, Credentials]:
+    """Like `enable_users`, for a constructor, whose caller could not stop the servers after an error."""
+    try:
+        return enable_users(folder, system.etcd_endpoints[0], login)
+    except BaseException:
+        system.stop()
+        raise
+
+
 class Coordinator:
     """Three nodes of Coordinator."""
 
     name = "coordinator"
     grpc_host = "front"
+    user: Credentials
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, login: Login = Login.NONE) -> None:
         # An installation has its bytecode. Without that, as with PYTHONDONTWRITEBYTECODE, each start would compile.
         for package in (coordinator, coordinator_client, coordinator_common):
             compileall.compile_dir(package.__path__[0], quiet=1)
         self._cluster = LocalCluster(folder)
-        with patch.dict(os.environ, {HOST_VARIABLE: self.grpc_host}):
-            self._cluster.start(MEMBERS, find_base_port(MEMBERS))
+        all_options = certificates.serve_options
+
+        def tls_options(node: Node) -> list[str]:
+            unwanted = ("--tls-client-ca-file",) if login is Login.TOKEN else ()
+            return [option for option in all_options(node) if not option.startswith(unwanted)]
+
+        with (
+            patch.dict(os.environ, {HOST_VARIABLE: self.grpc_host}),
+            patch.object(certificates, "serve_options", tls_options),
+        ):
+            self._cluster.start(MEMBERS, find_base_port(MEMBERS), tls=login is not Login.NONE)
         self._endpoints = [node.client for node in self._cluster.nodes]
+        _, self.user = _enable_users_or_stop(self, folder, login)
+
+    def _client(self, endpoints: list[str]) -> Client:
+        user, password = (USER, PASSWORD) if self.user.token else ("", "")
+        return CoordinatorClient(endpoints, user=user, password=password, tls=self.user.tls)
 
     @property
     def processes(self) -> list[int]:
@@ -117,15 +157,15 @@ class Coordinator:
         return self._endpoints
 
     async def connect(self, start: int = 0) -> Client:
-        client = CoordinatorClient(self._endpoints)
+        client = self._client(self._endpoints)
         await until(lambda: client.get("/started"))
         return client
 
     async def connect_to(self, member: int) -> Client:
-        return CoordinatorClient([self._endpoints[member]])
+        return self._client([self._endpoints[member]])
 
     def sessions(self, start: int, ttl_s: float) -> Sessions:
-        return CoordinatorSessions(self._endpoints, ttl_s)
+        return CoordinatorSessions(self._endpoints, ttl_s, self.user.tls)
 
     async def find_leader(self) -> int:
         name = await asyncio.to_thread(self._cluster.wait_leader)
@@ -170,6 +210,7 @@ class Spawned:
     """Processes of another system, each with a log file. They are ended with SIGKILL."""
 
     grpc_host = ""
+    user = PLAIN
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -228,12 +269,13 @@ class Etcd(Spawned):
 
     name = "etcd"
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, login: Login = Login.NONE) -> None:
         super().__init__(folder)
+        scheme = "http" if login is Login.NONE else "https"
         names = [f"e{number}" for number in range(MEMBERS)]
-        ports = find_free_ports(2 * MEMBERS)
-        clients = {name: f"http://127.0.0.1:{ports.pop()}" for name in names}
-        peers = {name: f"http://127.0.0.1:{ports.pop()}" for name in names}
+        ports = find_free_ports(3 * MEMBERS)
+        clients = {name: f"{scheme}://127.0.0.1:{ports.pop()}" for name in names}
+        peers = {name: f"{scheme}://127.0.0.1:{ports.pop()}" for name in names}
         cluster = ",".join(f"{name}={peers[name]}" for name in names)
         commands = []
         for name in names:
@@ -246,8 +288,27 @@ class Etcd(Spawned):
             ]
             data = str(folder / name)
             commands.append([etcd_program(), "--name", name, "--data-dir", data, *urls])
+            if login is not Login.NONE:
+                commands[-1] += self._tls_options(name, login, ports.pop())
         self._start(commands)
-        self._endpoints = [clients[name].removeprefix("http://") for name in names]
+        self._endpoints = [clients[name].removeprefix(f"{scheme}://") for name in names]
+        self._root, self.user = _enable_users_or_stop(self, folder, login)
+
+    def _tls_options(self, name: str, login: Login, http_port: int) -> list[str]:
+        own = issue(self._folder, name, node=True)
+        options = [
+            *(f"--cert-file={own.cert_file}", f"--key-file={own.key_file}"),
+            *(f"--peer-cert-file={own.cert_file}", f"--peer-key-file={own.key_file}"),
+            *("--peer-client-cert-auth", f"--peer-trusted-ca-file={own.ca_file}"),
+        ]
+        if login is Login.CERTIFICATE:
+            options += ["--client-cert-auth", f"--trusted-ca-file={own.ca_file}"]
+        # On a TLS port that also serves HTTP, etcd passes gRPC through Go's slower HTTP server, and warns about that.
+        apart = "--listen-client-http-urls"
+        usage = subprocess.run([etcd_program(), "--help"], capture_output=True, text=True)
+        if apart in usage.stdout + usage.stderr:
+            options.append(f"{apart}=https://127.0.0.1:{http_port}")
+        return options
 
     @property
     def etcd_endpoints(self) -> list[str]:
@@ -255,7 +316,7 @@ class Etcd(Spawned):
 
     async def connect(self, start: int = 0) -> Client:
         async def open_one() -> EtcdClient:
-            client = EtcdClient(self._endpoints[start % MEMBERS])
+            client = EtcdClient(self._endpoints[start % MEMBERS], self.user)
             try:
                 await client.get("/started")
             except BaseException:
@@ -266,15 +327,15 @@ class Etcd(Spawned):
         return await until(open_one)
 
     async def connect_to(self, member: int) -> Client:
-        return EtcdClient(self._endpoints[member])
+        return EtcdClient(self._endpoints[member], self.user)
 
     def sessions(self, start: int, ttl_s: float) -> Sessions:
-        return EtcdSessions(self._endpoints[start % MEMBERS], ttl_s)
+        return EtcdSessions(self._endpoints[start % MEMBERS], ttl_s, self.user)
 
     async def find_leader(self) -> int:
         async def look() -> int:
             for number, endpoint in enumerate(self._endpoints):
-                client = EtcdClient(endpoint)
+                client = EtcdClient(endpoint, self._root)
                 try:
                     if await client.leads():
                         return number
@@ -347,3 +408,8 @@ SYSTEMS: dict[str, Callable[[Path], System]] = {
     "etcd": Etcd,
     "zookeeper": ZooKeeper,
 }
+
+
+def secure_systems(login: Login = Login.CERTIFICATE) -> dict[str, Callable[[Path], System]]:
+    """Returns the systems that have a secure mode, like `SYSTEMS`."""
+    return {"coordinator": partial(Coordinator, login=login), "etcd": partial(Etcd, login=login)}

@@ -81,7 +81,7 @@ async def run_unary(system: System, seconds: float, rows: list[str]) -> dict[str
     """Measures calls of etcd's API, sent to the leader."""
     await (await system.connect()).close()
     endpoint = system.etcd_endpoints[await system.find_leader()]
-    client = EtcdClient(endpoint)
+    client = EtcdClient(endpoint, system.user)
     try:
         await client.prepare([key_of(caller) for caller in range(256)], VALUE)
         await closed_loop(system, 64, min(seconds, 2.0), puts(client))
@@ -105,7 +105,7 @@ async def measure_row(
         callers, make = LOOPS[row]
         return await closed_loop(system, callers, seconds, make(client))
     count = partial(client.read_write_count, KEY)
-    return await blast_once(system, count, endpoint, BLASTS[row], seconds)
+    return await blast_once(system, count, endpoint, BLASTS[row], seconds, system.user.token)
 
 
 async def blast_once(
@@ -123,8 +123,9 @@ async def blast_once(
     before_count = await read_write_count()
     before = cpu_s(system.processes)
     path = f"etcdserverpb.KV/{blast.method}"
+    scheme = "https" if system.user.tls else "http"
     done, length = await blast_with(
-        f"http://{endpoint}/{path}", blast.request, blast.callers, seconds, token
+        f"{scheme}://{endpoint}/{path}", blast.request, blast.callers, seconds, token
     )
     cpu = cpu_s(system.processes) - before
     if blast.writes:
@@ -135,7 +136,12 @@ async def blast_once(
 
 
 async def blast_with(
-    url: str, request: bytes, callers: int, seconds: float, token: str = ""
+    url: str,
+    request: bytes,
+    callers: int,
+    seconds: float,
+    token: str = "",
+    connections: int = CONNECTIONS,
 ) -> tuple[int, int]:
     """Runs h2load; returns the number of calls and the time in seconds. Raises RuntimeError if a call fails."""
     length = max(1, round(seconds))
@@ -143,8 +149,8 @@ async def blast_with(
         body = Path(folder) / "request"
         body.write_bytes(b"\0" + len(request).to_bytes(4, "big") + request)
         words = [
-            *(H2LOAD, "-t", "1", "-c", str(CONNECTIONS)),
-            *("-m", str(callers // CONNECTIONS), "-D", str(length)),
+            *(H2LOAD, "-t", "1", "-c", str(connections)),
+            *("-m", str(callers // connections), "-D", str(length)),
             *("-d", str(body), "-H", "content-type: application/grpc", "-H", "te: trailers"),
             *(("-H", f"token: {token}") if token else ()),
             url,

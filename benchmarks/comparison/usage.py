@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
 from collections.abc import Awaitable
@@ -13,6 +14,15 @@ PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 def cpu_s(processes: list[int]) -> float:
     """Returns the CPU time that processes have used, in seconds."""
     return sum(sum(cpu_times_s(pid)) for pid in processes)
+
+
+def cpu_s_by_process(processes: list[int]) -> dict[int, float]:
+    """Returns the CPU time of each of the processes that still exists, in seconds."""
+    found = {}
+    for pid in processes:
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            found[pid] = cpu_s([pid])
+    return found
 
 
 def cpu_times_s(pid: int) -> tuple[float, float]:

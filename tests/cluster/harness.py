@@ -29,12 +29,15 @@ class Cluster:
         self._probe = Probe()
         self._lock = threading.RLock()
 
-    def start(self, nodes: int = 3, wait: bool = True) -> None:
-        """Starts or restarts all nodes, and waits until they have a leader."""
+    def start(self, nodes: int = 3, wait: bool = True, tls: bool | None = None) -> None:
+        """Starts or restarts all nodes, and waits until they have a leader. `tls`: see `LocalCluster.start`."""
         with self._lock:
             fresh = not self._cluster.folder.exists
             # Includes space for a node that joins.
-            self._cluster.start(nodes, find_base_port(nodes + 1) if fresh else None)
+            self._cluster.start(nodes, find_base_port(nodes + 1) if fresh else None, tls)
+            if tls is not None:
+                self._probe.__exit__(None, None, None)
+                self._probe = self._cluster.probe()
         if wait:
             self.wait_ready()
 
