@@ -457,7 +457,7 @@ class Explanation(msgspec.Struct, frozen=True, gc=False, array_like=True):
     `route` means that only overload of the session's member, the leader or a majority was counted. `moving` means that
     all reported overload was counted, because the client may have been changing members. `unsure` means that the
     overload of other members, which the client may have tried, was counted only up to a maximum. `window` means that
-    only recent overload was counted.
+    only recent overload was counted. `returns` means that the leader also waited while other clients were returning.
     """
 
 

@@ -7,7 +7,8 @@ its full TTL again, minus its silence: the time without a keep-alive that earlie
 A session's *disconnect grace* is how long it survives after its keep-alive stream has broken. Its *route* is the member
 through which its keep-alives arrive. While a member that a session depends on is overloaded, the session's TTL and
 disconnect grace don't run down (`extensions`, `overload_poll`). After an *outage*, in which the leader was paused or
-there was no leader for `OUTAGE_S`, all sessions get their full TTL again.
+there was no leader for `OUTAGE_S`, all sessions get their full TTL again. While the clients that lost their connections
+keep returning, the leader waits for the others (`disruptions`).
 
 A *job* is a generator that does long work in small steps, between which the event loop runs (`work/jobs.py`).
 """
@@ -21,6 +22,7 @@ from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from itertools import islice
 
 from coordinator.node.health.load import Load
+from coordinator.node.sessions.disruptions import FEW_RETURNS, Disruptions
 from coordinator.node.sessions.expiry import Silence
 from coordinator.node.sessions.extensions import NO_ROUTE, ROAMING_TTLS, Extensions, Route
 from coordinator.node.sessions.silences import SilenceNotes
@@ -79,6 +81,7 @@ class Deadlines:
         self._queued: dict[int, float] = {}
         self._routes: dict[int, Route] = {}
         self._extended: set[int] = set()
+        self.disruptions = Disruptions()
 
     def __contains__(self, session_id: int) -> bool:
         return session_id in self.ends
@@ -105,6 +108,7 @@ class Deadlines:
         self.term, self.notes = term, notes
         self.started_at, self.started_for = now, "outage" if outage else "leader_change"
         self._opened_at, self._silent_s = now, silent_s
+        self.disruptions.add(now, certain=outage or len(silent_s) > FEW_RETURNS)
         self.run(self._adopt_all())
 
     def opened(self, session: Session, member: int, now: float) -> None:
@@ -117,6 +121,7 @@ class Deadlines:
 
         `number` is the stream number that came with the keep-alive; see `messages.KeepAlive.attachments`.
         """
+        self._note_return(session, number == 0, now)
         self.ends[session.id] = now + session.ttl_ms / 1000
         self._extended.discard(session.id)
         route = self._routes.get(session.id, NO_ROUTE)
@@ -124,6 +129,16 @@ class Deadlines:
             roams_s = ROAMING_TTLS * session.ttl_ms / 1000 if route.sure and number < 0 else 0
             self._routes[session.id] = Route(member, True, now + roams_s if roams_s else -math.inf)
         return self._streams.renewed(session, number, member, self.term)
+
+    def _note_return(self, session: Session, new_stream: bool, now: float) -> None:
+        """Tells `disruptions` of a keep-alive that shows that its client was disconnected."""
+        end, ttl_s = self.ends[session.id], session.ttl_ms / 1000
+        overdue = now > end - (1 - OVERDUE_SHARE) * ttl_s
+        if not (new_stream or overdue) or self.disruptions.returned(end, ttl_s, now):
+            return
+        if new_stream and overdue and self._streams.number_of(session.id):
+            # The cause may be one that no member has reported, such as a proxy that hangs.
+            self.disruptions.add(now, certain=False)
 
     def renewed_before(self, member: int, ids: Iterable[int]) -> Job:
         """A job that records `member` as the route of sessions that an earlier leader renewed through that member."""
@@ -177,6 +192,8 @@ class Deadlines:
                 self.push(session_id)
         if any_lost:
             self._streams.expect_return(now)
+            if self._streams.scattered_since(now):
+                self.disruptions.add(now, certain=True)
 
     def ended(self, session_id: int) -> None:
         """Forgets a session."""
@@ -199,6 +216,7 @@ class Deadlines:
         self._heap, self.ends, self._queued = [], {}, {}
         self._routes, self._extended, self._silent_s = {}, set(), {}
         self._streams.drop()
+        self.disruptions.drop()
 
     def run(self, job: Job) -> None:
         """Adds a job that ends when the deadlines are dropped."""
@@ -248,6 +266,7 @@ class Deadlines:
         self.notes.restart()
         self.restarted_at = now
         self._extended.clear()
+        self.disruptions.add(now, certain=True)
 
     def _start(self, session: Session, now: float) -> None:
         """Starts the TTL of a session."""
@@ -278,6 +297,21 @@ class Deadlines:
             began_at = max(began_at, self._streams.scattered_until - grace_s)
             grace_s += extension.since(began_at)
         return min(end, began_at + grace_s)
+
+    def awaited_until(self, session_id: int, extensions: Extensions) -> float:
+        """Returns until when a session is kept beyond `end_of`, as others are returning; else minus infinity."""
+        if not self.disruptions.any_returns:
+            return -math.inf
+        session, broke_at = self.renewable(session_id), self._streams.broke_at(session_id)
+        # A stream that broke alone is the sign of a crash, whatever happens to other clients.
+        if session is None or not (broke_at is None or self._streams.scattered_since(broke_at)):
+            return -math.inf
+        end = self.end_of(session_id, extensions)
+        extension = extensions.of(*self.way_of(session, extensions))
+        until = self.disruptions.awaited_until(
+            self.ends[session_id], session.ttl_ms / 1000, end, extension
+        )
+        return until if until > end else -math.inf
 
     def heard_at(self, session: Session) -> float:
         """Returns when a session was last renewed, as far as this leader knows."""
@@ -339,10 +373,14 @@ class Deadlines:
     def postpone(self, session_id: int, extensions: Extensions | None, now: float) -> bool:
         """Puts a session from `take_due` back on the heap if it is not due after all. Returns whether it did so.
 
-        The session is not due if its deadline, extended by `extensions`, is later than `now`.
+        The session is not due if its deadline, extended by `extensions`, is later than `now`, or if the leader still
+        waits for its return.
         """
         self._streams.unsettle(session_id)
-        if (end := self.end_of(session_id, extensions)) <= now:
+        end = self.end_of(session_id, extensions)
+        if end <= now and extensions is not None:
+            end = self.awaited_until(session_id, extensions)
+        if end <= now:
             return False
         self.push(session_id, end)
         self._extended.add(session_id)

@@ -117,7 +117,7 @@ class SessionExpirer:
             any_silent,
             self._expire,
             lambda: self._consensus.status.applied_index,
-            self._load,
+            lambda at: [*self._load.lags(at), *self._deadlines.disruptions.periods(at)],
             self._measures.journal_sync.last_s,
         )
         self._deadlines.begin(term, notes, silent_s, outage, now)
@@ -138,6 +138,11 @@ class SessionExpirer:
         """Repeats the log entries that list sessions without keep-alives, as a newly connected member may lack them."""
         if self._deadlines.notes is not None:
             self._deadlines.notes.repeat()
+
+    def peer_lost(self) -> None:
+        """Expects the clients of a disconnected member to return through other members."""
+        if self._deadlines.notes is not None:
+            self._deadlines.disruptions.add(self._loop.time(), certain=False)
 
     def stop(self) -> None:
         """Drops all deadlines, as this member stops."""

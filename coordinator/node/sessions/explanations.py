@@ -17,6 +17,7 @@ import structlog
 from coordinator.consensus.interface import Peer
 from coordinator.node.health.load import WINDOW_S
 from coordinator.node.sessions.deadlines import Deadlines
+from coordinator.node.sessions.disruptions import WAIT_S_MAX
 from coordinator.node.sessions.extensions import UNSURE_S_MAX, Extensions
 from coordinator.node.sessions.streams import Streams
 from coordinator.state.commands import Explanation
@@ -39,6 +40,7 @@ _LIMITS = {
     "moving": "The client may have been changing nodes, so all overload that the nodes reported was counted.",
     "unsure": f"The lag of other nodes, which the client may have tried, counts for at most {UNSURE_S_MAX:g} s.",
     "window": f"Only the overload of the last {WINDOW_S:g} s counts.",
+    "returns": f"The leader waited while other clients were returning, which it does for at most {WAIT_S_MAX:g} s.",
 }
 
 log = structlog.get_logger()
@@ -58,7 +60,9 @@ def explain(
     began_at = max(heard_at if broke_at is None else broke_at, deadlines.restarted_at)
     extension = extensions.of(route, moving)
     extension_s = extension.since(began_at)
-    if extension_s < extension.possible.since(began_at):
+    if deadlines.awaited_until(session.id, extensions) > -math.inf:
+        limit = "returns"
+    elif extension_s < extension.possible.since(began_at):
         limit = "unsure"
     elif extension_s and began_at < now - WINDOW_S:
         limit = "window"
@@ -99,7 +103,7 @@ def in_words(facts: Explanation, members: Iterable[Peer]) -> str:
         found.append(
             f"The deadline was extended by {_seconds(facts.extension_ms)} because of overload, mostly on {overloaded}."
         )
-    else:
+    elif facts.limit != "returns":
         found.append("The deadline was not extended.")
     found.append(_LIMITS.get(facts.limit, ""))
     return " ".join(filter(None, found))

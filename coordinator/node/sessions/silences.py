@@ -31,7 +31,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import islice
 
 from coordinator.errors import RequestError
-from coordinator.node.health.load import Load, Overloads
+from coordinator.node.health.load import Overloads, Period
 from coordinator.state.commands import SessionExpire, Silences
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Applied, Outcome
@@ -67,8 +67,8 @@ used up much of their TTL.
 COUNTED_SHARE_MIN = 0.1
 """The minimum rate of the leader's clock, as a share of real time.
 
-Time in which the leader lags (can't keep up with its clients) does not count as silence. The minimum rate ensures that
-silence still grows on a leader that lags all the time.
+Time in which the leader lags (can't keep up with its clients) or waits for returning clients (`disruptions`) does not
+count as silence. The minimum rate ensures that silence still grows if that is the case all the time.
 """
 
 
@@ -144,17 +144,18 @@ class SilenceNotes:
         any_silent: bool,
         propose: Callable[[SessionExpire], asyncio.Future[Outcome]],
         applied_index: Callable[[], int],
-        load: Load,
+        excused: Callable[[float], Iterable[Period]],
         sync_s: float = 0.0,
     ) -> None:
         """`any_silent` is whether earlier leaders have noted silence. If so, the first note is written without delay.
 
+        `excused` takes the present time, and returns the recent periods that don't count as silence.
         `sync_s` is how long a sync of the journal takes.
         """
         self._term = term
         self._propose = propose
         self._applied_index = applied_index
-        self._load = load
+        self._excused = excused
         self._loop = asyncio.get_running_loop()
         self._began_at = self._read_at = self._loop.time()
         self._clock_s = 0.0
@@ -234,7 +235,7 @@ class SilenceNotes:
     def _read_clock_ms(self) -> int:
         now = self._loop.time()
         passed_s = now - self._read_at
-        behind_s = Overloads(self._load.lags(now), now).since(self._read_at)
+        behind_s = Overloads(self._excused(now), now).since(self._read_at)
         self._clock_s += max(passed_s - behind_s, COUNTED_SHARE_MIN * passed_s)
         self._read_at = now
         return math.floor(1000 * self._clock_s)

@@ -79,7 +79,9 @@ class Survey:
                 continue
             if session_id not in extended:
                 yield "silent_member", self._overload_poll.slowest(), delay_s, count
-            elif self._streams.is_lost(session_id) and self._streams.returned_at > now:
+            elif self._deadlines.awaited_until(session_id, extensions) > now or (
+                self._streams.is_lost(session_id) and self._streams.returned_at > now
+            ):
                 yield "reconnects", 0, delay_s, count
             else:
                 heard_at = self._deadlines.deadline_of(session) - session.ttl_ms / 1000
