@@ -6,8 +6,8 @@ import asyncio
 import contextlib
 import math
 import socket
-import ssl
 from collections.abc import Callable
+from functools import partial
 from typing import Protocol, cast
 
 import structlog
@@ -15,9 +15,15 @@ import structlog
 from coordinator.limit_log import Excess, report_closed
 from coordinator.net.encryption import Encryption
 from coordinator.net.listening import has_given_up, waiting_connections
+from coordinator.net.tls_transport import TlsTransport
+from coordinator.work.scheduler import Kind, current_scheduler
 
 ACCEPTED_PER_TURN = 16
-"""How many connections are accepted in one turn of the event loop. Each brings about a millisecond of work."""
+"""How many connections are accepted in one turn of the event loop. Each brings about a millisecond of work.
+
+TLS handshakes take longer, so their steps wait in the scheduler. Each waiting step counts towards this number. That
+keeps a flood in the system's queue, where it costs nothing, and lets the handshakes that have begun finish soon.
+"""
 STANDING_S = 1.0
 """If connections have waited for so long without a break, and a client has given up, the queue is kept short."""
 WAIT_S_MAX = 0.1
@@ -81,6 +87,9 @@ class Acceptor:
         `backlog`: the length of the socket's queue.
         """
         self._busy = busy
+        self._scheduler = current_scheduler()
+        self.waiting_handshakes = 0
+        """How many TLS handshakes wait in the scheduler."""
         self._try_again = try_again or (lambda _: refusal)
         self._standing_since = math.inf
         """Since when the queue has not been empty."""
@@ -139,7 +148,8 @@ class Acceptor:
 
     def _accept_some(self, now: float) -> None:
         # Otherwise, the clients of a flood would give up in the next queue, after they have cost much more.
-        for _ in range(1 if self._sheds and self._busy() else ACCEPTED_PER_TURN):
+        most = 1 if self._sheds and self._busy() else ACCEPTED_PER_TURN
+        for _ in range(most - self.waiting_handshakes):
             try:
                 accepted, address = self._socket.accept()
             except (BlockingIOError, InterruptedError, ConnectionAbortedError):
@@ -159,7 +169,7 @@ class Acceptor:
                 with accepted, contextlib.suppress(OSError):
                     accepted.send(self._refusal)
                 continue
-            task = self._loop.create_task(self._establish(accepted, connection))
+            task = self._loop.create_task(self._establish(accepted, connection, address[0]))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
 
@@ -180,43 +190,56 @@ class Acceptor:
             self._shortened = None
             self._socket.listen(self._backlog)
 
-    async def _establish(self, accepted: socket.socket, connection: Accepted) -> None:
+    async def _establish(self, accepted: socket.socket, connection: Accepted, host: str) -> None:
         try:
-            context = await self._context_for(accepted)
-            await self._loop.connect_accepted_socket(
-                lambda: cast("asyncio.Protocol", connection),
-                accepted,
-                ssl=context,
-                ssl_handshake_timeout=None if context is None else self._timeout_s,
-            )
-        except OSError:
+            protocol = await self._secure(accepted, cast("asyncio.Protocol", connection))
+            await self._loop.connect_accepted_socket(lambda: protocol, accepted)
+        except OSError as error:
             # The client does not speak TLS, has no valid certificate, is too slow, or has disconnected.
-            return
+            if self._encryption is not None:
+                self._encryption.handshake_failed(error, host)
         finally:
             if not connection.connected:
                 connection.connection_lost(None)
 
-    async def _context_for(self, accepted: socket.socket) -> ssl.SSLContext | None:
-        """Returns None for a connection without TLS."""
-        encryption = self._encryption
-        if encryption is None or not (encryption.required or await self._begins_tls(accepted)):
-            return None
-        return encryption.context if self._http2 else encryption.context_without_http2
-
-    async def _begins_tls(self, accepted: socket.socket) -> bool:
-        """Returns whether the client starts a TLS handshake. If it is silent, closes the socket and raises OSError."""
-        readable = asyncio.Event()
-        self._loop.add_reader(accepted, readable.set)
-        first = None
+    async def _secure(
+        self, accepted: socket.socket, protocol: asyncio.Protocol
+    ) -> asyncio.Protocol:
+        """Does the TLS handshake, if any, and returns the socket's protocol. Closes the socket if it raises."""
+        if (encryption := self._encryption) is None:
+            return protocol
         try:
             async with asyncio.timeout(self._timeout_s):
-                await readable.wait()
-            first = accepted.recv(1, socket.MSG_PEEK)
+                if not (encryption.required or await self._begins_tls(accepted)):
+                    return protocol
+                context = encryption.context if self._http2 else encryption.context_without_http2
+                transport = TlsTransport(context, protocol)
+                await transport.shake_hands(accepted, partial(self._await_turn, accepted))
+        except BaseException:
+            accepted.close()
+            raise
+        return transport
+
+    async def _await_turn(self, accepted: socket.socket, first: bool) -> None:
+        """Waits until there is time for a step of a handshake. Raises OSError if it is not worth beginning."""
+        if self.waiting_handshakes or not self._scheduler.has_time():
+            self.waiting_handshakes += 1
+            try:
+                await self._scheduler.turn("", Kind.HANDSHAKES)
+            finally:
+                self.waiting_handshakes -= 1
+        if first and has_given_up(accepted):
+            raise ConnectionResetError
+
+    async def _begins_tls(self, accepted: socket.socket) -> bool:
+        """Waits for the client's first byte, and returns whether it starts a TLS handshake."""
+        readable = asyncio.Event()
+        self._loop.add_reader(accepted, readable.set)
+        try:
+            await readable.wait()
         finally:
             self._loop.remove_reader(accepted)
-            if first is None:
-                accepted.close()
-        return first == TLS_HANDSHAKE
+        return accepted.recv(1, socket.MSG_PEEK) == TLS_HANDSHAKE
 
     def stop_accepting(self) -> None:
         """Accepts no more connections; handshakes in progress go on."""

@@ -56,6 +56,8 @@ ValueT = TypeVar("ValueT")
 class Kind(enum.IntEnum):
     """Kinds of work. Each has its own queue, so that much of one does not hold up the others."""
 
+    HANDSHAKES = enum.auto()
+    """Computing a step of a TLS handshake."""
     INPUT = enum.auto()
     """Parsing what a connection has received."""
     REQUESTS = enum.auto()

@@ -140,13 +140,14 @@ class FrontServer:
         return state
 
     def backlog(self) -> int:
-        """Returns how many connections wait to be accepted; all that may, while some are refused for that."""
+        """Returns how many connections wait to be accepted or for a handshake; the maximum while some are refused."""
         state = self._state
         if state and any(
             state.loop.time() - each.refused_at < STANDING_S for each in self._acceptors
         ):
             return BACKLOG
-        return sum(map(waiting_connections, self._listening or self._sockets))
+        handshakes = sum(each.waiting_handshakes for each in self._acceptors)
+        return handshakes + sum(map(waiting_connections, self._listening or self._sockets))
 
     def _check_connections(self) -> None:
         """Checks all connections and the TLS certificate; repeats itself."""

@@ -1,0 +1,238 @@
+"""The server's side of a TLS connection with a client.
+
+The event loop's own TLS is not used, for two reasons. It computes each step of a handshake as soon as the input has
+arrived, however many handshakes there are. And it gives each connection a buffer of 256 KiB, and further ones that
+grow to the size of its largest message.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import ssl
+import sys
+from collections.abc import Awaitable, Callable
+from typing import Any, cast
+
+PIECE_BYTES = 4096
+"""Data passes OpenSSL's memory buffers in pieces of this size, because these buffers never shrink."""
+RECORD_BYTES_MAX = 16384
+CLOSE_TIMEOUT_S = 30.0
+"""How long a client may take to read the last output, and to close its side of the connection."""
+
+_NOBODY = asyncio.Protocol()
+
+
+class TlsTransport(asyncio.Transport, asyncio.Protocol):
+    """The transport of an application's protocol, and the protocol of the TCP transport beneath it.
+
+    First call `shake_hands`, and then connect the socket to this object. TCP's transport does all flow control.
+    """
+
+    __slots__ = (
+        "_certificate",
+        "_close_timer",
+        "_ended",
+        "_incoming",
+        "_outgoing",
+        "_paused",
+        "_protocol",
+        "_tcp",
+        "_tls",
+    )
+
+    def __init__(self, context: ssl.SSLContext, protocol: asyncio.Protocol) -> None:
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._protocol = protocol
+        self._tcp: asyncio.Transport
+        self._certificate: object = None
+        self._paused = False
+        self._ended = False
+        """Whether the client has ended its output."""
+        self._close_timer: asyncio.TimerHandle | None = None
+
+    async def shake_hands(
+        self, connected: socket.socket, before_step: Callable[[bool], Awaitable[None]]
+    ) -> None:
+        """Does the handshake. Raises OSError.
+
+        `before_step` is awaited before each computation, with whether nothing has been sent to the client yet.
+        """
+        loop, answered, complete = asyncio.get_running_loop(), False, False
+        while not complete:
+            received = await loop.sock_recv(connected, PIECE_BYTES)
+            if not received:
+                raise ConnectionResetError
+            await before_step(not answered)
+            self._incoming.write(received)
+            try:
+                self._tls.do_handshake()
+                complete = True
+            except ssl.SSLWantReadError:
+                pass
+            except ssl.SSLError:
+                with contextlib.suppress(OSError):
+                    connected.send(self._outgoing.read())
+                    # Closing with unread input would reset the connection, and the client might lose that alert.
+                    connected.recv(RECORD_BYTES_MAX)
+                raise
+            if self._outgoing.pending:
+                answered = True
+                await loop.sock_sendall(connected, self._outgoing.read())
+        self._certificate = self._tls.getpeercert()
+        if sys.platform == "linux":
+            # TLS 1.3 ends with a message of the client. With Nagle's algorithm, the client's first request waits until
+            # that message is acknowledged, which the system would delay by 40 ms.
+            connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+
+    # --- the protocol of TCP's transport --------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # uvloop's transports are no subclasses of asyncio's.
+        self._tcp = cast("asyncio.Transport", transport)
+        self._protocol.connection_made(self)
+        self._deliver_soon()
+
+    def data_received(self, data: bytes) -> None:
+        if self.is_closing():
+            return
+        if self._paused:
+            self._incoming.write(data)
+            self._tcp.pause_reading()
+            return
+        try:
+            content = self._decrypt(data)
+        except ssl.SSLError:
+            self.abort()
+            return
+        if self._outgoing.pending:
+            self._tcp.write(self._outgoing.read())
+        if content:
+            self._protocol.data_received(content)
+        if self._ended and not (self._paused or self.is_closing()):
+            # As with the event loop's own TLS, a connection can't stay half open.
+            self._protocol.eof_received()
+            self.close()
+
+    def _decrypt(self, data: bytes) -> bytes:
+        incoming, read, pieces = self._incoming, self._tls.read, list[bytes]()
+        for start in range(0, len(data) or 1, PIECE_BYTES):
+            incoming.write(data[start : start + PIECE_BYTES])
+            try:
+                # Each call returns a whole record, and OpenSSL does not read ahead.
+                while incoming.pending:
+                    if not (piece := read(RECORD_BYTES_MAX)):
+                        self._ended = True
+                        return b"".join(pieces)
+                    pieces.append(piece)
+            except ssl.SSLWantReadError:
+                pass
+        return b"".join(pieces)
+
+    def _deliver_soon(self) -> None:
+        """Passes on what arrived with the end of the handshake, or while reading was paused."""
+        if self._incoming.pending or self._ended:
+            asyncio.get_running_loop().call_soon(self._deliver)
+
+    def _deliver(self) -> None:
+        try:
+            self.data_received(b"")
+        except Exception:
+            self.abort()
+            raise
+
+    def eof_received(self) -> bool:
+        self._ended = True
+        self.data_received(b"")
+        return not self.is_closing()
+
+    def pause_writing(self) -> None:
+        self._protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._protocol.resume_writing()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        if self._close_timer is not None:
+            self._close_timer.cancel()
+        protocol, self._protocol = self._protocol, _NOBODY
+        protocol.connection_lost(exc)
+
+    # --- the transport of the application's protocol --------------------------------------------
+
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        if self.is_closing():
+            return
+        records = []
+        try:
+            for start in range(0, len(data), PIECE_BYTES):
+                self._tls.write(data[start : start + PIECE_BYTES])
+                records.append(self._outgoing.read())
+        except ssl.SSLError:
+            self.abort()
+        else:
+            self._tcp.write(b"".join(records))
+
+    def close(self) -> None:
+        """Ends the output, and discards input until the client closes, as a reset could make it lose that output."""
+        if self.is_closing():
+            return
+        self._close_timer = asyncio.get_running_loop().call_later(CLOSE_TIMEOUT_S, self.abort)
+        self._incoming.read()
+        with contextlib.suppress(ssl.SSLError):
+            self._tls.unwrap()
+        self._tcp.write(self._outgoing.read())
+        if self._ended or self._tcp.is_closing():
+            self._tcp.close()
+            return
+        self._tcp.resume_reading()
+        try:
+            self._tcp.write_eof()
+        except OSError:
+            self.abort()
+
+    def abort(self) -> None:
+        self._tcp.abort()
+
+    def is_closing(self) -> bool:
+        return self._close_timer is not None or self._tcp.is_closing()
+
+    def can_write_eof(self) -> bool:
+        return False
+
+    def pause_reading(self) -> None:
+        if not self.is_closing():
+            self._paused = True
+            self._tcp.pause_reading()
+
+    def resume_reading(self) -> None:
+        if self._paused and not self.is_closing():
+            self._paused = False
+            self._tcp.resume_reading()
+            self._deliver_soon()
+
+    def is_reading(self) -> bool:
+        return not (self._paused or self.is_closing())
+
+    def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
+        self._tcp.set_write_buffer_limits(high, low)
+
+    def get_write_buffer_size(self) -> int:
+        return self._tcp.get_write_buffer_size()
+
+    def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        self._protocol = cast("asyncio.Protocol", protocol)
+
+    def get_protocol(self) -> asyncio.BaseProtocol:
+        return self._protocol
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        if name == "peercert":
+            return self._certificate
+        if name == "ssl_object":
+            return self._tls
+        if name == "sslcontext":
+            return self._tls.context
+        return self._tcp.get_extra_info(name, default)
