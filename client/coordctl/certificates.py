@@ -15,9 +15,11 @@ from coordctl.options import EXIT_FAILED, options, print_error, shared_options
 from coordctl.survey import examined_members
 from coordinator_client import Client, KeyValue, errors
 from coordinator_common import revoked, validation
+from coordinator_common.chains import Authorities
 from coordinator_common.diagnosis.authorities import TRUSTING, files_of, reports_trust
 from coordinator_common.diagnosis.facts import ExaminedMember, Vitals
 from coordinator_common.revoked import Identity, is_among
+from coordinator_common.x509 import parse_pem
 
 FILE_SIZE_BYTES_MAX = 1024 * 1024
 NAME_LENGTH_MAX = 64
@@ -118,7 +120,15 @@ def _read(file: Path) -> tuple[Identity, bytes]:
 def _check_not_own(ids: Collection[str]) -> None:
     """Whoever revokes keeps a way in."""
     tls = options().tls
-    if tls is not None and tls.cert_file and is_among(_read(Path(tls.cert_file))[0].id, ids):
+    if tls is None or not tls.cert_file:
+        return
+    own, trusted = (
+        parse_pem(Path(file).read_bytes()) if file else [] for file in (tls.cert_file, tls.ca_file)
+    )
+    issuers = Authorities([*own[1:], *trusted]).extended(own[:1])[1:]
+    if any(
+        is_among(each.id, ids) for each in (*own[:1], *filter(revoked.is_revocable_issuer, issuers))
+    ):
         raise errors.InvalidArgument(
             "this command connects with that certificate: keep a copy of it, replace it with "
             "`coordinator certs renew DIR NAME`, and revoke the copy"
@@ -136,7 +146,12 @@ def _check_members(
     using = {
         each.name
         for each in members
-        if each.vitals and any(is_among(file.id, ids) for file in each.vitals.certificates)
+        if each.vitals
+        and any(
+            is_among(id, ids)
+            for file in each.vitals.certificates
+            for id in (file.id, *file.issuer_ids)
+        )
     }
     voters, names = [each for each in members if each.voter], ", ".join(sorted(using))
     left = [each for each in voters if each.vitals and each.name not in using]

@@ -14,8 +14,11 @@ from typing import TYPE_CHECKING, Self
 
 from coordinator_client.errors import InvalidArgument
 from coordinator_common import validation
+from coordinator_common.chains import Authorities, trust
 from coordinator_common.grpc_options import CHANNEL_OPTIONS
 from coordinator_common.logs import log as _log
+from coordinator_common.reloading import Certificates, File, Reloads
+from coordinator_common.x509 import parse_pem
 
 if TYPE_CHECKING:
     import grpc
@@ -23,7 +26,6 @@ if TYPE_CHECKING:
 __all__ = ["VARIABLES", "Secured", "Tls", "explain", "is_distrust", "is_unclear", "secured"]
 
 
-File = str | os.PathLike[str]
 VARIABLES = {
     "ca_file": "COORDINATOR_CACERT",
     "cert_file": "COORDINATOR_CERT",
@@ -62,32 +64,41 @@ class CurrentContext:
     def __init__(self, tls: Tls) -> None:
         """Raises InvalidArgument if a file can't be used."""
         self._tls = tls
-        self._versions = _versions(tls)
+        self._reloads = Reloads((tls.ca_file, tls.cert_file, tls.key_file))
+        self.files = _read_files(tls)
+        """The contents in use of the CA file, the key file and the certificate file."""
         self._context = _make_context(tls)
 
     def get(self) -> ssl.SSLContext:
-        """Returns the context for a new connection."""
-        versions = _versions(self._tls)
-        if versions != self._versions:
-            try:
-                self._context = _make_context(self._tls)
-            except InvalidArgument as error:
-                # Probably one file was replaced and the other was not yet, so look again next time.
+        """Returns the context for a new connection. Files that can't be used don't replace usable ones."""
+        if self._reloads.begin():
+            error = self._reload()
+            if self._reloads.end(error) and error:
                 _log.warning("the changed files of certificates can't be used yet: %s", error)
-            else:
-                self._versions = versions
         return self._context
+
+    def _reload(self) -> str:
+        """Takes the files into use, or returns why not."""
+        tls = self._tls
+        try:
+            files, context = _read_files(tls), _make_context(tls)
+        except InvalidArgument as unusable:
+            return str(unusable)
+        objection = _certificates(tls, self.files).objection_to(_certificates(tls, files))
+        if not (error := self._reloads.disturbance() or objection):
+            self.files, self._context = files, context
+        return error
 
 
 @dataclass(frozen=True)
 class Secured:
     """The loaded TLS settings.
 
-    `files` and `options` are for grpcio. The other fields are for the built-in transport.
+    `credentials` and `options` are for grpcio. The other fields are for the built-in transport.
     """
 
     files: tuple[bytes | None, ...]
-    """The contents of the CA file, the key file and the certificate file."""
+    """The contents of the CA file, the key file and the certificate file, when they were first read."""
     options: tuple[tuple[str, int | str], ...]
     context: CurrentContext
     server_name: str | None
@@ -95,10 +106,11 @@ class Secured:
 
     @property
     def credentials(self) -> grpc.ChannelCredentials:
-        """The contents of the files, as credentials for a grpcio channel."""
+        """The current contents of the files, as credentials for a grpcio channel."""
         import grpc
 
-        return grpc.ssl_channel_credentials(*self.files)
+        self.context.get()
+        return grpc.ssl_channel_credentials(*self.context.files)
 
 
 def secured(tls: Tls) -> Secured:
@@ -113,31 +125,44 @@ def secured(tls: Tls) -> Secured:
     if tls.server_name is not None:
         name = validation.text(tls.server_name, "server_name")
         options = (*options, ("grpc.ssl_target_name_override", name))
-    files = tuple(
-        None if file is None else _read(file) for file in (tls.ca_file, tls.key_file, tls.cert_file)
+    return Secured(context.files, options, context, name)
+
+
+def fault_of_own_certificate(tls: Tls) -> str:
+    """Returns why nodes would refuse the certificate in `cert_file`; empty: the files don't show a reason."""
+    try:
+        return _certificates(tls, _read_files(tls)).fault_of_own()
+    except InvalidArgument:
+        return ""
+
+
+def _read_files(tls: Tls) -> tuple[bytes | None, ...]:
+    authorities, own, key = (
+        None if file is None else _read(file) for file in (tls.ca_file, tls.cert_file, tls.key_file)
     )
-    return Secured(files, options, context, name)
+    return authorities, key, own
+
+
+def _certificates(tls: Tls, files: tuple[bytes | None, ...]) -> Certificates:
+    authorities, _, own = files
+    trusted = Authorities(parse_pem(authorities or b""))
+    return Certificates(parse_pem(own or b""), tls.cert_file, trusted, tls.ca_file, ("client",))
 
 
 def _make_context(tls: Tls) -> ssl.SSLContext:
     # gRPC accepts invalid files, and then every connection fails without a reason. So they are checked here.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.set_alpn_protocols(["h2"])
-    # As in gRPC, the CA file may contain only an intermediate CA, without its root.
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if tls.ca_file is None:
         _trust_public_authorities(context)
     else:
-        _read(tls.ca_file)
         try:
-            context.load_verify_locations(tls.ca_file)
+            trust(context, tls.ca_file)
         except (ssl.SSLError, OSError):
             raise InvalidArgument(
                 f"there is no certificate in PEM in {_name(tls.ca_file)}"
             ) from None
     if tls.cert_file is not None and tls.key_file is not None:
-        _read(tls.cert_file)
-        _read(tls.key_file)
         try:
             # Without a password argument, OpenSSL would ask for one on the terminal if the key is encrypted.
             context.load_cert_chain(tls.cert_file, tls.key_file, password="")
@@ -157,21 +182,9 @@ def _trust_public_authorities(context: ssl.SSLContext) -> None:
         Path((package and package.origin) or "").parent / "_cython" / "_credentials" / "roots.pem"
     )
     try:
-        context.load_verify_locations(chosen or included)
+        trust(context, chosen or included)
     except (ssl.SSLError, OSError):
         context.load_default_certs()
-
-
-def _versions(tls: Tls) -> tuple[tuple[int, int, int] | None, ...]:
-    """Returns the modification time, size and inode of each file, which change when it is replaced or written."""
-    found: list[tuple[int, int, int] | None] = []
-    for file in (tls.ca_file, tls.cert_file, tls.key_file):
-        try:
-            status = None if file is None else os.stat(file)
-        except (OSError, ValueError, TypeError):
-            status = None
-        found.append(status and (status.st_mtime_ns, status.st_size, status.st_ino))
-    return tuple(found)
 
 
 def _name(file: File) -> str:

@@ -24,10 +24,14 @@ VitalsT = TypeVar("VitalsT", Vitals, messages.Vitals)
 
 
 def without_details(vitals: VitalsT) -> VitalsT:
-    """Returns vitals without the error of a backup, which may name a folder of the machine, and without keys."""
+    """Returns vitals without the errors of backups and reloads, which may name local files, and without keys."""
     hidden = tuple(replace(each, start="") for each in vitals.large_ranges)
     skipped = tuple(replace(each, key="", reason="") for each in vitals.skipped_keys[:1])
-    vitals = replace(vitals, large_ranges=hidden, skipped_keys=skipped)
+    files = tuple(
+        replace(each, reload_error=each.reload_error and "its log says why")
+        for each in vitals.certificates
+    )
+    vitals = replace(vitals, certificates=files, large_ranges=hidden, skipped_keys=skipped)
     if vitals.backups is None or not vitals.backups.error:
         return vitals
     return replace(vitals, backups=replace(vitals.backups, error="its log says why"))

@@ -136,13 +136,12 @@ def _token_of(call: Call) -> str | None:
 def user_in(certificate: Mapping[str, Any]) -> str:
     """Returns the common name in a client's certificate, as `ssl` describes it; empty: it names no user.
 
-    That of a node is no user, even if a user has its name.
+    Of several, the last is the most specific one, and counts, as in etcd.
+    The certificate of a node is no user, even if a user has its name.
     """
     if members_in(certificate):
         return ""
-    for names in certificate.get("subject", ()):
-        for kind, value in names:
-            # Names with NUL are those of the members' own work.
-            if kind == "commonName" and "\0" not in value:
-                return str(value)
-    return ""
+    attributes = dict(each for names in certificate.get("subject", ()) for each in names)
+    name = str(attributes.get("commonName", ""))
+    # Names with NUL are those of the members' own work.
+    return "" if "\0" in name else name

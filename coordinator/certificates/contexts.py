@@ -7,15 +7,14 @@ import ssl
 import tempfile
 from pathlib import Path
 
-from coordinator.certificates.validity import completed_chain
+from coordinator.certificates.contents import Contents
 from coordinator.errors import ConfigError
+from coordinator_common.chains import trust
 
 _ALERTS = ("SSLV3_ALERT_", "TLSV1_ALERT_", "TLSV13_ALERT_")
 
 
-def make_context(
-    certificate: Path, key: Path, authorities: Path | None, *, server: bool = True
-) -> ssl.SSLContext:
+def make_context(contents: Contents, *, server: bool = True) -> ssl.SSLContext:
     """Returns a context that presents a certificate, and requires one if there are authorities. Raises ConfigError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -26,11 +25,11 @@ def make_context(
         # Tickets take a sixth of a handshake's time, and are useless after a restart, when most clients connect.
         # TLS 1.3 then keeps no sessions. Python can't turn off the cache of TLS 1.2, whose clients may still resume.
         context.num_tickets = 0
-    if authorities is not None:
-        load_authorities(context, authorities)
-    _load_certificate(context, certificate, key)
-    if authorities is not None and (chain := completed_chain(certificate, authorities)):
-        _prepare_chain(context, chain, key)
+    if contents.authorities_file is not None:
+        load_authorities(context, contents.authorities_file)
+    _load_certificate(context, contents.certificate_file, contents.key_file)
+    if chain := contents.completed_chain():
+        _prepare_chain(context, chain, contents.key_file)
     return context
 
 
@@ -45,8 +44,6 @@ def _prepare_chain(context: ssl.SSLContext, chain: bytes, key: Path) -> None:
 
 def _load_certificate(context: ssl.SSLContext, certificate: Path, key: Path) -> None:
     """Lets a context present a certificate. Raises ConfigError."""
-    _check_readable(certificate)
-    _check_readable(key)
     try:
         # Without a password OpenSSL would ask for that of an encrypted key on the terminal.
         context.load_cert_chain(certificate, key, password="")
@@ -64,23 +61,13 @@ def _load_certificate(context: ssl.SSLContext, certificate: Path, key: Path) -> 
 
 def load_authorities(context: ssl.SSLContext, authorities: Path) -> None:
     """Lets a context require a certificate that one of these authorities signed. Raises ConfigError."""
-    _check_readable(authorities)
     try:
-        context.load_verify_locations(authorities)
+        trust(context, authorities)
     except ssl.SSLError:
         raise ConfigError(f"there is no certificate in PEM in {authorities}") from None
     except OSError as error:
         raise ConfigError(f"can't read {authorities}: {error.strerror}") from None
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.verify_mode = ssl.CERT_REQUIRED
-
-
-def _check_readable(file: Path) -> None:
-    """Raises ConfigError: the errors of OpenSSL don't name the file."""
-    try:
-        file.read_bytes()
-    except OSError as error:
-        raise ConfigError(f"can't read {file}: {error.strerror}") from None
 
 
 def explain(error: ssl.SSLError) -> str:

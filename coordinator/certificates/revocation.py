@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from coordinator.errors import ConfigError
+from coordinator_common.x509 import Certificate, Name, parse_name
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -23,32 +24,22 @@ class Revocations:
     """The lists of all authorities in a file."""
 
     def __init__(self, lists: Iterable[x509.CertificateRevocationList] = ()) -> None:
-        self._lists = tuple(lists)
+        self._serials: dict[Name, set[int]] = {}
+        for each in lists:
+            serials = self._serials.setdefault(parse_name(each.issuer.public_bytes()), set())
+            serials.update(entry.serial_number for entry in each)
 
-    def include(self, certificate: bytes | None) -> bool:
-        """Returns whether a certificate, in DER, is revoked."""
-        if not self._lists or not certificate:
-            return False
-        from cryptography import x509
-
-        found = x509.load_der_x509_certificate(certificate)
-        return any(
-            each.issuer == found.issuer
-            and each.get_revoked_certificate_by_serial_number(found.serial_number) is not None
-            for each in self._lists
-        )
+    def include(self, certificate: Certificate) -> bool:
+        """Returns whether a certificate is on a list of its issuer."""
+        return certificate.serial in self._serials.get(certificate.issuer, ())
 
     def __bool__(self) -> bool:
         """Whether there are any lists."""
-        return bool(self._lists)
+        return bool(self._serials)
 
 
-def read_revocations(authorities: Path) -> Revocations:
-    """Reads the lists in a file of authorities. Raises ConfigError."""
-    try:
-        content = authorities.read_bytes()
-    except OSError as error:
-        raise ConfigError(f"can't read {authorities}: {error.strerror}") from None
+def parse_revocations(content: bytes, authorities: Path) -> Revocations:
+    """Reads the lists in the content of a file of authorities. Raises ConfigError."""
     found = LIST.findall(content)
     if not found:
         return Revocations()

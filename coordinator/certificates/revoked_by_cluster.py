@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from functools import lru_cache
 from pathlib import Path
 
 import msgspec
 
 from coordinator.errors import ConfigError
 from coordinator_common.files import private
-from coordinator_common.revoked import identify, is_among
+from coordinator_common.revoked import is_among, is_revocable_issuer
+from coordinator_common.x509 import Certificate
 
 CERTIFICATES_CACHED_MAX = 4_096
 FILE = "revoked.json"
@@ -35,20 +35,13 @@ class RevokedByCluster:
             for callback in self._callbacks:
                 callback()
 
-    def include(self, certificate: bytes | None) -> bool:
-        """Returns whether a certificate, in DER, is revoked. One that can't be read counts as revoked."""
-        if not self.ids or not certificate:
-            return False
-        try:
-            return is_among(_id_of(certificate), self.ids)
-        except ValueError:
-            return True
+    def include(self, certificate: Certificate) -> bool:
+        """Returns whether the certificate of a client or member is revoked."""
+        return is_among(certificate.id, self.ids)
 
-
-@lru_cache(CERTIFICATES_CACHED_MAX)
-def _id_of(certificate: bytes) -> str:
-    """Cached, as each revocation checks all connections, and many have the same certificate."""
-    return identify(certificate).id
+    def include_issuer(self, issuer: Certificate) -> bool:
+        """Returns whether an authority in a chain is revoked."""
+        return is_revocable_issuer(issuer) and self.include(issuer)
 
 
 def read_remembered(data_dir: Path) -> dict[str, str]:

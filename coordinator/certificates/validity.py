@@ -6,12 +6,14 @@ import contextlib
 import hashlib
 import ipaddress
 import math
+import time
 from collections.abc import Iterable
-from dataclasses import dataclass
-from pathlib import Path
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from coordinator_common.revoked import identify_pem
+from coordinator_common.chains import Authorities, Chain, as_sent
+from coordinator_common.revoked import is_revocable_issuer
+from coordinator_common.x509 import Certificate
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -36,46 +38,74 @@ class Validity:
     """The labels of those in a file of authorities, the oldest first; for a chain, of those that have signed it."""
     id: str = ""
     """That of the first certificate of a chain."""
+    revoked: bool = False
+    issuer_ids: tuple[str, ...] = ()
+    expiring_authority: str = ""
+    parents: tuple[str, ...] = ()
+    intermediates: tuple[str, ...] = ()
+    fault: str = ""
+    reload_error: str = ""
+    """`ExamineResponse` in cluster.proto describes these seven."""
+
+    def limited_by(self, authorities: Iterable[Certificate]) -> Validity:
+        """Returns the same with the dates of the authority that expires first, unless that is later."""
+        dates = [(*_times(each), each.name[:64] or "authority") for each in authorities]
+        dates.append((self.expires_s, self.warn_s, self.expiring_authority))
+        expires_s, warn_s, name = min(dates)
+        return replace(self, expires_s=expires_s, warn_s=warn_s, expiring_authority=name)
 
 
-def validity_of_chain(file: Path, host: str = "", trusted: Iterable[Path] = ()) -> Validity:
-    """Reads a certificate with its intermediate authorities, which ends with the first of them that expires.
-
-    `trusted`: files of authorities, among which its signer is looked for.
-    """
-    from cryptography.hazmat.primitives.serialization import Encoding
-
-    chain = _read(file)
-    if not chain:
+def validity_of_chain(own: Chain, authorities: Authorities, host: str = "") -> Validity:
+    """Describes a certificate. It ends with the first in its chain that expires, whichever file has that."""
+    if not own:
         return Validity()
-    missing = "" if not host or _names(chain[0], host) else host
-    signers = tuple(
-        label_of(authority)
-        for each in trusted
-        for authority in _read(each)
-        if any(is_signed_by(link, authority) for link in chain)
+    chain = authorities.extended(authorities.chain_of(own))
+    issuers = dict.fromkeys([*as_sent(own)[1:], *chain[1:]])
+    first = min([own[0], *issuers], key=lambda each: each.expires_s)
+    named = not host or all(_names(each, host) for each in _load(own[:1]))
+    return Validity(
+        *_times(first),
+        missing_host="" if named else host,
+        authorities=_labels(_signers(chain, authorities)),
+        id=own[0].id,
+        issuer_ids=tuple(each.id for each in issuers if is_revocable_issuer(each)),
+        expiring_authority="" if first is own[0] else first.name[:64] or "authority",
+        intermediates=_labels(each for each in issuers if not each.is_root),
     )
-    id = identify_pem(chain[0].public_bytes(Encoding.PEM)).id
-    return Validity(*min(map(_times, chain)), missing, signers, id)
 
 
-def validity_of_authorities(file: Path) -> Validity:
-    """Reads trusted authorities, which end with the last of them: the file may still have one that was replaced."""
-    found = sorted(_read(file), key=lambda each: each.not_valid_before_utc)
-    labels = tuple(dict.fromkeys(map(label_of, found)))[-AUTHORITIES_MAX:]
-    return Validity(*max(map(_times, found), default=(math.inf, math.inf)), authorities=labels)
+def validity_of_authorities(authorities: Authorities, own: Chain = ()) -> Validity:
+    """Describes trusted authorities. They end with the first that is in use, and at the latest with the last of all.
+
+    Those above the node's `own` certificate count as in use, and so does the newest version of each valid intermediate.
+    Any other may have been replaced, and be left over.
+    """
+    found, now_s = sorted(authorities.certificates, key=_times), time.time()
+    intermediates = [each for each in found if each.is_authority and not each.is_root]
+    newest = {each.subject: each for each in intermediates if each.is_valid_at(now_s)}
+    in_use = [link for each in newest.values() for link in authorities.extended([each])]
+    in_use += [each for each in authorities.extended(authorities.chain_of(own)) if each in found]
+    return Validity(
+        authorities=_labels(authorities.certificates),
+        parents=_labels(_signers(intermediates, authorities)),
+        intermediates=_labels(intermediates),
+    ).limited_by([*found[-1:], *in_use])
 
 
-def completed_chain(file: Path, authorities: Path) -> bytes:
-    """Returns a single certificate followed by its issuers, in PEM; empty: there is nothing to add."""
-    from cryptography.hazmat.primitives.serialization import Encoding
+def _signers(signed: Chain, authorities: Authorities) -> list[Certificate]:
+    """Returns the authorities that have signed one of some certificates."""
+    return [
+        each
+        for each in authorities.certificates
+        if any(
+            link.issuer == each.subject and authorities.is_signed_by(link, each) for link in signed
+        )
+    ]
 
-    chain, known = _read(file), _read(authorities)
-    if len(chain) != 1:
-        return b""
-    while found := [each for each in known if each not in chain and is_signed_by(chain[-1], each)]:
-        chain.append(max(found, key=_times))
-    return b"".join(each.public_bytes(Encoding.PEM) for each in chain) if chain[1:] else b""
+
+def _labels(authorities: Iterable[Certificate]) -> tuple[str, ...]:
+    ordered = sorted(dict.fromkeys(authorities), key=lambda each: each.begins_s)
+    return tuple(map(label_of, _load(ordered[-AUTHORITIES_MAX:])))
 
 
 def label_of(authority: x509.Certificate) -> str:
@@ -97,18 +127,19 @@ def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
     return False
 
 
-def _read(file: Path) -> list[x509.Certificate]:
+def _load(certificates: Iterable[Certificate]) -> list[x509.Certificate]:
+    """Returns those that `cryptography` can read, which is stricter than OpenSSL."""
     from cryptography import x509  # slow to import, and not needed without TLS
 
-    try:
-        return x509.load_pem_x509_certificates(file.read_bytes())
-    except (OSError, ValueError, x509.InvalidVersion):
-        return []
+    found = []
+    for each in certificates:
+        with contextlib.suppress(ValueError, x509.InvalidVersion):
+            found.append(x509.load_der_x509_certificate(each.der))
+    return found
 
 
-def _times(certificate: x509.Certificate) -> tuple[float, float]:
-    begins_s = certificate.not_valid_before_utc.timestamp()
-    expires_s = certificate.not_valid_after_utc.timestamp()
+def _times(certificate: Certificate) -> tuple[float, float]:
+    begins_s, expires_s = certificate.begins_s, certificate.expires_s
     return expires_s, expires_s - min(WARN_S_MAX, WARN_SHARE * (expires_s - begins_s))
 
 

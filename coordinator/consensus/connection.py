@@ -168,7 +168,7 @@ class Connection(asyncio.Protocol):
         An outgoing connection only sends its `Hello` if the certificate names the member that was dialed.
         """
         self.certified = certified
-        if self.refuse_revoked():
+        if self.refuse_chain(new=True):
             return
         if not certified:
             self._refuse("its certificate is not that of a member")
@@ -178,13 +178,13 @@ class Connection(asyncio.Protocol):
             else:
                 self._refuse(f"its certificate is that of {', '.join(certified)}")
 
-    def refuse_revoked(self) -> bool:
-        """Closes the connection if the peer's certificate is revoked; returns whether the certificate is revoked."""
+    def refuse_chain(self, *, new: bool = False) -> bool:
+        """Closes the connection if the peer's chain is refused, as after a revocation; returns whether it is."""
         tls = self._owner.settings.tls
-        revoked = self._tls is not None and tls is not None and tls.refuses(self._tls)
-        if revoked:
-            self._refuse("its certificate is revoked")
-        return revoked
+        reason = "" if self._tls is None or tls is None else tls.refusal(self._tls, new=new)
+        if reason:
+            self._refuse(reason)
+        return bool(reason)
 
     def _take_frames(self) -> None:
         buffer, consumed = self._buffer, 0

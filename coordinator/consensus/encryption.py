@@ -11,10 +11,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from coordinator.certificates.admission import Admission
+from coordinator.certificates.contents import Contents
 from coordinator.certificates.contexts import explain, make_context
 from coordinator.certificates.files import Renewable
 from coordinator.certificates.names import member_uri, members_in
-from coordinator.certificates.revocation import Revocations, read_revocations
 from coordinator.certificates.revoked_by_cluster import RevokedByCluster
 from coordinator.certificates.validity import Validity
 from coordinator.errors import ConfigError
@@ -27,7 +28,6 @@ HANDSHAKE_FLIGHTS_MAX = 4
 class _Contexts:
     server: ssl.SSLContext
     client: ssl.SSLContext
-    revocations: Revocations
 
 
 class PeerTls:
@@ -53,9 +53,10 @@ class PeerTls:
         """The certificates that the cluster has revoked. Those on a revocation list in the CA file are refused, too."""
         self._name = name
         self._certificate = certificate
-        self._key = key
         self._authorities = authorities
-        self._contexts = Renewable([certificate, key, authorities], self._make_contexts)
+        self._contexts = Renewable(
+            (certificate, key, authorities), self._make_contexts, ("server", "client"), self.revoked
+        )
 
     @property
     def validities(self) -> Sequence[Validity]:
@@ -71,25 +72,19 @@ class PeerTls:
         contexts = self._contexts.current
         return TlsStream(contexts.client if dialed else contexts.server, server=not dialed)
 
-    def refuses(self, stream: TlsStream) -> bool:
-        """Returns whether the peer's certificate is revoked."""
-        shown = stream.certificate()
-        return self.revoked.include(shown) or self._contexts.current.revocations.include(shown)
+    def refusal(self, stream: TlsStream, *, new: bool) -> str:
+        """Returns why the peer may not use a connection, such as a revocation; empty: it may."""
+        return stream.refusal(self._contexts.admission, new=new)
 
-    def _make_contexts(self) -> _Contexts:
-        files = self._certificate, self._key, self._authorities
-        made = _Contexts(
-            make_context(*files),
-            make_context(*files, server=False),
-            read_revocations(self._authorities),
-        )
+    def _make_contexts(self, contents: Contents) -> _Contexts:
+        made = _Contexts(make_context(contents), make_context(contents, server=False))
         # The host name is not checked: a certificate contains the member's name instead, because a member's address may
         # change.
         made.client.check_hostname = False
-        self._check_own_certificate(made)
+        self._check_own_certificate(made, contents)
         return made
 
-    def _check_own_certificate(self, contexts: _Contexts) -> None:
+    def _check_own_certificate(self, contexts: _Contexts, contents: Contents) -> None:
         """Runs a TLS handshake of this member with itself. Raises ConfigError if its own certificate is refused."""
         client = TlsStream(contexts.client, server=False)
         server = TlsStream(contexts.server, server=True)
@@ -103,7 +98,7 @@ class PeerTls:
                 f"other members would refuse the certificate in {self._certificate}, with the authorities in "
                 f"{self._authorities}: {explain(error)}"
             ) from None
-        if contexts.revocations.include(client.certificate()):
+        if client.refusal(Admission(contents, RevokedByCluster()), new=False):
             raise ConfigError(f"the certificate in {self._certificate} is revoked")
         named = client.members()
         if self._name not in named:
@@ -152,9 +147,9 @@ class TlsStream:
         """Returns the encrypted data that must be sent now."""
         return self._outgoing.read()
 
-    def certificate(self) -> bytes | None:
-        """Returns the peer's certificate, in DER."""
-        return self._tls.getpeercert(binary_form=True)
+    def refusal(self, admission: Admission, *, new: bool) -> str:
+        """Returns the verdict on the peer's chain, after the handshake."""
+        return admission.refusal(self._tls, new=new)
 
     def members(self) -> tuple[str, ...]:
         """Returns the names of the members in the peer's certificate."""

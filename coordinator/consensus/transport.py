@@ -356,4 +356,4 @@ class TcpTransport:
             if await asyncio.to_thread(tls.renew) or revoked != tls.revoked.ids:
                 revoked = tls.revoked.ids
                 for connection in list(self._open.values()):
-                    connection.refuse_revoked()
+                    connection.refuse_chain()

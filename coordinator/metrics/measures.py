@@ -59,7 +59,13 @@ class CertificateStatus:
     authorities: tuple[str, ...] = ()
     id: str = ""
     revoked: bool = False
-    """`ExamineResponse` in cluster.proto describes these three."""
+    issuer_ids: tuple[str, ...] = ()
+    expiring_authority: str = ""
+    parents: tuple[str, ...] = ()
+    intermediates: tuple[str, ...] = ()
+    fault: str = ""
+    reload_error: str = ""
+    """`ExamineResponse` in cluster.proto describes the fields from `authorities` on."""
 
 
 @dataclass

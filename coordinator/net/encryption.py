@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-import codecs
 import ssl
+import time
 from collections.abc import Sequence
 from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-import structlog
-
+from coordinator.certificates.contents import Contents
 from coordinator.certificates.contexts import explain, make_context
 from coordinator.certificates.files import Renewable
-from coordinator.certificates.revocation import Revocations, read_revocations
 from coordinator.certificates.revoked_by_cluster import CERTIFICATES_CACHED_MAX, RevokedByCluster
 from coordinator.certificates.validity import Validity
-from coordinator.limit_log import report_refused_handshake
+from coordinator.limit_log import address_of, report_refused_handshake
+from coordinator_common.x509 import parse_pem
 
 if TYPE_CHECKING:
     import grpc
@@ -26,16 +25,11 @@ ALPN_HTTP1 = "http/1.1"
 ALPN = ("h2", ALPN_HTTP1)
 REVOCATION_CHECK_S = 1.0
 """How often the certificate files are checked for changes."""
-REFUSED_HOSTS_MAX = 1_000
-"""Hosts with a revoked certificate that are remembered, to log each only once."""
-
-log = structlog.get_logger()
 
 
-class _Files(NamedTuple):
+class _Contexts(NamedTuple):
     http2: ssl.SSLContext
     other: ssl.SSLContext
-    revocations: Revocations
 
 
 class Encryption:
@@ -60,18 +54,12 @@ class Encryption:
         self.required = required
         self.revoked = revoked or RevokedByCluster()
         """These are refused besides those in the file of authorities."""
-        self._is_revoked_pem = lru_cache(CERTIFICATES_CACHED_MAX)(
-            lambda pem: self._is_revoked(ssl.PEM_cert_to_DER_cert(pem.decode()))
-        )
-        self.revoked.on_change(self._is_revoked_pem.cache_clear)
-        self._certificate = certificate
-        self._key = key
-        self._client_authorities = client_authorities
-        files = [certificate, key, *([] if client_authorities is None else [client_authorities])]
-        self._current = Renewable(files, self._read_files, host)
+        self._refusal_of_pem = lru_cache(CERTIFICATES_CACHED_MAX)(self._judge_pem)
+        self.revoked.on_change(self._refusal_of_pem.cache_clear)
+        files = certificate, key, client_authorities
+        self._current = Renewable(files, _make_contexts, ("server",), self.revoked, host)
         self.renewals = 0
         """How often changed files were taken into use. Any of the servers that share them may notice a change."""
-        self._refused_hosts: set[str] = set()
 
     @property
     def context(self) -> ssl.SSLContext:
@@ -97,56 +85,42 @@ class Encryption:
         if isinstance(error, ssl.SSLError) and not isinstance(error, left):
             report_refused_handshake(host, explain(error))
 
-    def refuses(self, transport: asyncio.BaseTransport) -> bool:
-        """Returns whether the certificate of a connected client is revoked."""
-        encrypted = transport.get_extra_info("ssl_object") if self.has_revocations else None
-        if encrypted is None or not self._is_revoked(encrypted.getpeercert(True)):
-            return False
-        self._log_refusal(str((transport.get_extra_info("peername") or "?")[0]))
-        return True
+    def refuses(self, transport: asyncio.BaseTransport, *, new: bool = False) -> bool:
+        """Returns whether the chain of a connected client is revoked, or has expired before a `new` connection."""
+        encrypted = transport.get_extra_info("ssl_object")
+        reason = "" if encrypted is None else self._current.admission.refusal(encrypted, new=new)
+        if reason:
+            report_refused_handshake(address_of(transport), reason)
+        return bool(reason)
 
-    def _is_revoked(self, certificate: bytes | None) -> bool:
-        files = self._current.current
-        return self.revoked.include(certificate) or files.revocations.include(certificate)
+    def refusal_of_call(self, pem: bytes, client: str, *, dates: bool) -> str:
+        """Returns why grpcio's server must refuse a call with these certificates. `client`: for the log."""
+        reason = self._refusal_of_pem(pem, int(time.time()) if dates else None)
+        if reason:
+            report_refused_handshake(client, reason)
+        return reason
 
-    def refuses_certificate(self, pem: bytes, client: str) -> bool:
-        """The same for grpcio's server, which shows certificates with each call. `client`: for the log."""
-        revoked = self._is_revoked_pem(pem)
-        if revoked:
-            self._log_refusal(client)
-        return revoked
+    def _judge_pem(self, pem: bytes, second: int | None) -> str:
+        """`second`: the time for which the verdict is cached; None: dates don't count."""
+        return self._current.admission.refusal_of_shown(parse_pem(pem), dates=second is not None)
+
+    @property
+    def asks_for_certificates(self) -> bool:
+        """Whether clients must present a certificate."""
+        return self._current.contents.authorities_file is not None
 
     @property
     def has_revocations(self) -> bool:
         """Whether any certificate can be revoked."""
-        return bool(self.revoked.ids or self._current.current.revocations)
-
-    def _log_refusal(self, host: str) -> None:
-        if host not in self._refused_hosts:
-            # Most clients try again and again.
-            if len(self._refused_hosts) >= REFUSED_HOSTS_MAX:
-                self._refused_hosts.clear()
-            self._refused_hosts.add(host)
-            log.warning("refused a client whose certificate is revoked", client=host)
+        return self._current.admission.has_revocations
 
     def renew(self, force: bool = False) -> bool:
         """Takes changed files into use; returns whether it did. The old ones stay if the new ones can't be used."""
         renewed = self._current.renew(force)
         if renewed:
             self.renewals += 1
-            self._is_revoked_pem.cache_clear()
+            self._refusal_of_pem.cache_clear()
         return renewed
-
-    def _read_files(self) -> _Files:
-        authorities = self._client_authorities
-        contexts = self._context(*ALPN), self._context(ALPN_HTTP1)
-        revocations = Revocations() if authorities is None else read_revocations(authorities)
-        return _Files(*contexts, revocations)
-
-    def _context(self, *protocols: str) -> ssl.SSLContext:
-        context = make_context(self._certificate, self._key, self._client_authorities)
-        context.set_alpn_protocols(list(protocols))
-        return context
 
     def credentials(self) -> grpc.ServerCredentials:
         """Returns the same for grpcio's server."""
@@ -163,19 +137,21 @@ class Encryption:
         return grpc.dynamic_ssl_server_credentials(
             self._configuration(),
             renewed,  # type: ignore[arg-type]  # None says that nothing changed, which its type leaves out
-            self._client_authorities is not None,
+            self.asks_for_certificates,
         )
 
     def _configuration(self) -> grpc.ServerCertificateConfiguration:
         import grpc
 
-        authorities = self._client_authorities
+        contents = self._current.contents
         return grpc.ssl_server_certificate_configuration(
-            [(_read_pem(self._key), _read_pem(self._certificate))],
-            None if authorities is None else _read_pem(authorities),
+            [(contents.key_pem, contents.completed_chain() or contents.certificate_pem)],
+            contents.authorities_pem or None,
         )
 
 
-def _read_pem(file: Path) -> bytes:
-    # OpenSSL skips a byte-order mark, but gRPC does not.
-    return file.read_bytes().removeprefix(codecs.BOM_UTF8)
+def _make_contexts(contents: Contents) -> _Contexts:
+    made = _Contexts(make_context(contents), make_context(contents))
+    made.http2.set_alpn_protocols(ALPN)
+    made.other.set_alpn_protocols([ALPN_HTTP1])
+    return made

@@ -65,7 +65,6 @@ from coordinator.version import BUILD
 from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.stalls import StallMonitor
 from coordinator.work.workers import Workers
-from coordinator_common.revoked import is_among
 
 if TYPE_CHECKING:
     from coordinator.net.grpc.grpc_aio import GrpcAioServer
@@ -154,15 +153,7 @@ def peer_tls_of(settings: Settings, revoked: RevokedByCluster | None = None) -> 
 def certificates_of(clients: Encryption | None, peers: PeerTls | None) -> list[CertificateStatus]:
     """Describes the files that are in use."""
     return [
-        CertificateStatus(
-            name,
-            each.expires_s,
-            each.warn_s,
-            each.missing_host,
-            each.authorities,
-            each.id,
-            is_among(each.id, tls.revoked.ids),
-        )
+        CertificateStatus(name, **vars(each))
         for tls, names in (
             (clients, ("tls_cert_file", "tls_client_ca_file")),
             (peers, ("peer_tls_cert_file", "peer_tls_ca_file")),

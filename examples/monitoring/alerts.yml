@@ -146,6 +146,13 @@ groups:
         annotations:
           summary: "{{ $labels.setting }} of {{ $labels.instance }} has less than a day left: then new connections fail"
 
+      - alert: CoordinatorCertificateReloadFails
+        expr: coordinator_certificate_reload_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} can't use its changed certificate files: `coordctl doctor` says why"
+
       - alert: CoordinatorSessionsExpire
         expr: >-
           sum by (job) (increase(coordinator_sessions_expired_total[5m]))

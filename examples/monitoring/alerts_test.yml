@@ -402,6 +402,20 @@ tests:
           - exp_labels: {severity: warning, job: coordinator, instance: a}
             exp_annotations: {summary: "a can't take backups: `coordctl doctor` says why"}
 
+  - name: CoordinatorCertificateReloadFails
+    interval: 1m
+    # On b, the key arrived a moment after the certificate.
+    input_series:
+      - {series: 'coordinator_certificate_reload_failing{job="coordinator", instance="a", setting="tls_cert_file"}', values: 1x10}
+      - {series: 'coordinator_certificate_reload_failing{job="coordinator", instance="b", setting="tls_cert_file"}', values: 1 0x9}
+    alert_rule_test:
+      - {alertname: CoordinatorCertificateReloadFails, eval_time: 4m}
+      - alertname: CoordinatorCertificateReloadFails
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coordinator, instance: a, setting: tls_cert_file}
+            exp_annotations: {summary: "a can't use its changed certificate files: `coordctl doctor` says why"}
+
   - name: CoordinatorCertificateExpires
     interval: 1m
     # The certificate of b is short-lived, and not due yet.

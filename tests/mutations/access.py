@@ -120,7 +120,7 @@ MUTATIONS = [
     Mutation(
         "grpcio-refuses-revoked-certificates",
         "coordinator/net/grpc/grpc_aio.py",
-        "        if self._refuses(context):\n            raise",
+        "        if refusal := self._refusal(context, new=True):\n            raise",
         "        if False:\n            raise",
         "tests/unit/net/test_encryption.py",
     ),
@@ -246,7 +246,7 @@ MUTATIONS = [
     Mutation(
         "a-member-with-a-revoked-certificate-is-refused",
         "coordinator/consensus/connection.py",
-        "        if self.refuse_revoked():\n",
+        "        if self.refuse_chain(new=True):\n",
         "        if False:\n",
         "tests/unit/consensus/test_encryption.py",
     ),

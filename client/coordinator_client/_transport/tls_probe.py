@@ -13,7 +13,7 @@ import socket
 import ssl
 import time
 
-from coordinator_common.tls import Tls
+from coordinator_common.tls import Tls, fault_of_own_certificate
 
 __all__ = ["find_tls_fault"]
 
@@ -94,7 +94,8 @@ def _refusal(endpoint: str, tls: Tls) -> str:
         return ""
     if tls.cert_file is None:
         return "requires a client certificate: give one with `cert_file` and `key_file`"
-    return "does not accept the certificate in `cert_file`"
+    fault = fault_of_own_certificate(tls)
+    return "does not accept the certificate in `cert_file`" + (fault and f": {fault}")
 
 
 def _rejects(endpoint: str, context: ssl.SSLContext) -> bool:

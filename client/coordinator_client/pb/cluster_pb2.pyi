@@ -131,7 +131,7 @@ class ExamineRequest(_message.Message):
 class ExamineResponse(_message.Message):
     __slots__ = ("header", "node", "leader", "members", "alarms", "state_size_bytes", "state_size_bytes_max", "quotas", "foreign_keys")
     class Certificate(_message.Message):
-        __slots__ = ("setting", "expires_s", "warn_s", "missing_host", "authorities", "id", "revoked")
+        __slots__ = ("setting", "expires_s", "warn_s", "missing_host", "authorities", "id", "revoked", "issuer_ids", "expiring_authority", "parents", "intermediates", "fault", "reload_error")
         SETTING_FIELD_NUMBER: _ClassVar[int]
         EXPIRES_S_FIELD_NUMBER: _ClassVar[int]
         WARN_S_FIELD_NUMBER: _ClassVar[int]
@@ -139,6 +139,12 @@ class ExamineResponse(_message.Message):
         AUTHORITIES_FIELD_NUMBER: _ClassVar[int]
         ID_FIELD_NUMBER: _ClassVar[int]
         REVOKED_FIELD_NUMBER: _ClassVar[int]
+        ISSUER_IDS_FIELD_NUMBER: _ClassVar[int]
+        EXPIRING_AUTHORITY_FIELD_NUMBER: _ClassVar[int]
+        PARENTS_FIELD_NUMBER: _ClassVar[int]
+        INTERMEDIATES_FIELD_NUMBER: _ClassVar[int]
+        FAULT_FIELD_NUMBER: _ClassVar[int]
+        RELOAD_ERROR_FIELD_NUMBER: _ClassVar[int]
         setting: str
         expires_s: float
         warn_s: float
@@ -146,7 +152,13 @@ class ExamineResponse(_message.Message):
         authorities: _containers.RepeatedScalarFieldContainer[str]
         id: str
         revoked: bool
-        def __init__(self, setting: _Optional[str] = ..., expires_s: _Optional[float] = ..., warn_s: _Optional[float] = ..., missing_host: _Optional[str] = ..., authorities: _Optional[_Iterable[str]] = ..., id: _Optional[str] = ..., revoked: bool = ...) -> None: ...
+        issuer_ids: _containers.RepeatedScalarFieldContainer[str]
+        expiring_authority: str
+        parents: _containers.RepeatedScalarFieldContainer[str]
+        intermediates: _containers.RepeatedScalarFieldContainer[str]
+        fault: str
+        reload_error: str
+        def __init__(self, setting: _Optional[str] = ..., expires_s: _Optional[float] = ..., warn_s: _Optional[float] = ..., missing_host: _Optional[str] = ..., authorities: _Optional[_Iterable[str]] = ..., id: _Optional[str] = ..., revoked: bool = ..., issuer_ids: _Optional[_Iterable[str]] = ..., expiring_authority: _Optional[str] = ..., parents: _Optional[_Iterable[str]] = ..., intermediates: _Optional[_Iterable[str]] = ..., fault: _Optional[str] = ..., reload_error: _Optional[str] = ...) -> None: ...
     class Backups(_message.Message):
         __slots__ = ("interval_s", "newest_s", "error")
         INTERVAL_S_FIELD_NUMBER: _ClassVar[int]

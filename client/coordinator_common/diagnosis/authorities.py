@@ -31,3 +31,18 @@ def signers(vitals: Vitals) -> set[str]:
     """Returns the CAs that have signed a member's own certificates, among the CAs that the member trusts."""
     own = (each for each in vitals.certificates if each.setting not in TRUSTING)
     return {name for each in own for name in each.authorities}
+
+
+def refuses(member: Vitals, other: Vitals) -> bool:
+    """Returns whether a member is known to trust no authority in the chain of another member."""
+    known, own = files_of(member).get(OF_MEMBERS), files_of(other).get("peer_tls_cert_file")
+    if known is None or own is None or not (known.authorities and own.authorities):
+        return False
+    if _roots(known) and not _roots(own):
+        # The other member does not have its own root, which may be one of these.
+        return False
+    return set(known.authorities).isdisjoint((*own.authorities, *own.intermediates))
+
+
+def _roots(file: Certificate) -> set[str]:
+    return set(file.authorities) - set(file.intermediates)

@@ -18,6 +18,12 @@ class Certificate(Struct, frozen=True, kw_only=True):
     authorities: tuple[str, ...] = ()
     id: str = ""
     revoked: bool = False
+    issuer_ids: tuple[str, ...] = ()
+    expiring_authority: str = ""
+    parents: tuple[str, ...] = ()
+    intermediates: tuple[str, ...] = ()
+    fault: str = ""
+    reload_error: str = ""
 
 
 class Backups(Struct, frozen=True, kw_only=True):

@@ -13,7 +13,7 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 from coordinator_common.diagnosis import authorities
-from coordinator_common.diagnosis.facts import Examination, ExaminedMember, Vitals
+from coordinator_common.diagnosis.facts import Certificate, Examination, ExaminedMember, Vitals
 from coordinator_common.diagnosis.recovery import compare_copies
 from coordinator_common.diagnosis.troubles import SYNC_S_MAX, TROUBLES
 from coordinator_common.sizes import size_text
@@ -457,12 +457,14 @@ def _integrity(case: _Case) -> _Found:
 def _certificates(case: _Case) -> _Found:
     for each, vitals in case.running:
         # Settings often name the same file.
-        settings: defaultdict[tuple[float, bool], list[str]] = defaultdict(list)
+        settings: defaultdict[tuple[float, bool, str], list[str]] = defaultdict(list)
         for file in vitals.certificates:
             if vitals.time_s >= min(file.warn_s, file.expires_s):
-                settings[file.expires_s, file.setting.endswith("ca_file")].append(
+                authority = bool(file.expiring_authority) or file.setting.endswith("ca_file")
+                settings[file.expires_s, authority, file.expiring_authority].append(
                     f"`{file.setting}`"
                 )
+            yield from _unusable_files(each.name, file, vitals.time_s)
             if file.missing_host:
                 yield (
                     "warning",
@@ -471,22 +473,59 @@ def _certificates(case: _Case) -> _Found:
                     f"Run `coordinator certs renew DIR {each.name} --add-host {file.missing_host}` and install the "
                     "result, or correct `advertised_client_address`.",
                 )
-        for (expires_s, authority), names in settings.items():
+        for (expires_s, authority, issuer), names in settings.items():
             left_s = expires_s - vitals.time_s
             when = f"expires in {_duration(left_s)}," if left_s > 0 else "expired"
             kind = "authority" if authority else "certificate"
+            kind += f" {issuer!r}" if issuer else ""
             date = time.strftime("%Y-%m-%d", time.gmtime(expires_s))
             yield (
                 "warning" if left_s > 0 else "critical",
                 each.name,
                 f"The {kind} of {each.name} ({_listed(names)}) {when} on {date}.",
-                "Replace it with `coordinator certs replace-authority`."
+                "Replace it with `coordinator certs replace-authority`. If it is your company's, install its successor "
+                "on nodes and clients, and remove it from the files."
                 if authority
                 else f"Run `coordinator certs renew DIR {each.name}` and install the result; it needs no restart.",
             )
 
 
+def _unusable_files(member: str, file: Certificate, now_s: float) -> _Found:
+    if file.reload_error:
+        yield (
+            "warning",
+            member,
+            f"{member} can't reload `{file.setting}` with its key and authorities: {file.reload_error}.",
+            "Correct the files before the node restarts. It uses the previous ones, and keeps trying.",
+        )
+    # An expiry has its own finding.
+    if file.fault and now_s < file.expires_s:
+        problem = f"New connections fail with `{file.setting}` of {member}: {file.fault}."
+        yield (
+            "critical",
+            member,
+            problem,
+            "Check its clock, or replace the file; that needs no restart.",
+        )
+
+
+def _roots_beside_intermediates(case: _Case) -> _Found:
+    files = (each for vitals in case.trusting.values() for each in vitals.certificates)
+    for setting, parents in sorted(
+        {(each.setting, each.parents) for each in files if each.parents}
+    ):
+        who = "any user, including root" if setting == authorities.OF_CLIENTS else "any member"
+        yield (
+            "info",
+            "",
+            f"`{setting}` has {_listed(parents)} besides an intermediate authority. So every other authority below "
+            f"that is trusted too, and can issue a certificate for {who}.",
+            "To let in only the certificates of the intermediate authority, keep only that in the file.",
+        )
+
+
 def _authorities(case: _Case) -> _Found:
+    yield from _roots_beside_intermediates(case)
     members, step = case.trusting, "coordinator certs replace-authority DIR"
     for name, vitals in members.items():
         if any(each.revoked for each in vitals.certificates):
@@ -496,15 +535,7 @@ def _authorities(case: _Case) -> _Found:
                 f"The certificate of {name} is revoked.",
                 f"Create a new one with `coordinator certs node DIR {name} HOST` and install it.",
             )
-        own = authorities.files_of(vitals).get("peer_tls_cert_file")
-        refusing = [
-            other
-            for other, each in members.items()
-            if own is not None
-            and own.authorities
-            and (known := authorities.trusted(each, authorities.OF_MEMBERS))
-            and set(known).isdisjoint(own.authorities)
-        ]
+        refusing = [other for other, each in members.items() if authorities.refuses(each, vitals)]
         if refusing:
             yield (
                 "critical",
@@ -526,7 +557,9 @@ def _authorities(case: _Case) -> _Found:
             )
             return
         trusted = trusted or next(iter(lists.values()), ())
-    if len(trusted) < 2 or len(members) < len(case.cluster.members):
+    # `replace-authority` creates only roots, so its steps don't apply to intermediate authorities.
+    foreign = any(file.intermediates for each in members.values() for file in each.certificates)
+    if foreign or len(trusted) < 2 or len(members) < len(case.cluster.members):
         return
     waiting = [name for name, each in members.items() if authorities.signers(each) - {trusted[-1]}]
     if not waiting:

@@ -25,8 +25,8 @@ class UpkeepCollector(Collector):
     def _certificates(self) -> Iterator[Metric]:
         expiry = GaugeMetricFamily(
             "coordinator_certificate_expiry_timestamp_seconds",
-            "When the certificates in use expire, by the `setting` that names their file: the first of a chain, and "
-            "the last of several authorities.",
+            "When the certificates in use expire, by the `setting` that names their file: the earliest date in "
+            "the chains in use.",
             labels=["setting"],
         )
         due = GaugeMetricFamily(
@@ -34,10 +34,18 @@ class UpkeepCollector(Collector):
             "Whether they are so close to that time that the node warns, by `setting`.",
             labels=["setting"],
         )
+        failing = GaugeMetricFamily(
+            "coordinator_certificate_reload_failing",
+            "Whether changed files can't be used, so that the previous ones stay in use. The `setting` of the "
+            "certificate also stands for its key and its authorities.",
+            labels=["setting"],
+        )
         for each in self._measures.certificates():
+            if each.setting.endswith("cert_file"):
+                failing.add_metric([each.setting], float(bool(each.reload_error)))
             expiry.add_metric([each.setting], each.expires_s)
             due.add_metric([each.setting], float(time.time() >= each.warn_s))
-        yield from (expiry, due)
+        yield from (expiry, due, failing)
 
     def _backups(self) -> Iterator[Metric]:
         newest = GaugeMetricFamily(

@@ -119,6 +119,14 @@ def _revoked() -> RequestError:
     )
 
 
+def _not_valid(reason: str) -> RequestError:
+    return RequestError(
+        Status.UNAUTHENTICATED,
+        "LOGIN_REQUIRED",
+        f"connect again with a valid certificate: {reason}",
+    )
+
+
 class _RevocationCheck:
     """Refuses and ends the calls of revoked certificates: grpcio can neither check them nor close a connection."""
 
@@ -133,8 +141,8 @@ class _RevocationCheck:
     @contextmanager
     def of(self, context: grpc.aio.ServicerContext[Any, Any]) -> Iterator[None]:
         """Raises RequestError before the block or in it, if the certificate of a call is revoked."""
-        if self._refuses(context):
-            raise _revoked()
+        if refusal := self._refusal(context, new=True):
+            raise _revoked() if refusal.endswith("is revoked") else _not_valid(refusal)
         task = asyncio.current_task()
         assert task is not None
         self._calls[task] = context
@@ -147,13 +155,17 @@ class _RevocationCheck:
         finally:
             self._calls.pop(task, None)
 
-    def _refuses(self, context: grpc.aio.ServicerContext[Any, Any]) -> bool:
+    def _refusal(self, context: grpc.aio.ServicerContext[Any, Any], *, new: bool = False) -> str:
         encryption = self._encryption
-        if encryption is None or not encryption.has_revocations:
-            return False
-        client = context.peer().rpartition(":")[0]
-        shown = context.auth_context().get("x509_pem_cert", ())
-        return any(encryption.refuses_certificate(pem, client) for pem in shown)
+        if encryption is None or not encryption.asks_for_certificates:
+            return ""
+        known = context.auth_context()
+        # grpcio resumes sessions without checking dates, and does not say when a connection began.
+        dates = new and b"true" in known.get("ssl_session_reused", ())
+        if not (dates or encryption.has_revocations):
+            return ""
+        pem = b"".join([*known.get("x509_pem_cert", ()), *known.get("x509_pem_cert_chain", ())])
+        return encryption.refusal_of_call(pem, context.peer().rpartition(":")[0], dates=dates)
 
     def watch(self, seen: int = -1) -> None:
         """Ends calls after the files have changed; repeats itself. `seen`: see `Encryption.renewals`."""
@@ -169,7 +181,7 @@ class _RevocationCheck:
 
     def _end_refused(self) -> None:
         for task, context in list(self._calls.items()):
-            if not context.done() and self._refuses(context):
+            if not context.done() and self._refusal(context):
                 del self._calls[task]
                 task.cancel()
 

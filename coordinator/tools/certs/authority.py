@@ -70,7 +70,7 @@ def describe(certificate: bytes) -> Described:
     return Described(
         use=next((use for use in Use if set(use.value) == purposes), None),
         is_authority=getattr(extensions.get(x509.BasicConstraints), "ca", False),
-        name=str(names[0].value) if names else "",
+        name=str(names[-1].value) if names else "",
         hosts=tuple(
             str(each.value)
             for each in extensions.get(x509.SubjectAlternativeName, ())

@@ -12,7 +12,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from cryptography import x509
-from cryptography.hazmat.primitives.serialization import Encoding
 
 from coordinator.certificates.revocation import LIST, has_signed
 from coordinator.certificates.revoked_by_cluster import RevokedByCluster, read_remembered
@@ -26,6 +25,7 @@ from coordinator.server.gateways import SECTIONS
 from coordinator.settings.core import Settings
 from coordinator.settings.load import load
 from coordinator.tools.setup.folders import SETTINGS, SETTINGS_DIR
+from coordinator_common.x509 import parse_pem
 
 AUTHORITIES = ("tls_client_ca_file", "peer_tls_ca_file")
 _FILES = (
@@ -67,16 +67,21 @@ def _moved(settings: Settings, names: Iterable[str], copies: Path, settings_dir:
 
 
 def check_certificates(settings: Settings) -> None:
-    """Refuses certificates with which the node would not start, or be refused by the other members."""
+    """Refuses certificates with which the node would not start, or be refused by clients or members."""
     if settings.tls_cert_file:
         authorities = Path(settings.tls_client_ca_file) if settings.tls_client_ca_file else None
-        Encryption(Path(settings.tls_cert_file), Path(settings.tls_key_file), authorities)
+        loaded = Encryption(Path(settings.tls_cert_file), Path(settings.tls_key_file), authorities)
+        for file, each in zip(
+            (settings.tls_cert_file, authorities), loaded.validities, strict=False
+        ):
+            if each.fault:
+                raise ConfigError(f"{file}: {each.fault}")
     if settings.peer_tls_cert_file:
         files = settings.peer_tls_cert_file, settings.peer_tls_key_file, settings.peer_tls_ca_file
         PeerTls(settings.name, *map(Path, files))
         (revoked := RevokedByCluster()).update(read_remembered(Path(settings.data_dir)))
-        for own in _certificates(_read(settings.peer_tls_cert_file))[:1]:
-            if revoked.include(own.public_bytes(Encoding.DER)):
+        for own in parse_pem(_read(settings.peer_tls_cert_file))[:1]:
+            if revoked.include(own):
                 raise ConfigError(
                     f"the cluster has revoked {settings.peer_tls_cert_file}: create a new certificate"
                 )

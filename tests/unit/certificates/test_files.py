@@ -9,14 +9,13 @@ import pytest
 import structlog.testing
 
 from coordinator.certificates import contexts
-from coordinator.certificates.files import Renewable
 from coordinator.certificates.validity import DAY_S
 from coordinator.errors import ConfigError
+from coordinator.net.encryption import Encryption
 from tests.support.certificates import Authority, needs_openssl
 
 
-def test_authorities_that_are_deleted_while_they_are_read_are_an_error(tmp_path, monkeypatch):
-    monkeypatch.setattr(contexts, "_check_readable", lambda file: None)
+def test_authorities_that_are_deleted_while_they_are_read_are_an_error(tmp_path):
     with pytest.raises(ConfigError, match=r"can't read .*gone\.pem: No such file"):
         contexts.load_authorities(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), tmp_path / "gone.pem")
 
@@ -27,10 +26,10 @@ def test_a_certificate_that_expires_soon_is_logged_once_a_day(
     tmp_path, monkeypatch, days, warned_days
 ):
     authority = Authority(tmp_path, days=2000)
-    certificate, _ = authority.certify("node", "n1", days=days)
+    files = authority.certify("node", "n1", days=days)
     started_s = time.time()
     expires_s = started_s + days * DAY_S
-    loaded = Renewable([certificate], lambda: None)
+    loaded = Encryption(*files)
 
     def logged(at_s):
         monkeypatch.setattr(time, "time", lambda: at_s)

@@ -7,15 +7,20 @@ import subprocess
 
 import pytest
 
-from coordinator.certificates.revocation import read_revocations
+from coordinator.certificates.revocation import parse_revocations
 from coordinator.errors import ConfigError
+from coordinator_common.x509 import parse_pem
 from tests.support.certificates import Authority, needs_openssl
 
 pytestmark = needs_openssl
 
 
-def der(certificate):
-    return ssl.PEM_cert_to_DER_cert(certificate.read_text())
+def parsed(certificate):
+    return parse_pem(certificate.read_bytes())[0]
+
+
+def read_revocations(file):
+    return parse_revocations(file.read_bytes(), file)
 
 
 @pytest.fixture
@@ -38,11 +43,10 @@ def test_each_authority_revokes_its_own(two, tmp_path):
     both.write_bytes(one.file.read_bytes() + other.file.read_bytes())
     found = read_revocations(both)
     # An authority without a list has revoked none.
-    assert [found.include(der(each)) for each in (ann, bob, other_ann)] == [True, False, False]
-    assert not found.include(None)
+    assert [found.include(parsed(each)) for each in (ann, bob, other_ann)] == [True, False, False]
     one.revoke(bob)
     found = read_revocations(one.file)
-    assert found.include(der(ann)) and found.include(der(bob))
+    assert found.include(parsed(ann)) and found.include(parsed(bob))
     # The file is still valid as a file of authorities, also for other programs.
     ssl.create_default_context(cafile=one.file)
     command = ["openssl", "verify", "-crl_check", "-x509_strict", "-CAfile", one.file, ann]
@@ -67,5 +71,3 @@ def test_unusable_lists_are_refused(two):
     one.file.write_text("\n".join((certificate, lines[0], lines[2], lines[-1])))
     with pytest.raises(ConfigError, match="can't read the revocation lists"):
         read_revocations(one.file)
-    with pytest.raises(ConfigError, match="Not a directory"):
-        read_revocations(one.file / "none")

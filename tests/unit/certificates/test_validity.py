@@ -20,6 +20,8 @@ from coordinator.server.server import Server
 from coordinator.settings.core import Settings
 from coordinator.tools.certs.authority import Use, create_authority
 from coordinator.tools.certs.folder import CertificateFolder
+from coordinator_common.chains import Authorities
+from coordinator_common.x509 import parse_pem
 from tests.support.ports import find_free_ports
 from tests.support.waiting import until
 
@@ -47,18 +49,19 @@ def days_until(time_s):
     ],
 )
 def test_hosts_match_as_they_do_for_clients(folder, hosts, named, missing):
-    file = certify(folder, hosts.split()).certificate
-    found = [validity_of_chain(file, host).missing_host for host in f"{named} {missing}".split()]
+    own = parse_pem(certify(folder, hosts.split()).certificate.read_bytes())
+    found = [
+        validity_of_chain(own, Authorities(), host).missing_host
+        for host in f"{named} {missing}".split()
+    ]
     assert [*filter(None, found)] == missing.split()
 
 
-def test_a_chain_ends_with_its_first_certificate_and_authorities_with_their_last(tmp_path):
-    file = tmp_path / "several.pem"
-    file.write_bytes(b"".join(create_authority(days).certificate for days in (20, 10, 30)))
-    assert days_until(validity_of_chain(file).expires_s) == 10
-    assert days_until(validity_of_authorities(file).expires_s) == 30
-    file.write_text("unreadable")
-    assert validity_of_chain(file, "a.example") == validity_of_authorities(file) == Validity()
+def test_roots_that_are_not_in_use_end_with_the_last():
+    roots = parse_pem(b"".join(create_authority(days).certificate for days in (20, 30, 10)))
+    assert days_until(validity_of_authorities(Authorities(roots)).expires_s) == 30
+    none = Authorities(parse_pem(b"unreadable"))
+    assert validity_of_chain([], none, "a.example") == validity_of_authorities(none) == Validity()
 
 
 @pytest.mark.ci
@@ -100,6 +103,12 @@ async def test_a_node_reports_the_certificates_that_it_uses(folder, tmp_path, mo
         certify(folder, ["127.0.0.1"], days=200)
         await until(lambda: [days_until(each.expires_s) for each in in_use()[:2]] == [200] * 2, 60)
         assert not in_use()[0].missing_host
+        failing = "coordinator_certificate_reload_failing"
+        await until(lambda: not any(each.reload_error for each in in_use()), 60)
+        assert await metric(failing) == {"tls_cert_file": 0, "peer_tls_cert_file": 0}
+        pair.key.unlink()
+        await until(lambda: all(each.reload_error for each in in_use()[:2]), 60)
+        assert await metric(failing) == {"tls_cert_file": 1, "peer_tls_cert_file": 1}
         later_s = time.time() + 175 * DAY_S
         monkeypatch.setattr(time, "time", lambda: later_s)
         due = await metric("coordinator_certificate_renewal_due")

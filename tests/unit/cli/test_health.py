@@ -10,6 +10,8 @@ import http.client
 import json
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -19,10 +21,13 @@ from structlog.testing import capture_logs
 
 from coordctl.commands import root
 from coordinator.api import cluster as cluster_api
+from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.interface import Condition, Incident
 from coordinator.features.doctor import addresses, gateway
 from coordinator.metrics.measures import BackupStatus, CertificateStatus, LargeRange, SkippedKey
+from coordinator.net.encryption import Encryption
 from coordinator.node.messages import ProgressQuestion, decode_message, encode_message
+from coordinator.server.server import certificates_of
 from coordinator.settings.core import Limits
 from coordinator.state.commands import (
     DigestCheck,
@@ -36,6 +41,7 @@ from coordinator.state.digest import DIGEST_VERSION
 from coordinator.state.model import RaisedAlarm
 from coordinator_client import Client, connect
 from coordinator_common.diagnosis import rules
+from tests.support.company import ENDING, FUTURE, Issued, install
 from tests.support.hosting import Hosted, listed
 from tests.support.waiting import soon, wait_until
 from tests.unit.client.stage import StageThread
@@ -434,6 +440,38 @@ def test_certificates(examined: ExaminedCluster) -> None:
     assert rows[2].split()[-1] == time.strftime(
         "%Y-%m-%d", time.gmtime(round(now_s + 10 * DAY_S, 3))
     )
+
+
+def test_chains_of_a_company(examined: ExaminedCluster, tmp_path: Path) -> None:
+    root = Issued("Root CA")
+    issuing = Issued("Issuing CA", root)
+    own = Issued("n1", issuing)
+    encryption = Encryption(*install(tmp_path, [Issued("n1", issuing, FUTURE)], issuing))
+    for node in examined.bus.nodes:
+        node.measures.settings = {"consul_prefix": "/consul/"}
+        node.measures.certificates = partial(certificates_of, encryption, None)
+
+    def on_all(severity: str) -> list[str]:
+        return [f"{severity} certificates {name}" for name in "abc"]
+
+    def change(*trusted: Issued) -> None:
+        install(tmp_path, [own], *trusted)
+        encryption.renew()
+
+    assert "is not valid before" in examined.finds(2, *on_all("critical"))
+    change(issuing)
+    examined.finds(0)
+    change()
+    assert "can't reload `tls_cert_file`" in examined.finds(1, *on_all("warning"))
+    change(issuing, root)
+    assert "any user, including root" in examined.finds(0, "info authorities")
+    change(Issued("Issuing CA", root, ENDING, key_of=issuing))
+    assert "The authority 'Issuing CA' of a" in examined.finds(1, *on_all("warning"))
+    # Members that trust different links of one chain still accept each other.
+    for node, trusted in zip(examined.bus.nodes, (root, issuing, issuing), strict=True):
+        tls = PeerTls("n1", *install(tmp_path, [own, issuing], trusted))
+        node.measures.certificates = partial(certificates_of, None, tls)
+    examined.finds(1, "warning authorities")
 
 
 def test_backups(examined: ExaminedCluster) -> None:

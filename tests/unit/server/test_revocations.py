@@ -26,6 +26,7 @@ from coordinator.settings.load import all_settings
 from coordinator.state.commands import DeleteRange, GrantPermission, Put, Selector, Txn, Write
 from coordinator.state.model import SYSTEM, Access, Permission
 from coordinator_common.revoked import ROOT, identify, identify_pem
+from coordinator_common.x509 import parse
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.waiting import soon, until
 from tests.unit.server.test_host import Toy, running, tls_flags
@@ -75,7 +76,7 @@ async def test_a_revocation_ends_connections_and_outlasts_its_key(tmp_path: Path
 
     again = Toy(tmp_path, {}, flags).settings
     server = Server(again, await find_initial_cluster(again), ())
-    assert server._encryption.revoked.include(der(files[0])), "before the log is read"
+    assert server._encryption.revoked.include(parse(der(files[0]))), "before the log is read"
     await server.start()
     await server.stop()
 
@@ -123,9 +124,8 @@ def test_a_certificate_is_known_by_its_serial_number_and_issuer(tmp_path: Path) 
         for id, included in ((found.id, True), (found.serial, True), (f"{found.serial}-0", False)):
             revoked = RevokedByCluster()
             revoked.update([id])
-            assert revoked.include(der(file)) is included
+            assert revoked.include(parse(der(file))) is included
     assert identify_pem(authority.file.read_bytes()).is_authority
-    assert revoked.include(b"not readable") and not revoked.include(None)
     whole = der(file)
     for size in range(len(whole)):
         with pytest.raises(ValueError, match="not a certificate"):

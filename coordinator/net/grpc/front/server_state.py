@@ -169,10 +169,14 @@ class ServerState:
         self._cancelled: set[asyncio.Future[Any]] = set()
         self._to_cancel: deque[asyncio.Future[Any]] = deque()
 
-    def refuses(self, transport: asyncio.Transport | None) -> bool:
-        """Returns whether a client may not use its connection, as its certificate is revoked."""
+    def refuses(self, transport: asyncio.Transport | None, *, new: bool = False) -> bool:
+        """Returns whether a client may not use its connection; see `Encryption.refuses`."""
         encryption = self.encryption
-        return transport is not None and encryption is not None and encryption.refuses(transport)
+        return (
+            transport is not None
+            and encryption is not None
+            and encryption.refuses(transport, new=new)
+        )
 
     def begin_stopping(self) -> None:
         """Refuses new streams of messages from now on, as they would have to end at once."""

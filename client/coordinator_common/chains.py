@@ -1,0 +1,138 @@
+"""Builds chains of certificates, and judges their dates and purposes, for nodes, agents and the library alike.
+
+OpenSSL judges the peer in each full handshake. This module applies the same rules where there is none: to a program's
+own files, to resumed sessions, and for warnings. As in etcd, every certificate in a CA file is a trust anchor.
+"""
+
+from __future__ import annotations
+
+import os
+import ssl
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from coordinator_common.x509 import Certificate, Purpose
+
+LENGTH_MAX = 16
+"""A chain is followed for so many certificates, and so many of those that a peer sends are considered."""
+
+Chain = Sequence[Certificate]
+
+
+def trust(context: ssl.SSLContext, authorities: str | os.PathLike[str]) -> None:
+    """Makes every certificate in a file a trust anchor, even without its root. Raises OSError."""
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    context.load_verify_locations(authorities)
+
+
+@dataclass(frozen=True)
+class Authorities:
+    """The certificates in a file of authorities."""
+
+    certificates: Sequence[Certificate] = ()
+    is_signed_by: Callable[[Certificate, Certificate], bool] = lambda certificate, issuer: True
+    """Checks a signature. Without it, names alone link a chain, which is enough only for a program's own files."""
+
+    def chain_of(self, shown: Chain) -> list[Certificate]:
+        """Returns the chain from the first certificate to its nearest trust anchor, or as far as it leads.
+
+        The other certificates may be in any order, and need not belong to it.
+        """
+        chain = list(shown[:1])
+        intermediates = [each for each in shown[1:LENGTH_MAX] if each.is_authority]
+        while chain and chain[-1] not in self.certificates:
+            issuer = self._next(chain, self.certificates) or self._next(chain, intermediates)
+            if issuer is None:
+                break
+            chain.append(issuer)
+        return chain
+
+    def extended(self, chain: Chain) -> list[Certificate]:
+        """Returns a chain followed by the authorities above its end, as far as the file has them."""
+        longer = list(chain)
+        while longer and (issuer := self._next(longer, self.certificates)):
+            longer.append(issuer)
+        return longer
+
+    def _next(self, chain: Chain, candidates: Sequence[Certificate]) -> Certificate | None:
+        """Returns the issuer of a chain's end. Of several versions, it is the valid one that lasts longest."""
+        last, now_s = chain[-1], time.time()
+        named = [each for each in candidates if each.subject == last.issuer and each not in chain]
+        if (
+            not named
+            or len(chain) >= LENGTH_MAX
+            or (last.is_root and self.is_signed_by(last, last))
+        ):
+            return None
+        named.sort(key=lambda each: (each.is_valid_at(now_s), each.expires_s), reverse=True)
+        return next((each for each in named if self.is_signed_by(last, each)), None)
+
+    def fault_of_own(self, shown: Chain, purposes: Sequence[Purpose]) -> str:
+        """Returns why peers would refuse a program's own certificate, with or without these authorities."""
+        return fault_of(as_sent(shown), purposes) or fault_of(self.chain_of(shown), purposes)
+
+    def fault(self, purposes: Sequence[Purpose]) -> str:
+        """Returns why no peer would be accepted; empty: one of the authorities is usable."""
+        faults = [_fault_of_anchor(each, purposes) for each in self.certificates]
+        return faults[0] if faults and all(faults) else ""
+
+    def loss_since(self, before: Authorities, purposes: Sequence[Purpose]) -> str:
+        """Returns why the file is unusable, or an authority in it, if that was usable in the file before."""
+        usable, were_usable = (
+            {
+                each.subject: each
+                for each in file.certificates
+                if not _fault_of_anchor(each, purposes)
+            }
+            for file in (self, before)
+        )
+        for each in self.certificates:
+            if (
+                each.subject not in usable
+                and were_usable
+                and (each.subject in were_usable or not usable)
+            ):
+                return _fault_of_anchor(each, purposes)
+        signs, signed = (
+            any(each.is_authority or each.is_root for each in found.values())
+            for found in (usable, were_usable)
+        )
+        return (
+            "none of its certificates is that of an authority"
+            if usable and signed and not signs
+            else ""
+        )
+
+
+def as_sent(shown: Chain) -> list[Certificate]:
+    """Returns the chain in a certificate's file, without a root, of which peers use their own copy."""
+    return Authorities().chain_of([*shown[:1], *(each for each in shown[1:] if not each.is_root)])
+
+
+def fault_of(chain: Chain, purposes: Sequence[Purpose] = ()) -> str:
+    """Returns why a chain can't be used now for all of these purposes; empty: it can."""
+    faults = (_fault(each, purposes, issues=index > 0) for index, each in enumerate(chain))
+    return next(filter(None, faults), "")
+
+
+def _fault_of_anchor(anchor: Certificate, purposes: Sequence[Purpose]) -> str:
+    return _fault(anchor, purposes, issues=anchor.is_authority)
+
+
+def _fault(certificate: Certificate, purposes: Sequence[Purpose], *, issues: bool) -> str:
+    named = f"the {'authority' if issues else 'certificate'} {certificate.name[:64]!r}"
+    now_s = time.time()
+    if now_s >= certificate.expires_s:
+        return f"{named} expired on {spell_time(certificate.expires_s)}"
+    if now_s < certificate.begins_s:
+        return f"{named} is not valid before {spell_time(certificate.begins_s)}"
+    for purpose in purposes:
+        if purpose not in (certificate.purposes_as_issuer if issues else certificate.purposes):
+            return f"{named} does not allow {purpose} authentication"
+    return ""
+
+
+def spell_time(time_s: float) -> str:
+    """Returns a date of a certificate for a message."""
+    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(time_s))

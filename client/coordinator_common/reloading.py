@@ -1,0 +1,98 @@
+"""Decides when the files for TLS are read again, and whether the new ones may replace those in use."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from coordinator_common.chains import Authorities, Chain
+from coordinator_common.x509 import Purpose
+
+RETRY_SHARE = 0.01
+"""Retries with files that look unchanged take about this share of the time."""
+RETRY_S_MAX = 5.0
+
+File = str | os.PathLike[str]
+_Stamp = tuple[int, int, int, int] | None
+
+
+@dataclass(frozen=True)
+class Certificates:
+    """What a program shows and whom it trusts, with the files' names. Either may be empty."""
+
+    own: Chain
+    own_file: File | None
+    authorities: Authorities
+    authorities_file: File | None
+    purposes: Sequence[Purpose]
+    """The roles that the program has in handshakes."""
+
+    @property
+    def _purposes_of_peers(self) -> list[Purpose]:
+        return ["client" if each == "server" else "server" for each in self.purposes]
+
+    def fault_of_own(self) -> str:
+        """Returns why peers would refuse the program now; empty: no reason is known."""
+        return self.authorities.fault_of_own(self.own, self.purposes)
+
+    def fault_of_authorities(self) -> str:
+        """Returns why the program would refuse all peers now; empty: it would not."""
+        return self.authorities.fault(self._purposes_of_peers)
+
+    def objection_to(self, new: Certificates) -> str:
+        """Returns why other files must not replace these; empty: they may.
+
+        What is unusable already may stay so. Otherwise, an expired certificate would hold up a new revocation list.
+        """
+        if loss := new.authorities.loss_since(self.authorities, self._purposes_of_peers):
+            return f"{new.authorities_file}: {loss}"
+        if (fault := new.fault_of_own()) and not self.fault_of_own():
+            return f"{new.own_file}: {fault}"
+        return ""
+
+
+class Reloads:
+    """Notices that files have changed, and repeats a reload until it works. Create it before first reading them.
+
+    The cause of a failure can end without any change of the files, such as a date or a lack of file descriptors.
+    """
+
+    def __init__(self, files: Sequence[File | None]) -> None:
+        self.error = ""
+        """Why the last reload failed; empty: it did not."""
+        self._files = files
+        self._stamps = self._look()
+        self._began_s = self._retry_s = 0.0
+
+    def begin(self, force: bool = False) -> bool:
+        """Returns whether to read the files now. If so, call `end` afterwards."""
+        stamps, now_s = self._look(), time.monotonic()
+        if not (force or stamps != self._stamps or (self.error and now_s >= self._retry_s)):
+            return False
+        self._stamps, self._began_s = stamps, now_s
+        return True
+
+    def disturbance(self) -> str:
+        """Returns an error if a file has changed since `begin`: then OpenSSL may have loaded what was not judged."""
+        return "" if self._look() == self._stamps else "the files changed while they were read"
+
+    def end(self, error: str = "") -> bool:
+        """Records the outcome of a reload; returns whether it differs from the previous one."""
+        now_s = time.monotonic()
+        self._retry_s = now_s + min(RETRY_S_MAX, (now_s - self._began_s) / RETRY_SHARE)
+        before, self.error = self.error, error
+        return error != before
+
+    def _look(self) -> list[_Stamp]:
+        return [_stamp(file) for file in self._files if file is not None]
+
+
+def _stamp(file: File) -> _Stamp:
+    """Returns a value that changes with a file's content, owner or permissions; None: there is no file."""
+    try:
+        found = os.stat(file)
+    except (OSError, ValueError, TypeError):
+        return None
+    return found.st_mtime_ns, found.st_ctime_ns, found.st_ino, found.st_size

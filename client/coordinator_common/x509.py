@@ -1,0 +1,155 @@
+"""Reads the fields of X.509 certificates (RFC 5280, section 4.1), without checking their signatures.
+
+The library does not depend on the package `cryptography`, and the module `ssl` describes only a peer's own certificate.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import hashlib
+import re
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Literal
+
+Purpose = Literal["server", "client"]
+Name = tuple[tuple[bytes, str], ...]
+"""The attributes of a subject or issuer. As in OpenSSL, their encoding, case and extra spaces don't matter."""
+
+_PEM = re.compile(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END")
+_INTEGER, _UTC_TIME, _SEQUENCE, _VERSION, _EXTENSIONS = 0x02, 0x17, 0x30, 0xA0, 0xA3
+_ENCODINGS = {0x14: "latin-1", 0x1C: "utf-32-be", 0x1E: "utf-16-be"}
+_COMMON_NAME, _BASIC_CONSTRAINTS = b"\x55\x04\x03", b"\x55\x1d\x13"
+_KEY_USAGE, _EXTENDED_KEY_USAGE = b"\x55\x1d\x0f", b"\x55\x1d\x25"
+_PURPOSES: dict[Purpose, tuple[bytes, int]] = {
+    "server": (b"\x2b\x06\x01\x05\x05\x07\x03\x01", 0xA8),
+    "client": (b"\x2b\x06\x01\x05\x05\x07\x03\x02", 0x88),
+}
+"""The extended key usage of each purpose, and the bits of the key usage of which OpenSSL demands one."""
+_SIGNS_CERTIFICATES = 0x04
+_TRUE = (0x01, b"\xff")
+
+
+@dataclass(frozen=True, slots=True)
+class Certificate:
+    """Times are in seconds since 1970."""
+
+    der: bytes
+    serial: int
+    id: str
+    """Its serial number and a hash of its issuer, as in the keys of revoked certificates."""
+    name: str
+    """The most specific common name of its subject."""
+    subject: Name
+    issuer: Name
+    begins_s: float
+    expires_s: float
+    is_authority: bool
+    purposes: tuple[Purpose, ...]
+    """What it allows as the first certificate of a chain."""
+    purposes_as_issuer: tuple[Purpose, ...]
+
+    @property
+    def is_root(self) -> bool:
+        """Whether it names itself as its issuer."""
+        return self.subject == self.issuer
+
+    def is_valid_at(self, time_s: float) -> bool:
+        """Returns whether a time is within its dates."""
+        return self.begins_s <= time_s < self.expires_s
+
+
+def parse(der: bytes) -> Certificate:
+    """Reads a certificate in DER. Raises ValueError."""
+    try:
+        fields = _items(_inner(der)[0][1])
+        number, _, issuer, dates, subject, _, *rest = fields[fields[0][0] == _VERSION :]
+        if (number[0], issuer[0], subject[0]) != (_INTEGER, _SEQUENCE, _SEQUENCE):
+            raise ValueError("it is not a certificate")
+        listed = (
+            _items(each) for tag, run in rest if tag == _EXTENSIONS for _, each in _inner(run)
+        )
+        extensions = {each[0][1]: each[-1][1] for each in listed}
+        constraints = extensions.get(_BASIC_CONSTRAINTS)
+        attributes = _attributes(subject[1])
+        begins_s, expires_s = (_time_s(*each) for each in _items(dates[1]))
+        return Certificate(
+            der,
+            int.from_bytes(number[1], signed=True),
+            f"{int.from_bytes(number[1]):X}-{hashlib.sha256(issuer[1]).hexdigest()[:16]}",
+            dict(attributes).get(_COMMON_NAME, ""),
+            _comparable(attributes),
+            _comparable(_attributes(issuer[1])),
+            begins_s,
+            expires_s,
+            constraints is not None and _TRUE in _inner(constraints),
+            *_purposes(extensions),
+        )
+    except IndexError:
+        raise ValueError("it is not a certificate") from None
+
+
+def parse_pem(content: bytes) -> list[Certificate]:
+    """Returns the readable certificates in a PEM file. Whether the others matter is for OpenSSL to say."""
+    found = []
+    for text in _PEM.findall(content):
+        with contextlib.suppress(ValueError):
+            found.append(parse(base64.b64decode(text)))
+    return found
+
+
+def parse_name(der: bytes) -> Name:
+    """Reads a well-formed name in DER."""
+    return _comparable(_attributes(_items(der)[0][1]))
+
+
+def _purposes(extensions: dict[bytes, bytes]) -> tuple[tuple[Purpose, ...], tuple[Purpose, ...]]:
+    """Returns what a certificate allows for itself, and as an issuer. A missing extension allows everything."""
+    usage, extended = extensions.get(_KEY_USAGE), extensions.get(_EXTENDED_KEY_USAGE)
+    bits = 0xFF if usage is None else int.from_bytes(_items(usage)[0][1][1:2])
+    named = None if extended is None else [oid for _, oid in _inner(extended)]
+    allowed = tuple(each for each, (oid, _) in _PURPOSES.items() if named is None or oid in named)
+    own = tuple(each for each in allowed if bits & _PURPOSES[each][1])
+    return own, allowed if bits & _SIGNS_CERTIFICATES else ()
+
+
+def _attributes(name: bytes) -> list[tuple[bytes, str]]:
+    pairs = (_items(each) for _, group in _items(name) for _, each in _items(group))
+    return [
+        (oid, text.decode(_ENCODINGS.get(tag, "utf-8"), "replace"))
+        for (_, oid), (tag, text) in pairs
+    ]
+
+
+def _comparable(attributes: list[tuple[bytes, str]]) -> Name:
+    return tuple((oid, " ".join(text.lower().split())) for oid, text in attributes)
+
+
+def _time_s(tag: int, content: bytes) -> float:
+    text = content.decode()
+    if tag == _UTC_TIME:
+        text = ("20" if text < "50" else "19") + text
+    return datetime.fromisoformat(f"{text[:8]}T{text[8:]}").replace(tzinfo=UTC).timestamp()
+
+
+def _inner(sequence: bytes) -> list[tuple[int, bytes]]:
+    """Returns the items of a sequence in DER. Raises IndexError."""
+    return _items(_items(sequence)[0][1])
+
+
+def _items(content: bytes) -> list[tuple[int, bytes]]:
+    """Returns the tag and the content of each value in a run of DER values. Raises IndexError."""
+    found, at = [], 0
+    while at < len(content):
+        tag, size = content[at], content[at + 1]
+        at += 2
+        if size >= 0x80:
+            width = size - 0x80
+            size = int.from_bytes(content[at : at + width], "big")
+            at += width
+        if at + size > len(content):
+            raise IndexError(at)
+        found.append((tag, content[at : at + size]))
+        at += size
+    return found

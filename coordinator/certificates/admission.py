@@ -1,0 +1,130 @@
+"""Decides whether a client or member that has passed OpenSSL's handshake may use its connection.
+
+OpenSSL has checked no revocation, and for a resumed session, nothing at all.
+"""
+
+from __future__ import annotations
+
+import _ssl
+import ssl
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Any
+from weakref import WeakSet
+
+from coordinator.certificates.contents import Contents
+from coordinator.certificates.revoked_by_cluster import CERTIFICATES_CACHED_MAX, RevokedByCluster
+from coordinator.certificates.validity import AUTHORITIES_MAX, DAY_S
+from coordinator_common.chains import Chain, fault_of
+from coordinator_common.x509 import Certificate, parse
+
+REVOKED = "its certificate is revoked"
+
+Connection = ssl.SSLObject | ssl.SSLSocket
+
+_parse = lru_cache(CERTIFICATES_CACHED_MAX)(parse)
+"""Cached, as each revocation checks all connections, and these share their authorities."""
+
+
+@dataclass
+class _Use:
+    """The connections that rely on an authority."""
+
+    last_s: float = 0.0
+    connections: WeakSet[Connection] = field(default_factory=WeakSet)
+
+    @property
+    def goes_on(self) -> bool:
+        return len(self.connections) > 0 or time.time() - self.last_s < DAY_S
+
+
+class Admission:
+    """Judges peers by one version of the files. Each refusal is a reason for the log; empty: there is none."""
+
+    def __init__(
+        self, contents: Contents, revoked: RevokedByCluster, before: Admission | None = None
+    ) -> None:
+        """`before`: the one that this replaces."""
+        self._authorities = contents.certificates.authorities
+        self._lists = contents.revocations
+        self._revoked = revoked
+        self._uses: dict[Certificate, _Use] = {}
+        if before is not None and before._authorities == self._authorities:
+            self._uses = before._uses
+
+    @property
+    def has_revocations(self) -> bool:
+        """Whether any certificate can be revoked."""
+        return bool(self._revoked.ids or self._lists)
+
+    def authorities_in_use(self) -> list[Certificate]:
+        """Returns the authorities in the chains of open connections, and of those that began in the last day."""
+        return [each for each, use in self._uses.copy().items() if use.goes_on]
+
+    def refusal(self, connection: Connection, *, new: bool) -> str:
+        """Judges a connection. Dates count only if it is `new`, as an open one outlasts its certificates."""
+        if not (new or self.has_revocations) or connection.context.verify_mode == ssl.CERT_NONE:
+            return ""
+        # The methods for chains exist since Python 3.10, but are public only since 3.13.
+        inner = connection._sslobj  # type: ignore[union-attr]  # see above
+        if inner is None:
+            return "it has disconnected"
+        resumed = bool(connection.session_reused)
+        try:
+            if resumed:
+                return self.refusal_of_shown(_parsed(inner.get_unverified_chain()), dates=new)
+            chain = inner.get_verified_chain() or ()
+            issuers = _parsed(chain[1:])
+            if self.has_revocations:
+                above = self._authorities.extended([*_parsed(chain[:1]), *issuers])
+                if refusal := self._revocation(above):
+                    return refusal
+        except ValueError:
+            return "its certificates can't be read" if resumed or self.has_revocations else ""
+        if new:
+            self._note_use(issuers, connection)
+        return ""
+
+    def refusal_of_shown(self, shown: Chain, *, dates: bool) -> str:
+        """Judges the certificates that a peer has sent, if it is not known which chain OpenSSL made of them."""
+        if not shown:
+            return "its certificates can't be read"
+        authorities = self._authorities
+        if dates:
+            chain = authorities.chain_of(shown)
+            if chain[-1] not in authorities.certificates:
+                return "the authority of its resumed session is not known"
+            if fault := fault_of(chain):
+                return fault
+        if not self.has_revocations:
+            return ""
+        # All count, so that further certificates can't lead the search away from a revoked one.
+        return self._revocation([link for each in shown for link in authorities.extended([each])])
+
+    def _revocation(self, chain: Chain) -> str:
+        if chain and (self._revoked.include(chain[0]) or self._lists.include(chain[0])):
+            return REVOKED
+        for each in chain[1:]:
+            # A root is not revoked, but removed from the file.
+            if each.is_root and each in self._authorities.certificates:
+                continue
+            if self._lists.include(each) or self._revoked.include_issuer(each):
+                return f"its authority {each.name[:64]!r} is revoked"
+        return ""
+
+    def _note_use(self, issuers: Chain, connection: Connection) -> None:
+        uses = self._uses
+        for each in issuers:
+            if (use := uses.get(each)) is None:
+                use = uses[each] = _Use()
+            use.last_s = time.time()
+            use.connections.add(connection)
+        while len(uses) > AUTHORITIES_MAX:
+            del uses[max(uses, key=lambda each: (not uses[each].goes_on, each.expires_s))]
+
+
+def _parsed(chain: Sequence[Any] | None) -> list[Certificate]:
+    """Reads certificates of the module `_ssl`. Raises ValueError."""
+    return [_parse(each.public_bytes(_ssl.ENCODING_DER)) for each in chain or ()]

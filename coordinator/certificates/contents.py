@@ -1,0 +1,62 @@
+"""Reads a node's certificate, key and authorities into memory."""
+
+from __future__ import annotations
+
+import codecs
+import contextlib
+import ssl
+from collections.abc import Sequence
+from functools import lru_cache
+from pathlib import Path
+
+from coordinator.certificates.revocation import Revocations, parse_revocations
+from coordinator.certificates.validity import is_signed_by
+from coordinator.errors import ConfigError
+from coordinator_common.chains import Authorities
+from coordinator_common.reloading import Certificates
+from coordinator_common.x509 import Certificate, Purpose, parse_pem
+
+SIGNATURES_CACHED_MAX = 256
+
+
+class Contents:
+    """What the files held at one moment."""
+
+    def __init__(
+        self, certificate: Path, key: Path, authorities: Path | None, purposes: Sequence[Purpose]
+    ) -> None:
+        """Raises ConfigError if a file can't be read."""
+        self.certificate_file, self.key_file, self.authorities_file = certificate, key, authorities
+        self.certificate_pem, self.key_pem = _read(certificate), _read(key)
+        self.authorities_pem, self.revocations = b"", Revocations()
+        if authorities is not None:
+            self.authorities_pem = _read(authorities)
+            self.revocations = parse_revocations(self.authorities_pem, authorities)
+        trusted = Authorities(parse_pem(self.authorities_pem), _is_signed_by)
+        own = parse_pem(self.certificate_pem)
+        self.certificates = Certificates(own, certificate, trusted, authorities, purposes)
+
+    def completed_chain(self) -> bytes:
+        """Returns a single certificate followed by its issuers, in PEM; empty: there is nothing to add."""
+        own = self.certificates.own
+        chain = self.certificates.authorities.extended(own)
+        if len(own) != 1 or len(chain) == 1:
+            return b""
+        return "".join(ssl.DER_cert_to_PEM_cert(each.der) for each in chain).encode()
+
+
+@lru_cache(SIGNATURES_CACHED_MAX)
+def _is_signed_by(certificate: Certificate, issuer: Certificate) -> bool:
+    from cryptography import x509  # slow to import, and not needed without TLS
+
+    with contextlib.suppress(ValueError, x509.InvalidVersion):
+        return is_signed_by(*map(x509.load_der_x509_certificate, (certificate.der, issuer.der)))
+    return False
+
+
+def _read(file: Path) -> bytes:
+    try:
+        # OpenSSL skips a byte-order mark, but gRPC does not.
+        return file.read_bytes().removeprefix(codecs.BOM_UTF8)
+    except OSError as error:
+        raise ConfigError(f"can't read {file}: {error.strerror}") from None

@@ -1,0 +1,375 @@
+"""The client port, the members and the library judge a company's chains alike."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import socket
+import ssl
+import tempfile
+import time
+from pathlib import Path
+from types import SimpleNamespace
+
+import grpc
+import pytest
+import structlog.testing
+from grpc.experimental.session_cache import ssl_session_cache_lru  # type: ignore[import-untyped]  # it has no stubs
+
+from coordinator import limit_log
+from coordinator.access.identity import user_in
+from coordinator.certificates.validity import DAY_S
+from coordinator.consensus.encryption import PeerTls
+from coordinator.net.encryption import Encryption
+from coordinator_client._transport.tls_probe import GREETING
+from coordinator_common import reloading
+from coordinator_common.tls import CurrentContext, Tls, fault_of_own_certificate
+from tests.support.company import ENDING, EXPIRED, FUTURE, Issued, install
+from tests.support.hosts import SERVERS
+from tests.unit.net.grpc.echoing import put, serving
+
+ROOT = Issued("Root CA", days=(-1, 3650))
+POLICY = Issued("Policy CA", ROOT)
+OURS, OTHER = Issued("Our CA", POLICY), Issued("Other CA", ROOT)
+OLD = Issued("Our CA", POLICY, EXPIRED, key_of=OURS)
+SOON = Issued("Our CA", POLICY, ENDING, key_of=OURS)
+ANN, EVE = Issued("ann", OURS), Issued("eve", OTHER)
+NODES = Issued("Nodes CA")
+NODE = Issued("n1", NODES)
+TLS_1_2, TLS_1_3 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
+
+
+@pytest.fixture(autouse=True)
+def _without_pauses(monkeypatch):
+    monkeypatch.setattr(reloading, "RETRY_S_MAX", 0)
+    monkeypatch.setattr(limit_log, "_periods", {})
+
+
+def pass_days(monkeypatch, days):
+    """OpenSSL keeps the real time."""
+    later_s = time.time() + days * DAY_S
+    monkeypatch.setattr(time, "time", lambda: later_s)
+
+
+def library(files):
+    return CurrentContext(Tls(files[2], *files[:2]))
+
+
+def client_of(folder, shown, trusted=NODES, version=TLS_1_3):
+    context = library(install(folder / "client", shown, trusted)).get()
+    context.maximum_version = version
+    return context
+
+
+def shake_hands(context, encryption, session=None):
+    """Returns the client's end of a connection, and the node's as a transport. Raises ssl.SSLError."""
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = context.wrap_bio(down, up, server_hostname="localhost", session=session)
+    server = encryption.context.wrap_bio(up, down, server_side=True)
+    for end in (client, server) * 3:
+        with contextlib.suppress(ssl.SSLWantReadError):
+            end.do_handshake()
+            end.read()
+    return client, SimpleNamespace(get_extra_info={"ssl_object": server}.get)
+
+
+def admitted_by_member(context, tls):
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client, stream = context.wrap_bio(down, up, server_hostname="localhost"), tls.open(dialed=False)
+    while not stream.established:
+        with contextlib.suppress(ssl.SSLWantReadError):
+            client.do_handshake()
+        try:
+            stream.receive(up.read(), bytearray())
+        except ssl.SSLError:
+            return False
+        down.write(stream.take())
+    return not tls.refusal(stream, new=True)
+
+
+async def is_served(port, files, *options):
+    credentials = grpc.ssl_channel_credentials(*(file.read_bytes() for file in reversed(files)))
+    options = (("grpc.use_local_subchannel_pool", 1), *options)
+    async with grpc.aio.secure_channel(f"127.0.0.1:{port}", credentials, options) as channel:
+        try:
+            return bool(await channel.unary_unary("/test.Service/Echo")(put(b"x"), timeout=30))
+        except grpc.aio.AioRpcError as error:
+            assert error.code() in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.UNAUTHENTICATED)
+            return False
+
+
+PEERS: dict[str, tuple[list[Issued | bytes], list[Issued], bool]] = {
+    "intermediate alone": ([OURS], [ANN], True),
+    "its sibling": ([OURS], [EVE, OTHER, ROOT], False),
+    "sibling under the root": ([OURS, ROOT], [EVE, OTHER], True),
+    "any order": ([ROOT], [ANN, POLICY, OTHER, OURS], True),
+    "missing link": ([ROOT], [ANN, OURS], False),
+    "expired anchor": ([OLD], [ANN], False),
+    "expired link": ([ROOT], [ANN, OLD, POLICY], False),
+    "early": ([OURS], [Issued("ann", OURS, FUTURE)], False),
+    "for servers": ([OURS], [Issued("ann", OURS, only="SERVER_AUTH")], False),
+    "revoked": ([OURS, OURS.revokes(ANN)], [ANN], False),
+    "revoked link": ([ROOT, ROOT.revokes(POLICY)], [ANN, OURS, POLICY], False),
+    "revoked anchor": ([ROOT, OTHER, ROOT.revokes(OTHER)], [EVE], False),
+    "revoked above the anchor": ([ROOT, POLICY, OURS, ROOT.revokes(POLICY)], [ANN], False),
+    "revoked sibling": ([ROOT, ROOT.revokes(OTHER)], [ANN, OURS, POLICY], True),
+}
+
+
+@pytest.mark.parametrize("case", PEERS)
+def test_whom_a_member_admits(tmp_path, case):
+    trusted, shown, admitted = PEERS[case]
+    tls = PeerTls("n1", *install(tmp_path, [NODE], NODES, *trusted))
+    assert admitted_by_member(client_of(tmp_path, shown), tls) is admitted
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("host", SERVERS)
+@pytest.mark.parametrize("case", PEERS)
+async def test_whom_the_client_port_admits(tmp_path, case, host):
+    trusted, shown, admitted = PEERS[case]
+    encryption = Encryption(*install(tmp_path, [NODE], *trusted))
+    async with serving(host, encryption=encryption) as (_, _, port):
+        assert await is_served(port, install(tmp_path / "client", shown, NODES)) is admitted
+
+
+def test_the_library_trusts_an_intermediate_alone(tmp_path):
+    context = client_of(tmp_path, [ANN], OURS)
+    assert shake_hands(context, Encryption(*install(tmp_path, [ANN])[:2]))[0].version()
+    with pytest.raises(ssl.SSLCertVerificationError):
+        shake_hands(context, Encryption(*install(tmp_path, [EVE, OTHER, ROOT])[:2]))
+
+
+@pytest.mark.parametrize("folder", [".", "missing"])
+def test_a_node_completes_its_chain_with_or_without_a_temporary_folder(
+    tmp_path, monkeypatch, folder
+):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / folder))
+    encryption = Encryption(*install(tmp_path, [ANN], OLD, POLICY, OURS))
+    assert shake_hands(client_of(tmp_path, [ANN], ROOT), encryption)[0].version()
+
+
+@pytest.mark.parametrize("version", [TLS_1_2, TLS_1_3])
+def test_a_node_issues_no_tickets(tmp_path, version):
+    encryption = Encryption(*install(tmp_path, [NODE], OURS))
+    client, _kept = shake_hands(client_of(tmp_path, [ANN], version=version), encryption)
+    assert not client.session.has_ticket
+    assert version is TLS_1_2 or encryption.context.session_stats()["number"] == 0
+
+
+ENDING_PEERS = {
+    "certificate": (OURS, [Issued("ann", OURS, ENDING)]),
+    "link": (POLICY, [ANN, SOON]),
+    "anchor": (SOON, [ANN]),
+}
+
+
+@pytest.mark.parametrize("case", ENDING_PEERS)
+async def test_an_expired_chain_resumes_no_session(tmp_path, monkeypatch, case):
+    trusted, shown = ENDING_PEERS[case]
+    context, kept = client_of(tmp_path, shown, version=TLS_1_2), []
+
+    def is_greeted(port):
+        plain = socket.create_connection(("127.0.0.1", port), 30)
+        session = kept[0].session if kept else None
+        kept.append(
+            stack.enter_context(
+                context.wrap_socket(plain, server_hostname="localhost", session=session)
+            )
+        )
+        with contextlib.suppress(ConnectionError, ssl.SSLError):
+            kept[-1].sendall(GREETING)
+            return bool(kept[-1].recv(1))
+        return False
+
+    async with serving(encryption=Encryption(*install(tmp_path, [NODE], trusted))) as (_, _, port):
+        with contextlib.ExitStack() as stack:
+            assert await asyncio.to_thread(is_greeted, port)
+            assert await asyncio.to_thread(is_greeted, port) and kept[1].session_reused
+            pass_days(monkeypatch, 3)
+            assert not await asyncio.to_thread(is_greeted, port)
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("case", ENDING_PEERS)
+async def test_grpcio_serves_no_resumed_session_of_an_expired_chain(tmp_path, monkeypatch, case):
+    trusted, shown = ENDING_PEERS[case]
+    files = install(tmp_path / "client", shown, NODES)
+    resume = (
+        ("grpc.ssl_session_cache", ssl_session_cache_lru(1)),
+        ("grpc.ssl_target_name_override", "localhost"),
+    )
+    encryption = Encryption(*install(tmp_path, [NODE], trusted))
+    async with serving("grpcio", encryption=encryption) as (_, _, port):
+        assert await is_served(port, files, *resume) and await is_served(port, files, *resume)
+        pass_days(monkeypatch, 3)
+        assert not await is_served(port, files, *resume)
+
+
+def test_open_connections_outlast_their_dates_but_not_their_authority(tmp_path, monkeypatch):
+    encryption = Encryption(*install(tmp_path, [NODE], POLICY))
+    context = client_of(tmp_path, [ANN, SOON], version=TLS_1_2)
+    client, first = shake_hands(context, encryption)
+    _, resumed = shake_hands(context, encryption, client.session)
+    pass_days(monkeypatch, 3)
+    for revoked in (OTHER, SOON):
+        install(tmp_path, [NODE], POLICY, POLICY.revokes(revoked))
+        assert encryption.renew()
+        assert [*map(encryption.refuses, (first, resumed))] == [revoked is SOON] * 2
+
+
+@pytest.mark.parametrize(("serial", "refused"), [(0x1000, False), (1 << 100, True)])
+def test_the_cluster_revokes_an_authority_only_by_a_unique_number(tmp_path, serial, refused):
+    issuing = Issued("Our CA", ROOT, key_of=OURS, serial=serial)
+    encryption = Encryption(*install(tmp_path, [NODE], ROOT))
+    encryption.revoked.update([f"{serial:X}"])
+    _, transport = shake_hands(client_of(tmp_path, [ANN, issuing]), encryption)
+    assert encryption.refuses(transport, new=True) is refused
+
+
+def test_refused_handshakes_are_logged_at_a_limited_rate(tmp_path):
+    encryption = Encryption(*install(tmp_path, [NODE], OLD))
+    with pytest.raises(ssl.SSLError) as refused:
+        shake_hands(client_of(tmp_path, [ANN]), encryption)
+    with structlog.testing.capture_logs() as lines:
+        encryption.handshake_failed(ConnectionResetError(), "balancer")
+        for number in range(100):
+            encryption.handshake_failed(refused.value, f"host{number // 2}")
+    assert [line["client"] for line in lines] == [f"host{n}" for n in range(limit_log.LINES_MAX)]
+    assert "has expired" in lines[0]["reason"]
+
+
+@pytest.mark.parametrize(
+    ("names", "user"), [(["Users", "ann"], "ann"), (["root", "a\0"], ""), ([], "")]
+)
+def test_the_user_is_the_most_specific_common_name(names, user):
+    assert user_in({"subject": [[("commonName", name)] for name in names]}) == user
+
+
+# --- reloads --------------------------------------------------------------------------------------
+
+
+@pytest.fixture(params=["clients", "members", "library"])
+def reloads(request, tmp_path):
+    """A function that returns whether a program has taken new files into use. It starts with usable ones."""
+    files = install(tmp_path, [ANN, OURS], POLICY, OTHER)
+    if request.param != "library":
+        return (Encryption(*files) if request.param == "clients" else PeerTls("n1", *files)).renew
+    current = library(files)
+    contexts = [current.get()]
+
+    def renew():
+        contexts.append(current.get())
+        return contexts[-1] is not contexts[-2]
+
+    return renew
+
+
+UNUSABLE = {
+    "expired": ([Issued("n1", OURS, EXPIRED), OURS], POLICY),
+    "early": ([Issued("n1", OURS, FUTURE), OURS], POLICY),
+    "for mail": ([Issued("n1", OURS, only="EMAIL_PROTECTION"), OURS], POLICY),
+    "expired link": ([ANN, OLD], POLICY),
+    "expired link, though trusted": ([ANN, OLD], OURS),
+    "link for mail": (
+        [ANN, Issued("Our CA", POLICY, key_of=OURS, only="EMAIL_PROTECTION")],
+        POLICY,
+    ),
+    "expired anchor": ([ANN], POLICY, OLD),
+    "only an early authority": ([ANN, OURS], Issued("Next CA", days=FUTURE)),
+    "old version of an authority": ([ANN, OURS], POLICY, Issued("Other CA", ROOT, EXPIRED)),
+    "no authority": ([ANN, OURS], EVE),
+}
+
+
+def test_unusable_files_replace_no_usable_ones(tmp_path, reloads):
+    for case, files in UNUSABLE.items():
+        install(tmp_path, *files)
+        assert not reloads(), case
+    # Leftovers do no harm.
+    install(tmp_path, [ANN, OURS, OLD], POLICY, Issued("Retired CA", days=EXPIRED))
+    assert reloads()
+    assert not reloads()
+
+
+def test_a_certificate_is_taken_once_it_is_valid(tmp_path, monkeypatch, reloads):
+    install(tmp_path, [Issued("n1", OURS, (-0.1, 90)), OURS], POLICY)
+    pass_days(monkeypatch, -0.5)
+    assert not reloads()
+    pass_days(monkeypatch, 0.5)
+    assert reloads()
+
+
+@pytest.mark.parametrize(
+    "error", [PermissionError(errno.EACCES, "Permission denied"), MemoryError()]
+)
+def test_a_failed_reload_is_shown_and_repeated(tmp_path, monkeypatch, error):
+    def fail(file):
+        raise error
+
+    encryption = Encryption(*install(tmp_path, [NODE], OURS))
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_bytes", fail)
+        assert not encryption.renew(force=True)
+    assert encryption.validities[0].reload_error
+    assert encryption.renew()
+    assert not encryption.validities[0].reload_error
+
+
+def test_a_revoked_certificate_replaces_no_other_but_a_list_may_revoke_the_one_in_use(tmp_path):
+    encryption = Encryption(*install(tmp_path, [NODE], OURS))
+    install(tmp_path, [ANN], OURS, OURS.revokes(ANN))
+    assert not encryption.renew()
+    install(tmp_path, [NODE], NODES, NODES.revokes(NODE))
+    assert encryption.renew() and encryption.validities[0].revoked
+
+
+def test_an_unusable_certificate_is_reported_and_holds_up_no_revocation(tmp_path):
+    own = [Issued("n1", NODES, only="CLIENT_AUTH")]
+    with structlog.testing.capture_logs() as lines:
+        encryption = Encryption(*install(tmp_path, own, OURS))
+    fault = "the certificate 'n1' does not allow server authentication"
+    assert lines[0]["reason"] == encryption.validities[0].fault == fault
+    install(tmp_path, own, OURS, OURS.revokes(ANN))
+    assert encryption.renew()
+
+
+def test_the_library_knows_why_its_certificate_is_refused(tmp_path):
+    own, key, trusted = install(tmp_path, [ANN, OLD], ROOT)
+    assert "the authority 'Our CA' expired on" in fault_of_own_certificate(Tls(trusted, own, key))
+
+
+# --- warnings -------------------------------------------------------------------------------------
+
+
+def days_left(encryption):
+    return [round((each.expires_s - time.time()) / DAY_S) for each in encryption.validities]
+
+
+@pytest.mark.parametrize(
+    ("shown", "trusted", "days"),
+    [
+        ([ANN], [SOON, ROOT], [2, 2]),
+        ([ANN, SOON], [ROOT], [2, 3650]),
+        ([NODE], [ROOT, SOON], [900, 2]),
+        ([EVE], [OTHER, Issued("Root CA", days=ENDING, key_of=ROOT)], [2, 2]),
+        ([ANN], [OLD, SOON, OURS, ROOT], [900, 900]),
+        ([NODE, SOON], [Issued("Replaced CA", days=ENDING), OLD, ROOT], [900, 3650]),
+    ],
+)
+def test_the_earliest_date_in_use_counts(tmp_path, shown, trusted, days):
+    assert days_left(Encryption(*install(tmp_path, shown, *trusted))) == days
+
+
+def test_an_authority_that_only_clients_send_counts_while_they_use_it(tmp_path, monkeypatch):
+    encryption = Encryption(*install(tmp_path, [NODE], POLICY))
+    _, transport = shake_hands(client_of(tmp_path, [ANN, SOON]), encryption)
+    assert not encryption.refuses(transport, new=True)
+    with structlog.testing.capture_logs() as lines:
+        assert encryption.renew(force=True)
+    assert (lines[0]["event"], lines[0]["authority"]) == ("a certificate expires soon", "Our CA")
+    pass_days(monkeypatch, 1.1)
+    assert days_left(encryption) == [899, 1]
+    del transport
+    assert days_left(encryption) == [899, 899]
