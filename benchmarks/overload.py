@@ -66,6 +66,8 @@ INSTANCES, LIVE, CHANGING = 1_000, 30, 10
 """Of the service that views and ranges read; of live programs; and of the service that the gateways read."""
 CHANGE_PAUSE_S = 0.05
 CAPACITY_S = 2.0
+HANDSHAKES_S = 1.5
+"""Time for the handshakes of the first callers, which would make the capacity seem lower."""
 TICK_S = 0.005
 BEGUN_PER_TICK_MAX = 100
 WAITING_MAX = 3_000
@@ -142,6 +144,8 @@ async def offer(
     callers = Callers(flood, pid)
     await flood.open(address, callers.ended, None if port == "dns" else tls)
     await callers.add_patient(few)
+    if tls is not None:
+        await asyncio.sleep(HANDSHAKES_S)
     capacity = (await callers.rates(CAPACITY_S))["served"]
     await callers.add_patient(options.callers - few)
     found = {"patient": await callers.rates(options.seconds)}

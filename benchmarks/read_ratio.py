@@ -1,8 +1,9 @@
 """Shows what decides Coordinator's rate of linearizable gets, relative to etcd's: `python benchmarks/read_ratio.py`.
 
 h2load reads one key through etcd's API, without TLS. The study varies the nodes that are called, the number of
-connections, and whether each server has a Linux session of its own, and thus its own share of the CPUs. All clusters
-run side by side. They are measured in short, alternating slices, so that changes of the machine affect them equally.
+connections, whether the key has a long history, and whether the servers share a Linux session, and thus one share of
+the CPUs. All clusters run side by side. They are measured in short, alternating slices, so that changes of the machine
+affect them equally.
 """
 
 from __future__ import annotations
@@ -27,12 +28,14 @@ from benchmarks.comparison.loops import VALUE
 from benchmarks.comparison.options import StudyParser
 from benchmarks.comparison.report import Sample, median, shown, shown_median, shown_spread
 from benchmarks.comparison.systems import MEMBERS, SYSTEMS, System, etcd_program
-from benchmarks.comparison.unary import BLASTS, KEY, blast_with
+from benchmarks.comparison.unary import BLASTS, KEY, PUT, blast_with, run_unary
 from benchmarks.comparison.usage import cpu_s
 
 GET = BLASTS["unary linearizable get, 64 callers, h2load"]
 COMPARED = ("coordinator", "etcd")
-SESSIONS = {"one each": True, "shared": False}
+WRITING_S = 10
+NEW, WRITTEN, SHARED = "new", f"after {WRITING_S} s of puts", "in one Linux session"
+CLUSTERS = (NEW, WRITTEN, SHARED)
 
 
 @dataclass(frozen=True)
@@ -42,14 +45,16 @@ class Load:
     members: tuple[int, ...]
     connections: int
     callers: int
+    clusters: tuple[str, ...] = (NEW,)
 
 
 LOADS = {
-    "the leader, 4 connections": Load((0,), 4, 64),
+    "the leader, 4 connections": Load((0,), 4, 64, CLUSTERS),
     "the leader, 16 connections": Load((0,), 16, 64),
     "a follower, 4 connections": Load((1,), 4, 64),
-    "all nodes, 2 connections each": Load((0, 1, 2), 2, 22),
+    "all nodes, 2 connections each": Load((0, 1, 2), 2, 22, (NEW, SHARED)),
 }
+CONDITIONS = [(name, cluster) for name, load in LOADS.items() for cluster in load.clusters]
 
 
 def start(name: str, folder: Path, own_sessions: bool) -> System:
@@ -77,21 +82,23 @@ async def measure_slice(system: System, load: Load, seconds: int) -> Sample:
 
 
 async def measure(slices: int, seconds: int) -> dict[tuple[str, str, str], list[Sample]]:
-    """Returns the samples by load, sessions and system."""
+    """Returns the samples by load, cluster and system."""
     systems, found = {}, defaultdict(list)
     with contextlib.ExitStack() as stack:
-        for sessions, name in itertools.product(SESSIONS, COMPARED):
+        for cluster, name in itertools.product(CLUSTERS, COMPARED):
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-            system = systems[sessions, name] = start(name, folder / name, SESSIONS[sessions])
+            system = systems[cluster, name] = start(name, folder / name, cluster != SHARED)
             stack.callback(system.stop)
             client = await system.connect()
             await client.put(KEY, VALUE)
             await client.close()
-        turns = list(itertools.product(LOADS, SESSIONS, COMPARED))
+            if cluster == WRITTEN:
+                await run_unary(system, WRITING_S, [PUT])
+        turns = [(*condition, name) for condition in CONDITIONS for name in COMPARED]
         for _ in range(slices):
-            for load, sessions, name in turns:
-                sample = await measure_slice(systems[sessions, name], LOADS[load], seconds)
-                found[load, sessions, name].append(sample)
+            for load, cluster, name in turns:
+                sample = await measure_slice(systems[cluster, name], LOADS[load], seconds)
+                found[load, cluster, name].append(sample)
             turns.reverse()
     return found
 
@@ -105,14 +112,14 @@ def main() -> None:
     etcd_program()
     found = uvloop.run(measure(options.slices, options.seconds))
     print(
-        "| h2load calls | Linux sessions | Coordinator (ops/s) | etcd (ops/s) | ratio (min-max) "
+        "| h2load calls | cluster | Coordinator (ops/s) | etcd (ops/s) | ratio (min-max) "
         "| server CPU, us/op: Coordinator | etcd |\n|---|---|" + "---:|" * 5
     )
-    for load, sessions in itertools.product(LOADS, SESSIONS):
-        both = [found[load, sessions, name] for name in COMPARED]
+    for load, cluster in CONDITIONS:
+        both = [found[load, cluster, name] for name in COMPARED]
         ratios = [Sample(ours.value / theirs.value) for ours, theirs in zip(*both, strict=True)]
         costs = (shown(median(samples, "cpu_us")) for samples in both)
-        cells = load, sessions, *map(shown_median, both), shown_spread(ratios), *costs
+        cells = load, cluster, *map(shown_median, both), shown_spread(ratios), *costs
         print(f"| {' | '.join(cells)} |")
 
 

@@ -207,6 +207,10 @@ class Flood:
         """Closes the sockets of the oldest unanswered requests, if each has its own; returns how many."""
         return 0
 
+    def close(self) -> None:
+        """Closes all its connections."""
+        raise NotImplementedError
+
 
 class Calls(Flood):
     """A gRPC call on a few connections that all callers share."""
@@ -226,6 +230,10 @@ class Calls(Flood):
 
     def begin(self) -> bool:
         return next(self._connections).begin()
+
+    def close(self) -> None:
+        for connection in itertools.islice(self._connections, CONNECTIONS):
+            connection.transport.abort()
 
 
 class _Encryption:
@@ -295,6 +303,13 @@ class _SocketFlood(Flood):
         for _ in range(excess):
             self._waiting.popitem(last=False)[1].socket.close()
         return excess
+
+    def close(self) -> None:
+        self.give_up(0)
+        for connection, _, _ in self._idle:
+            connection.close()
+        asyncio.get_running_loop().remove_reader(self._poll.fileno())
+        self._poll.close()
 
     def begin(self) -> bool:
         if self._idle:

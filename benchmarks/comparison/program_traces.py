@@ -11,7 +11,7 @@ from collections import deque
 from contextvars import ContextVar
 from unittest.mock import patch
 
-from coordinator_client._async import connection, keepalive, watch_stream
+from coordinator_client._async import connection, keepalive, keepalive_pool, watch_stream
 from coordinator_client._transport import http2_async
 from coordinator_client._transport.failures import Failure
 from coordinator_client.pb import session_pb2, watch_pb2
@@ -83,7 +83,7 @@ class Traces:
     """Those of one process, in which it makes the library record them."""
 
     def __init__(self) -> None:
-        patch.object(connection, "KeepAlive", _KeepAlive).start()
+        patch.object(keepalive_pool, "KeepAlive", _KeepAlive).start()
         patch.object(connection, "WatchStream", _WatchStream).start()
         patch.object(http2_async, "Wire", _Wire).start()
         self._by_program: dict[int, deque[Event]] = {}

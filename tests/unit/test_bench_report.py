@@ -4,10 +4,20 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import msgspec
 import pytest
 
+from benchmarks import run as command
 from benchmarks.comparison.crashes import CRASHED
-from benchmarks.comparison.document import BEGIN, BEGIN_CRASHES, END, write_crashes, write_pages
+from benchmarks.comparison.document import (
+    BEGIN,
+    BEGIN_CRASHES,
+    BEGIN_SECURE,
+    END,
+    HEADLINES,
+    write_crashes,
+    write_pages,
+)
 from benchmarks.comparison.plan import cells, units
 from benchmarks.comparison.report import TARGETS, Sample, median, shown_median, verdict
 from benchmarks.comparison.runs import KEYS, SECONDS, Conditions, Run, check_alike, facts_of, joined
@@ -134,7 +144,7 @@ def test_only_three_rounds_of_everything_are_published(rounds, monkeypatch) -> N
 
 
 def test_pages_state_the_run_the_spread_and_both_rows_of_the_same_client(rounds, tmp_path) -> None:
-    names = "README.md", "docs/operate/performance.md", "docs/reference/benchmarks.md"
+    names = "docs/operate/performance.md", "docs/reference/benchmarks.md"
     for name in names:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(BEGIN + END)
@@ -142,7 +152,39 @@ def test_pages_state_the_run_the_spread_and_both_rows_of_the_same_client(rounds,
     write_pages(joined(rounds, unit_of), unit_of, facts_of(rounds), tmp_path)
     pages = [(tmp_path / name).read_text() for name in names]
     assert all("3 rounds, 5 s for each loop" in page and "200 (100-400)" in page for page in pages)
-    assert [page.count("the same client") for page in pages[:2]] == [2, 2]
+    assert pages[0].count("the same client") == 2 and all("Plain mode" in page for page in pages)
+
+
+def test_the_secure_table_is_published_alone_and_only_from_secure_runs(
+    rounds, tmp_path, monkeypatch
+) -> None:
+    found = {row: {"coordinator": samples(7, 8, 9), "etcd": samples(4, 5, 6)} for row in HEADLINES}
+    assert {(row, name) for row in found for name in found[row]} <= {*cells(False, KEYS, True)}
+    plain = replace(rounds[0], rounds=3, samples=found, versions={"etcd": "etcd 1"})
+    secure = replace(plain, conditions=replace(plain.conditions, secure=True))
+    before = {}
+    for name in ("README.md", "docs/operate/performance.md", "docs/reference/benchmarks.md"):
+        before[name] = (command.ROOT / name).read_text()
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(before[name])
+    monkeypatch.setattr(command, "ROOT", tmp_path)
+
+    def publish(run: Run) -> None:
+        file = tmp_path / "run.json"
+        file.write_bytes(msgspec.json.encode(run))
+        monkeypatch.setattr("sys.argv", ["", "--secure", "--rounds=0", f"--add={file}", "--write"])
+        command.main()
+
+    for wrong in (plain, replace(secure, rounds=2), replace(secure, samples={PUT: found[PUT]})):
+        with pytest.raises(SystemExit):
+            publish(wrong)
+    publish(secure)
+    for name, old in before.items():
+        head, rest = (tmp_path / name).read_text().split(BEGIN_SECURE)
+        figures, _, tail = rest.partition(END)
+        assert old.startswith(head) and tail == old.split(BEGIN_SECURE)[1].partition(END)[2]
+        assert "Secure mode" in figures and "ARGS='--secure --rounds 3" in figures
+        assert figures.count("8.00 (7.00-9.00)") == len(HEADLINES) and "ZooKeeper" not in figures
 
 
 def test_crashed_programs_are_published_alone_with_their_own_run(rounds, tmp_path) -> None:
