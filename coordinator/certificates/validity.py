@@ -78,12 +78,13 @@ def validity_of_authorities(authorities: Authorities, own: Chain = ()) -> Validi
     """Describes trusted authorities. They end with the first that is in use, and at the latest with the last of all.
 
     Those above the node's `own` certificate count as in use, and so does the newest version of each valid intermediate.
-    Any other may have been replaced, and be left over.
+    If none is valid, the last one counts. Any other may have been replaced, and be left over.
     """
     found, now_s = sorted(authorities.certificates, key=_times), time.time()
     intermediates = [each for each in found if each.is_authority and not each.is_root]
     newest = {each.subject: each for each in intermediates if each.is_valid_at(now_s)}
-    in_use = [link for each in newest.values() for link in authorities.extended([each])]
+    issuing = list(newest.values()) or intermediates[-1:]
+    in_use = [link for each in issuing for link in authorities.extended([each])]
     in_use += [each for each in authorities.extended(authorities.chain_of(own)) if each in found]
     return Validity(
         authorities=_labels(authorities.certificates),

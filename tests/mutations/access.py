@@ -251,6 +251,27 @@ MUTATIONS = [
         "tests/unit/consensus/test_encryption.py",
     ),
     Mutation(
+        "a-resumed-session-is-judged-by-its-dates",
+        "coordinator/net/grpc/front/new_connection.py",
+        "refuses(transport, new=True)",
+        "refuses(transport)",
+        "tests/unit/certificates/test_chains.py",
+    ),
+    Mutation(
+        "a-revoked-authority-revokes-its-certificates",
+        "coordinator/certificates/admission.py",
+        "for each in chain[1:]:",
+        "for each in chain[:0]:",
+        "tests/unit/certificates/test_chains.py",
+    ),
+    Mutation(
+        "unusable-certificates-replace-no-usable-ones",
+        "coordinator/certificates/files.py",
+        "disturbance() or objection:",
+        "disturbance():",
+        "tests/unit/certificates/test_chains.py",
+    ),
+    Mutation(
         "a-full-window-is-told-only-to-its-owner",
         "coordinator/access/user_node.py",
         'own = session is not None and session.author in ("", self._user.user)',

@@ -355,7 +355,9 @@ def days_left(encryption):
         ([NODE], [ROOT, SOON], [900, 2]),
         ([EVE], [OTHER, Issued("Root CA", days=ENDING, key_of=ROOT)], [2, 2]),
         ([ANN], [OLD, SOON, OURS, ROOT], [900, 900]),
-        ([NODE, SOON], [Issued("Replaced CA", days=ENDING), OLD, ROOT], [900, 3650]),
+        ([NODE, SOON], [Issued("Replaced CA", days=ENDING), ROOT], [900, 3650]),
+        ([NODE], [ROOT, OLD], [900, -35]),
+        ([NODE], [ROOT, OLD, OTHER], [900, 900]),
     ],
 )
 def test_the_earliest_date_in_use_counts(tmp_path, shown, trusted, days):
