@@ -96,7 +96,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._deliver_soon()
 
     def data_received(self, data: bytes) -> None:
-        if self.is_closing():
+        if self._tcp.is_closing():
             return
         if self._paused:
             self._incoming.write(data)
@@ -106,6 +106,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             content = self._decrypt(data)
         except ssl.SSLError:
             self.abort()
+            return
+        if self.is_closing():
+            if self._ended:
+                self._tcp.close()
             return
         if self._outgoing.pending:
             self._tcp.write(self._outgoing.read())
@@ -129,6 +133,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                     pieces.append(piece)
             except ssl.SSLWantReadError:
                 pass
+            except ssl.SSLZeroReturnError:  # This is how the end shows after `close`.
+                self._ended = True
+                break
         return b"".join(pieces)
 
     def _deliver_soon(self) -> None:
@@ -180,8 +187,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         if self.is_closing():
             return
         self._close_timer = asyncio.get_running_loop().call_later(CLOSE_TIMEOUT_S, self.abort)
-        self._incoming.read()
+        self._paused = False
         with contextlib.suppress(ssl.SSLError):
+            self._decrypt(b"")  # OpenSSL would take unread input for an error.
             self._tls.unwrap()
         self._tcp.write(self._outgoing.read())
         if self._ended or self._tcp.is_closing():
@@ -218,6 +226,9 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         self._tcp.set_write_buffer_limits(high, low)
+
+    def get_write_buffer_limits(self) -> tuple[int, int]:
+        return self._tcp.get_write_buffer_limits()
 
     def get_write_buffer_size(self) -> int:
         return self._tcp.get_write_buffer_size()

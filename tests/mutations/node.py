@@ -264,7 +264,7 @@ SESSIONS = [
     of_node(
         "many-broken-streams-get-time-to-return",
         "sessions/deadlines",
-        "if any_lost:",
+        "if lost_id is not None:",
         "if False:",
         "load",
     ),

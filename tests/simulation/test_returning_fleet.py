@@ -117,10 +117,19 @@ async def proxy_vanishes(fleet):
     fleet.connected.clear()
 
 
-SEEN_BY_THE_NODES = [all_restart, all_pause, leader_dies, their_node_dies]
+async def proxy_drains(fleet):
+    async def drain():
+        for id in (*LIVE, DEAD):
+            fleet.break_stream(id)
+            await asyncio.sleep(0.01)
+
+    fleet.draining = asyncio.create_task(drain())
+
+
+OF_ALL_PROTOCOLS = [all_restart, all_pause, leader_dies, their_node_dies, proxy_vanishes]
 CASES = [
-    *((each, True) for each in (*SEEN_BY_THE_NODES, proxy_restarts, proxy_vanishes)),
-    *((each, False) for each in SEEN_BY_THE_NODES),
+    *((each, True) for each in (*OF_ALL_PROTOCOLS, proxy_restarts, proxy_drains)),
+    *((each, False) for each in OF_ALL_PROTOCOLS),
 ]
 
 
@@ -208,6 +217,19 @@ def test_programs_that_reconnect_again_and_again_count_once():
         for _ in range(6):
             await asyncio.sleep(0.4)
             await fleet.connect(*LIVE)
+        assert fleet.ended() == [DEAD]
+
+    run(1, 3, work)
+
+
+def test_clients_that_always_renew_late_keep_no_other_session():
+    async def work(world):
+        fleet = Fleet(world, 1, streams=False)
+        await fleet.start()
+        fleet.renewing.cancel()
+        for ids in ([*LIVE, DEAD],) * 3 + (LIVE,):
+            await fleet.connect(*ids)
+            await asyncio.sleep(0.7 * TTL_S)
         assert fleet.ended() == [DEAD]
 
     run(1, 3, work)

@@ -22,7 +22,7 @@ from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from itertools import islice
 
 from coordinator.node.health.load import Load
-from coordinator.node.sessions.disruptions import FEW_RETURNS, Disruptions
+from coordinator.node.sessions.disruptions import FEW_SESSIONS, GAP_S_MAX, Disruptions
 from coordinator.node.sessions.expiry import Silence
 from coordinator.node.sessions.extensions import NO_ROUTE, ROAMING_TTLS, Extensions, Route
 from coordinator.node.sessions.silences import SilenceNotes
@@ -81,7 +81,7 @@ class Deadlines:
         self._queued: dict[int, float] = {}
         self._routes: dict[int, Route] = {}
         self._extended: set[int] = set()
-        self.disruptions = Disruptions()
+        self.disruptions = Disruptions(streams)
 
     def __contains__(self, session_id: int) -> bool:
         return session_id in self.ends
@@ -108,7 +108,9 @@ class Deadlines:
         self.term, self.notes = term, notes
         self.started_at, self.started_for = now, "outage" if outage else "leader_change"
         self._opened_at, self._silent_s = now, silent_s
-        self.disruptions.add(now, certain=outage or len(silent_s) > FEW_RETURNS)
+        # If several sessions are silent, the previous leader may have been waiting for their return.
+        if outage or len(silent_s) > FEW_SESSIONS:
+            self.disruptions.add(now)
         self.run(self._adopt_all())
 
     def opened(self, session: Session, member: int, now: float) -> None:
@@ -121,24 +123,29 @@ class Deadlines:
 
         `number` is the stream number that came with the keep-alive; see `messages.KeepAlive.attachments`.
         """
-        self._note_return(session, number == 0, now)
+        punctual = self.disruptions.renewed(
+            session.id,
+            self.ends[session.id],
+            session.ttl_ms / 1000,
+            now,
+            reconnected=self._has_reconnected(session.id, number, now),
+        )
         self.ends[session.id] = now + session.ttl_ms / 1000
         self._extended.discard(session.id)
         route = self._routes.get(session.id, NO_ROUTE)
         if route.member != member or not route.sure:
             roams_s = ROAMING_TTLS * session.ttl_ms / 1000 if route.sure and number < 0 else 0
             self._routes[session.id] = Route(member, True, now + roams_s if roams_s else -math.inf)
-        return self._streams.renewed(session, number, member, self.term)
+        number = self._streams.renewed(session, number, member, self.term)
+        if not punctual:
+            self._streams.unsettle(session.id)
+        return number
 
-    def _note_return(self, session: Session, new_stream: bool, now: float) -> None:
-        """Tells `disruptions` of a keep-alive that shows that its client was disconnected."""
-        end, ttl_s = self.ends[session.id], session.ttl_ms / 1000
-        overdue = now > end - (1 - OVERDUE_SHARE) * ttl_s
-        if not (new_stream or overdue) or self.disruptions.returned(end, ttl_s, now):
-            return
-        if new_stream and overdue and self._streams.number_of(session.id):
-            # The cause may be one that no member has reported, such as a proxy that hangs.
-            self.disruptions.add(now, certain=False)
+    def _has_reconnected(self, session_id: int, number: int, now: float) -> bool:
+        """Returns whether a keep-alive comes on a stream that replaces one that broke, or that an outage has ended."""
+        # Later new streams say nothing, as some clients open one for each keep-alive.
+        restarting = now < self.started_at + GAP_S_MAX
+        return self._streams.is_lost(session_id) or (number == 0 and restarting)
 
     def renewed_before(self, member: int, ids: Iterable[int]) -> Job:
         """A job that records `member` as the route of sessions that an earlier leader renewed through that member."""
@@ -171,7 +178,7 @@ class Deadlines:
         `streams` has pairs of session and stream number. The sessions in `ending` are already being expired, and are
         skipped. `now` is the time at which the report arrived.
         """
-        any_lost = False
+        lost_id = None
         for session_id, number in streams:
             yield 2
             session = self.session(session_id)
@@ -188,12 +195,12 @@ class Deadlines:
                 continue
             self._streams.attached(session_id, number)
             if now + session.disconnect_grace_ms / 1000 < self.end_of(session_id):
-                any_lost |= self._streams.start_grace(session_id, now)
+                if self._streams.start_grace(session_id, now):
+                    lost_id = session_id
                 self.push(session_id)
-        if any_lost:
+        if lost_id is not None:
             self._streams.expect_return(now)
-            if self._streams.scattered_since(now):
-                self.disruptions.add(now, certain=True)
+            self.disruptions.broke(lost_id, now)
 
     def ended(self, session_id: int) -> None:
         """Forgets a session."""
@@ -202,6 +209,7 @@ class Deadlines:
         self._routes.pop(session_id, None)
         self._extended.discard(session_id)
         self._streams.ended(session_id)
+        self.disruptions.ended(session_id)
         if self.notes is not None:
             self.notes.ended(session_id)
 
@@ -216,7 +224,7 @@ class Deadlines:
         self._heap, self.ends, self._queued = [], {}, {}
         self._routes, self._extended, self._silent_s = {}, set(), {}
         self._streams.drop()
-        self.disruptions.drop()
+        self.disruptions = Disruptions(self._streams)
 
     def run(self, job: Job) -> None:
         """Adds a job that ends when the deadlines are dropped."""
@@ -266,7 +274,7 @@ class Deadlines:
         self.notes.restart()
         self.restarted_at = now
         self._extended.clear()
-        self.disruptions.add(now, certain=True)
+        self.disruptions.add(now)
 
     def _start(self, session: Session, now: float) -> None:
         """Starts the TTL of a session."""
@@ -300,11 +308,8 @@ class Deadlines:
 
     def awaited_until(self, session_id: int, extensions: Extensions) -> float:
         """Returns until when a session is kept beyond `end_of`, as others are returning; else minus infinity."""
-        if not self.disruptions.any_returns:
-            return -math.inf
-        session, broke_at = self.renewable(session_id), self._streams.broke_at(session_id)
-        # A stream that broke alone is the sign of a crash, whatever happens to other clients.
-        if session is None or not (broke_at is None or self._streams.scattered_since(broke_at)):
+        session = self.renewable(session_id) if self.disruptions.may_await(session_id) else None
+        if session is None:
             return -math.inf
         end = self.end_of(session_id, extensions)
         extension = extensions.of(*self.way_of(session, extensions))

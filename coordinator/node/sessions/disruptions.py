@@ -1,9 +1,9 @@
 """Makes the leader wait for the sessions of a fleet that is still returning.
 
-A *disruption* is an event that may have disconnected many clients, such as an outage or the restart of a proxy. Their
-return can take much longer than a TTL, for reasons that no member sees: DNS caches, load balancers, or too little CPU
-time for TLS handshakes. The leader only sees that sessions keep *returning*: their first keep-alive after the
-disruption comes on a new stream, or is overdue. While they do, it expires no session that has been silent since then.
+A *disruption* is an event that has disconnected many clients, such as an outage or the restart of a proxy. Their return
+can take much longer than a TTL, for reasons that no member sees: DNS caches, load balancers, or too little CPU time for
+TLS handshakes. The leader only sees that sessions keep *returning*: their first keep-alive after the disruption is
+late, or shows that the client has reconnected. While they do, it expires no session that has been silent since then.
 
 For example, all TTLs are 10 s:
 
@@ -11,6 +11,9 @@ For example, all TTLs are 10 s:
      0 to 40 s  Programs return. Those that are still missing would have expired at 10 s.
     20 s        A program that has returned crashes. Its session ends after its disconnect grace, as always.
     45 s        No session has returned for `GAP_S_MAX`, so the missing ones expire.
+
+The leader knows of outages, and of streams that break together. It infers all other disruptions, such as a failed
+member or a proxy that hangs, from the late keep-alives themselves. That works for the clients of all protocols.
 
 Each session returns at most once for each disruption, so a client that keeps reconnecting does not prolong the wait.
 The rule only postpones expiries, and no reply to a client includes the extra time. So it can't give a lock two holders.
@@ -24,16 +27,23 @@ from dataclasses import dataclass
 
 from coordinator.node.health.load import Period
 from coordinator.node.sessions.extensions import Extension
+from coordinator.node.sessions.streams import RETURNS_FREE, Streams
 
 WAIT_S_MAX = 120.0
 """How long after a disruption the leader waits at most."""
 GAP_S_MIN = 1.0
 GAP_S_MAX = 5.0
-"""The leader waits for the next return for as long as the returns have taken so far, within these limits."""
-MERGE_S = 1.0
+"""The leader waits for the next return for as long as the last session was absent, within these limits."""
+TOGETHER_S = 1.0
 """Events within this time count as one disruption."""
-FEW_RETURNS = 20
-"""If an event may have disconnected nobody, like an election, the leader only waits after more returns than this."""
+FEW_SESSIONS = 2
+"""So many sessions may be late without a common cause."""
+LATE_SHARE = 0.6
+PUNCTUAL_SHARE = 0.55
+"""A keep-alive is late after `LATE_SHARE` of the TTL, if the one before it came within `PUNCTUAL_SHARE`.
+
+Clients renew after a third or a half of the TTL. A client that always takes longer is never late.
+"""
 
 
 @dataclass(slots=True)
@@ -42,9 +52,11 @@ class _Disruption:
     ended_at: float
     """The time of its last event."""
     ignored_returns: int
-    """How many more sessions may return before the leader waits for the others."""
+    """How many more sessions may be late before the leader waits for the others."""
     returned_at: float = -math.inf
     """The time of the last return that was not ignored."""
+    awaited_until: float = -math.inf
+    """Until when the leader waits for the next return, unless members are overloaded."""
 
 
 class Disruptions:
@@ -53,33 +65,65 @@ class Disruptions:
     The methods take the end of a session's TTL and its length, as their difference is the time of its last keep-alive.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, streams: Streams) -> None:
+        self._streams = streams
         self._recent: deque[_Disruption] = deque()
+        self._unpunctual: set[int] = set()
+        self._breaks: deque[tuple[float, int]] = deque(maxlen=RETURNS_FREE + 1)
+        """The last streams that broke, each with its time and one of its sessions."""
+        self._many_broke_at = -math.inf
 
-    @property
-    def any_returns(self) -> bool:
-        """Whether the leader may be waiting for any session."""
-        return any(each.returned_at > -math.inf for each in self._recent)
-
-    def add(self, now: float, *, certain: bool) -> None:
-        """Records an event. `certain` is whether it is known to have disconnected all clients, or many."""
+    def add(self, now: float, ignored_returns: int = 0) -> None:
+        """Records an event that has disconnected clients."""
         self._forget_old(now)
-        if not self._recent or now >= self._recent[-1].began_at + MERGE_S:
-            self._recent.append(_Disruption(now, now, FEW_RETURNS))
-        self._recent[-1].ended_at = now
-        if certain:
-            self._recent[-1].ignored_returns = 0
+        if not self._recent or now >= self._recent[-1].began_at + TOGETHER_S:
+            self._recent.append(_Disruption(now, now, ignored_returns))
+        last = self._recent[-1]
+        last.ended_at = max(last.ended_at, now)
+        last.ignored_returns = min(last.ignored_returns, ignored_returns)
 
-    def returned(self, end: float, ttl_s: float, now: float) -> bool:
-        """Counts a session's return for all disruptions since its last keep-alive; returns whether there were any."""
-        self._forget_old(now)
-        found = self._since_keep_alive(end, ttl_s)
-        for each in found:
-            if each.ignored_returns:
-                each.ignored_returns -= 1
-            else:
-                each.returned_at = now
-        return bool(found)
+    def broke(self, session_id: int, now: float) -> None:
+        """Records a broken stream by one of its sessions, whose disconnect grace has just begun."""
+        breaks = self._breaks
+        breaks.append((now, session_id))
+        # A proxy that limits the age of connections also breaks many streams, but their clients are back at once.
+        if self._streams.scattered_since(now) or (
+            len(breaks) > RETURNS_FREE
+            and now - breaks[0][0] < TOGETHER_S
+            and 2 * sum(self._streams.is_lost(id) for _, id in breaks) > len(breaks)
+        ):
+            self._many_broke_at = now
+            self.add(now)
+
+    def renewed(
+        self, session_id: int, end: float, ttl_s: float, now: float, *, reconnected: bool
+    ) -> bool:
+        """Counts a keep-alive if it is a return. Returns whether it was punctual; if not, pass the next one, too."""
+        silent_s = now - end + ttl_s
+        late = silent_s > LATE_SHARE * ttl_s and session_id not in self._unpunctual
+        if punctual := silent_s <= PUNCTUAL_SHARE * ttl_s:
+            self._unpunctual.discard(session_id)
+        else:
+            self._unpunctual.add(session_id)
+        if late or reconnected:
+            self._forget_old(now)
+            if late and not self._since_keep_alive(end, ttl_s):
+                self.add(now, FEW_SESSIONS)
+            for each in self._since_keep_alive(end, ttl_s):
+                if each.ignored_returns:
+                    each.ignored_returns -= late
+                    continue
+                absent_s = silent_s if late else now - each.began_at
+                gap_s = min(max(absent_s, GAP_S_MIN), GAP_S_MAX)
+                each.returned_at, each.awaited_until = now, max(each.awaited_until, now + gap_s)
+        return punctual
+
+    def may_await(self, session_id: int) -> bool:
+        """Returns whether `awaited_until` applies to a session. A stream that broke alone is the sign of a crash."""
+        if not any(each.returned_at > -math.inf for each in self._recent):
+            return False
+        broke_at = self._streams.broke_at(session_id)
+        return broke_at is None or broke_at <= self._many_broke_at
 
     def awaited_until(self, end: float, ttl_s: float, due_at: float, extension: Extension) -> float:
         """Returns until when the leader waits for a session, or minus infinity if it does not wait.
@@ -87,25 +131,24 @@ class Disruptions:
         `due_at` is when the session would expire otherwise. Later disruptions don't count, as a series of them would
         keep the session for ever. The overload in `extension` extends the wait, as it keeps clients from returning.
         """
-        until = -math.inf
-        for each in self._since_keep_alive(end, ttl_s):
-            if each.began_at <= min(due_at, each.returned_at):
-                gap_s = min(max(each.returned_at - each.began_at, GAP_S_MIN), GAP_S_MAX)
-                gap_s += extension.since(each.returned_at)
-                until = max(until, min(each.returned_at + gap_s, each.began_at + WAIT_S_MAX))
-        return until
+        ends = (
+            min(each.awaited_until + extension.since(each.returned_at), each.began_at + WAIT_S_MAX)
+            for each in self._since_keep_alive(end, ttl_s)
+            if each.began_at <= due_at
+        )
+        return max(ends, default=-math.inf)
 
     def periods(self, now: float) -> list[Period]:
-        """Returns the recent periods in which sessions kept returning."""
+        """Returns the recent periods in which the leader waited for a slow return."""
         return [
-            (each.began_at, min(each.returned_at + GAP_S_MIN, now))
+            (each.began_at, min(each.awaited_until, each.began_at + WAIT_S_MAX, now))
             for each in self._recent
             if each.returned_at > each.began_at + GAP_S_MIN
         ]
 
-    def drop(self) -> None:
-        """Forgets all disruptions."""
-        self._recent.clear()
+    def ended(self, session_id: int) -> None:
+        """Forgets a session."""
+        self._unpunctual.discard(session_id)
 
     def _since_keep_alive(self, end: float, ttl_s: float) -> list[_Disruption]:
         # Subtracting the TTL could round the start of a term's TTLs to a time after the start of that term.

@@ -139,11 +139,6 @@ class SessionExpirer:
         if self._deadlines.notes is not None:
             self._deadlines.notes.repeat()
 
-    def peer_lost(self) -> None:
-        """Expects the clients of a disconnected member to return through other members."""
-        if self._deadlines.notes is not None:
-            self._deadlines.disruptions.add(self._loop.time(), certain=False)
-
     def stop(self) -> None:
         """Drops all deadlines, as this member stops."""
         self._drop()

@@ -207,8 +207,7 @@ class SessionManager:
         self._expirer.peer_connected()
 
     def peer_lost(self, member: int) -> None:
-        """Stops waiting for a disconnected member's report (`overload_poll`), and expects its clients elsewhere."""
-        self._expirer.peer_lost()
+        """Stops waiting for a disconnected member to tell the leader when it was overloaded (`overload_poll`)."""
         self._overload_poll.peer_lost(member)
 
     # --- Messages from other members ------------------------------------------------------------------

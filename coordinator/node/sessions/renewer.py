@@ -18,6 +18,7 @@ from coordinator.consensus.interface import Consensus
 from coordinator.node.health.load import Load
 from coordinator.node.messages import ONLY_LOOK, Renewal
 from coordinator.node.sessions.deadlines import Deadlines
+from coordinator.node.sessions.disruptions import PUNCTUAL_SHARE
 from coordinator.node.sessions.endings import Endings
 from coordinator.node.sessions.silences import SilenceNotes
 from coordinator.node.sessions.streams import Streams
@@ -155,7 +156,12 @@ class Renewer:
             return
         for session_id, number in zip(ids, attachments, strict=True):
             known = self._streams.steady.get(session_id)
-            if known is not None and known.renewal.attachment == number and known.member == member:
+            if (
+                known is not None
+                and known.renewal.attachment == number
+                and known.member == member
+                and self._deadlines.ends[session_id] - now > (1 - PUNCTUAL_SHARE) * known.ttl_s
+            ):
                 self._deadlines.ends[session_id] = now + known.ttl_s
                 numbers.append(number)
                 continue

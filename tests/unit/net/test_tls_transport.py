@@ -156,7 +156,8 @@ def test_all_output_arrives_although_the_client_goes_on_sending(talk):
         while piece := client.finish(lambda: client.tls.read(65536)):
             received += piece
             client.tls.write(b"more")
-        client.socket.close()
+        client.tls.unwrap()
+        client.flush()
         assert received == content
 
     assert talk(read, serve).events == ["pause", "resume", "lost"]
