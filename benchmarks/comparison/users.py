@@ -68,7 +68,7 @@ async def measure_users(
             await (root.enable_auth() if on else root.disable_auth())
             name = system.name if on else OFF
             login = {"user": "ann", "password": PASSWORD} if on else {}
-            client = CoordinatorClient(system.etcd_endpoints, **login)
+            client = CoordinatorClient(system.etcd_endpoints, tls=None, **login)
             # Logs in, and connects.
             await client.put(key_of(0), VALUE)
             for row in rows:
