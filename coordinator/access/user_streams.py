@@ -157,8 +157,13 @@ class EndingStream:
 
     async def stopping(self) -> RequestError:
         stopping = asyncio.ensure_future(self._stream.stopping())
+        # From Python 3.14 on, a task that is cancelled in `asyncio.wait` forms a reference cycle with its error. That
+        # cycle would keep the closed connection in memory, as long-lived objects are exempt from garbage collection.
+        either = asyncio.Event()
+        for each in (stopping, self._end):
+            each.add_done_callback(lambda _: either.set())
         try:
-            await asyncio.wait((stopping, self._end), return_when=asyncio.FIRST_COMPLETED)
+            await either.wait()
             return (self._end if self._end.done() else stopping).result()
         finally:
             stopping.cancel()

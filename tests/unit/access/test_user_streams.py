@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import weakref
 from typing import Any, cast
 
 import grpc
@@ -10,7 +12,7 @@ import pytest
 
 from coordinator.access import tokens
 from coordinator.access.identity import invalid_token
-from coordinator.access.user_streams import UserStreams
+from coordinator.access.user_streams import EndingStream, UserStreams
 from coordinator.errors import RequestError
 from coordinator.gateways.etcd.pb import concurrency_pb2, lease_pb2
 from coordinator.gateways.etcd.pb import watch_pb2 as etcd_watch
@@ -291,3 +293,24 @@ async def test_a_stream_that_is_cancelled_while_its_user_ends_stays_cancelled(ga
     await gated.change(DeleteUser("ann"))
     with pytest.raises(asyncio.CancelledError):
         await serving
+
+
+async def test_a_cancelled_stream_is_freed_without_the_garbage_collector() -> None:
+    """A node exempts long-lived streams from garbage collection, so a reference cycle would keep their connections."""
+
+    class Stream:
+        receive = send = None
+
+        async def stopping(self):
+            await asyncio.Future()
+
+    stream = Stream()
+    found, waiting = weakref.ref(stream), asyncio.create_task(EndingStream(stream).stopping())
+    gc.disable()
+    try:
+        await asyncio.sleep(0)
+        waiting.cancel()
+        del stream, waiting
+        await until(lambda: found() is None, 2)
+    finally:
+        gc.enable()
