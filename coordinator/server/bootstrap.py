@@ -197,18 +197,18 @@ async def join(settings: Settings) -> InitialCluster:
         await asyncio.sleep(PAUSE_S)
 
 
+def _authorities(settings: Settings) -> str:
+    """Returns the file by which a joining node verifies the members; empty: it trusts the public authorities."""
+    return settings.tls_join_ca_file or settings.tls_client_ca_file or settings.peer_tls_ca_file
+
+
 def _secured(settings: Settings) -> Secured | None:
     """Returns the TLS settings for connections to other members; None if this node has no TLS. Raises ConfigError."""
     from coordinator_common.tls import Tls, secured
 
     if not settings.tls_cert_file:
         return None
-    authorities = (
-        settings.tls_join_ca_file
-        or settings.tls_client_ca_file
-        or settings.peer_tls_ca_file
-        or None
-    )
+    authorities = _authorities(settings) or None
     try:
         return secured(Tls(authorities, settings.tls_cert_file, settings.tls_key_file))
     except InvalidArgument as error:
@@ -262,6 +262,11 @@ async def _ask(
             return reply
         except grpc.aio.AioRpcError as error:
             code, message = error.code(), explain(error.details() or error.code().name)
+            if "CERTIFICATE_VERIFY_FAILED" in (error.details() or ""):
+                message += (
+                    f"; this node trusts {_authorities(settings) or 'the public authorities'}: set tls_join_ca_file "
+                    "to a file with the authority that signed the members' tls_cert_file"
+                )
     if code is grpc.StatusCode.NOT_FOUND:
         raise ConfigError(
             f"join: the cluster at {address} has no member {settings.name}: add it first, with "

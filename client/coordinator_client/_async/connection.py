@@ -54,7 +54,7 @@ from coordinator_client._transport.failures import (
 from coordinator_client._transport.reconnect_advice import ReconnectAdvice
 from coordinator_client._transport.reconnects import Reconnects
 from coordinator_client._transport.sockets import CONNECT_TIMEOUT_S
-from coordinator_client._transport.tls_probe import find_tls_fault
+from coordinator_client._transport.tls_probe import find_tls_fault, ignored_variables
 from coordinator_client.pb import cluster_pb2
 from coordinator_common import validation
 from coordinator_common.grpc_options import MESSAGE_SIZE_BYTES_MAX
@@ -111,6 +111,7 @@ class Connection:
     ) -> None:
         self._transport = choose(transport)
         self.endpoints, needs_tls = calls.parse_urls(endpoints)
+        self._tls_hint = ignored_variables() if tls is None else ""
         if needs_tls and tls is None:
             tls = Tls()
         self.login = Login(credentials or Credentials())
@@ -571,7 +572,7 @@ class Connection:
             if not found:
                 self._without_tls_fault.add(endpoint)
                 return None
-        return Failure(Code.UNAVAILABLE, found, TLS_MISMATCH, {"applied": "no"})
+        return Failure(Code.UNAVAILABLE, found + self._tls_hint, TLS_MISMATCH, {"applied": "no"})
 
     async def attempt(
         self,

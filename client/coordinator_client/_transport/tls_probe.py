@@ -8,14 +8,15 @@ connections to the node, without gRPC.
 from __future__ import annotations
 
 import contextlib
+import os
 import re
 import socket
 import ssl
 import time
 
-from coordinator_common.tls import Tls, fault_of_own_certificate
+from coordinator_common.tls import VARIABLES, Tls, fault_of_own_certificate
 
-__all__ = ["find_tls_fault"]
+__all__ = ["find_tls_fault", "ignored_variables"]
 
 TIMEOUT_S = 1.0
 AGAIN_S = 0.2
@@ -29,6 +30,14 @@ CERTIFICATE_ALERTS = re.compile(
     r"ALERT_\w*(CERTIFICATE|UNKNOWN_CA|HANDSHAKE_FAILURE|DECRYPT_ERROR)"
 )
 """With these TLS alerts, a server refuses a client's certificate, or a client without one."""
+
+
+def ignored_variables() -> str:
+    """Returns what to append to a TLS error of a client that got no `tls`; empty if the environment has none either."""
+    names = ", ".join(name for name in VARIABLES.values() if os.environ.get(name))
+    return names and (
+        f". A client with explicit endpoints ignores {names}, unless you also pass `tls=Tls.from_environment()`"
+    )
 
 
 def find_tls_fault(endpoint: str, tls: Tls | None) -> str:
