@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -53,15 +53,24 @@ HTTP_FILES = {
 
 
 @contextmanager
-def proxy(kind: str, cluster: Cluster, folder: Path, ports: Sequence[int] = ()) -> Iterator[str]:
+def proxy(
+    kind: str,
+    cluster: Cluster,
+    folder: Path,
+    ports: Sequence[int] = (),
+    edits: Mapping[str, str] = {},
+) -> Iterator[str]:
     """Runs one of FILES, and yields its address. It gives its first connection or stream to the first node.
 
-    `ports`: that of the address, and the one on which the shipped nginx serves HTTP.
+    `ports`: that of the address, and the one on which the shipped nginx serves HTTP. `edits`: texts to replace.
     """
     program = kind.partition("-")[0]
     need(program)
     port, http_port = ports or find_free_ports(2)
-    text = (FILES | HTTP_FILES)[kind].replace("10.0.0.9:2379", f"127.0.0.1:{port}")
+    text = (FILES | HTTP_FILES)[kind]
+    for old, new in edits.items():
+        text = text.replace(old, new)
+    text = text.replace("10.0.0.9:2379", f"127.0.0.1:{port}")
     text = text.replace("10.0.0.9:8080", f"127.0.0.1:{http_port}")
     for number, node in enumerate(cluster.nodes, 1):
         bound = f"10.0.0.{number}:2379"

@@ -5,23 +5,32 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import shutil
 import subprocess
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
+import httpx
 import pytest
 
+from coordinator.errors import ConfigError
+from coordinator.server.bootstrap import join
+from coordinator.server.gateways import SECTIONS
+from coordinator.settings.core import Timing
+from coordinator.settings.load import load
 from coordinator.tools.localcluster.layout import plan_next_node
 from coordinator_client import Tls, Unavailable, aio, connect
 from tests.cluster.conftest import run_cluster
 from tests.cluster.harness import Cluster
+from tests.cluster.proxies import proxy
 from tests.cluster.test_coordctl import Shell
 from tests.support import imports
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.hosts import HOST
+from tests.support.ports import find_free_ports
 
 pytestmark = needs_openssl
 
@@ -33,6 +42,7 @@ class Guarded:
     cluster: Cluster
     tls: Tls
     folder: Path
+    authority: Authority
 
     @property
     def flags(self) -> list[str]:
@@ -59,7 +69,7 @@ def guarded(
         patch.setenv("COORDINATOR_CERT", str(shown))
         patch.setenv("COORDINATOR_KEY", str(shown_key))
         for cluster in run_cluster(folder / "cluster", request):
-            yield Guarded(cluster, Tls(authority.file, shown, shown_key), folder)
+            yield Guarded(cluster, Tls(authority.file, shown, shown_key), folder, authority)
 
 
 def run(*command: str) -> str:
@@ -195,3 +205,72 @@ def test_connecting_to_an_untrusted_node_fails_quickly(guarded: Guarded, tmp_pat
         with pytest.raises(Unavailable, match="can't be trusted"):
             client.get("/a")
         assert time.monotonic() - begun < 30
+
+
+@pytest.mark.parametrize("scheme", ["", "https://"])
+def test_a_client_says_that_its_endpoints_switch_the_variables_off(
+    guarded: Guarded, scheme: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refusal(tls: Tls | None = None) -> str:
+        with (
+            connect(scheme + guarded.cluster.endpoints[0], tls=tls, timeout_s=60) as client,
+            pytest.raises(Unavailable) as refused,
+        ):
+            client.get("/a")
+        return str(refused.value)
+
+    assert re.search(r"ignores COORDINATOR_CACERT.*tls=Tls.from_environment\(\)", refusal())
+    assert "ignores" not in refusal(Tls())
+    for variable in ("CACERT", "CERT", "KEY"):
+        monkeypatch.delenv(f"COORDINATOR_{variable}")
+    assert "ignores" not in refusal()
+
+
+async def test_a_joining_node_names_the_setting_for_the_authority_of_the_others(
+    guarded: Guarded, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COORDINATOR_TLS_CLIENT_CA_FILE", str(Authority(tmp_path).file))
+    flags = {"name": "new", "join": guarded.cluster.endpoints[0]}
+    with pytest.raises(ConfigError, match=r"can't be trusted.*ca\.pem.*tls_join_ca_file"):
+        await join(replace(load(flags, sections=SECTIONS), timing=Timing(join_ms=1)))
+    monkeypatch.setenv("COORDINATOR_TLS_JOIN_CA_FILE", str(guarded.tls.ca_file))
+    with pytest.raises(ConfigError, match="has no member new"):
+        await join(load(flags, sections=SECTIONS))
+
+
+@pytest.mark.full
+@pytest.mark.skipif(HOST != "front", reason="grpcio's server only supports HTTP/2")
+@pytest.mark.parametrize("wrong", ["", "name", "authority"])
+def test_nginx_with_tls_serves_only_from_nodes_that_it_has_verified(
+    guarded: Guarded, tmp_path: Path, wrong: str
+) -> None:
+    authority = Authority(tmp_path) if wrong == "authority" else guarded.authority
+    certificate, key = guarded.authority.issue("nginx", "127.0.0.1")
+    user, user_key = guarded.authority.certify("user", "nginx")
+    edits = {
+        "#tls ": "",
+        "grpc://": "grpcs://",
+        "http://": "https://",
+        " http2;": " ssl http2;",
+        ":8080;": ":8080 ssl;",
+        "coordinator.example.com": "other.example.com" if wrong == "name" else "node",
+        "/etc/nginx/coordinator/ca.pem": str(authority.file),
+        "/etc/nginx/coordinator/server.pem": str(certificate),
+        "/etc/nginx/coordinator/server.key": str(key),
+        "/etc/nginx/coordinator/user-nginx.pem": str(user),
+        "/etc/nginx/coordinator/user-nginx.key": str(user_key),
+    }
+    ports = find_free_ports(2)
+    with (
+        proxy("nginx-shipped", guarded.cluster, tmp_path, ports, edits) as address,
+        connect(address, tls=Tls(guarded.tls.ca_file), timeout_s=1 if wrong else 30) as client,
+    ):
+        url = f"https://127.0.0.1:{ports[1]}/api/v1/services"
+        answer = httpx.get(url, verify=guarded.authority.client_context(), trust_env=False)
+        assert answer.status_code == (502 if wrong else 200)
+        if wrong:
+            with pytest.raises(Unavailable, match="502"):
+                client.get("/a")
+        else:
+            with client.register("proxied", "127.0.0.1", 1):
+                assert len(client.instances("proxied")) == 1
