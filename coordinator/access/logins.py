@@ -177,7 +177,9 @@ class Logins:
             raise
         finally:
             client = host_of(CLIENT.get())
-            self._record(Event(kind=LOGIN, user=short(name), client=client, result=result))
+            # Any other name may be a token or a password in the wrong place, as with `curl -u TOKEN:`.
+            user = short(name) if self._node.state.accounts.user(name) else ""
+            self._record(Event(kind=LOGIN, user=user, client=client, result=result))
 
     def _shortcut(self, name: str, password: str) -> _Login | None:
         """Like `_recall`, for a client that need not wait for its turn."""

@@ -159,7 +159,11 @@ class _Recorded:
 
     def failed(self, reason: str) -> None:
         """Sets the result of a call that ends without an exception."""
-        self._event = msgspec.structs.replace(self._event, result=reason)
+        details = self._event.details
+        if reason == "USER_NOT_FOUND":
+            # The name may be a token or a password in the wrong place.
+            details = tuple(each for each in details if each[0] != "user")
+        self._event = msgspec.structs.replace(self._event, result=reason, details=details)
 
     def __exit__(
         self,

@@ -197,6 +197,13 @@ async def test_log_ins(gated: Gated) -> None:
     assert counted == [(changed("add user", user="eva"), 1), *((e, 1) for e in (right, wrong) * 2)]
 
 
+async def test_the_name_of_an_unknown_user_is_left_out(gated: Gated) -> None:
+    with pytest.raises(grpc.aio.AioRpcError):
+        await gated.call("", "coordinator.v1.Auth/Login", auth_pb2.LoginRequest(user="a-token"))
+    page = await gated.audit.search(Query())
+    assert page.entries[-1].event == Event(kind=LOGIN, client=HERE, result="LOGIN_FAILED")
+
+
 async def test_administrative_calls(gated: Gated) -> None:
     grant = auth_pb2.GrantPermissionRequest(
         role="eve", permission=auth_pb2.Permission(selector=ONE, access="ACCESS_READ")
@@ -218,7 +225,7 @@ async def test_administrative_calls(gated: Gated) -> None:
     assert granted.details == (("role", "eve"), ("access", "read"))
     assert [(event.user, event.client) for event in others] == [("root", HERE)] * 5
     assert [(event.action, event.details, event.result) for event in others[:2]] == [
-        ("delete user", (("user", "nobody"),), "USER_NOT_FOUND"),
+        ("delete user", (), "USER_NOT_FOUND"),
         ("add user", (("user", "x"),), "OK"),
     ]
     assert [event.action for event in others[2:]] == [

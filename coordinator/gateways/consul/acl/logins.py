@@ -58,9 +58,12 @@ class Logins:
         if len(body := await call.body()) > ANONYMOUS_SIZE_BYTES_MAX:
             raise ConsulError(413, f"A login may have {ANONYMOUS_SIZE_BYTES_MAX} bytes")
         login = decode(Login, body)
-        details, user, result = {"method": short(login.auth_method)}, "", "CANCELLED"
+        details, user, result = dict[str, str](), "", "CANCELLED"
         try:
             await self._catch_up(call)
+            # Any other name may be the bearer token in the wrong place.
+            if self._system.state.accounts.role(methods.METHOD + login.auth_method):
+                details["method"] = short(login.auth_method)
             check = partial(self._check, login)
             method, subject, claims = await self._host.logins.in_turn(login.auth_method, check)
             details["subject"] = short(subject)
