@@ -1,5 +1,17 @@
-"""`python -m coordinator` is the command `coordinator`."""
+"""The entry point of the command `coordinator`, and of `python -m coordinator`."""
 
-from coordinator.cli import main
+import sys
 
-main()
+from coordinator import signals
+
+
+def main() -> None:
+    """Runs the command. Signals are handled first, because the imports take a while."""
+    signals.prepare(sys.argv[1:])
+    from coordinator import cli
+
+    cli.main()
+
+
+if __name__ == "__main__":
+    main()

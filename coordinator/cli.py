@@ -7,12 +7,13 @@ import importlib
 import os
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
 import click
 
+from coordinator import signals
 from coordinator.errors import ConfigError, DamageError, FatalError, HistoryForked, NotYet
 from coordinator.server.gateways import GATEWAYS, SECTIONS
 from coordinator.settings.core import Settings
@@ -62,6 +63,11 @@ COMMANDS = {
 
 class Program(KnowsHabits):
     """The command group. It prints errors as one line, and exits with the matching code."""
+
+    def __call__(self, args: Sequence[str] | None = None, *more: Any, **options: Any) -> Any:
+        # The script of an editable installation may be older than `__main__.main`, and then begins here.
+        signals.prepare(sys.argv[1:] if args is None else args)
+        return super().__call__(args, *more, **options)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted([*super().list_commands(ctx), *COMMANDS])
@@ -139,6 +145,8 @@ def serve_command(file: str | None, force_new_cluster: bool, **flags: Any) -> No
 
     Without options, it is a cluster of one that listens on loopback. Settings also come from the TOML file and from
     environment variables, such as COORDINATOR_NAME and COORDINATOR_DATA_DIR. docs/reference/settings.md lists them all.
+
+    SIGHUP reloads the certificates. docs/reference/signals.md lists the other signals.
     """
     settings = load(flags, file=file, sections=SECTIONS)
     # Imported late, because it takes long, and errors in the settings should appear at once.

@@ -119,6 +119,11 @@ class Nodes:
     def __len__(self) -> int:
         return len(self._urls)
 
+    def reload_certificates(self) -> None:
+        """Reads changed files now, instead of before the next request. The log says if they can't be used."""
+        if self._context is not None:
+            self._context.get()
+
     async def close(self) -> None:
         await self._session.close()
 

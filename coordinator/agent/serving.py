@@ -34,8 +34,10 @@ from coordinator.gateways.dns.messages import ServerInfo
 from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder
 from coordinator.gateways.dns.settings import DnsSettings
+from coordinator.net.http.listener import server_log
 from coordinator.net.naming import is_loopback
 from coordinator.server import readiness
+from coordinator.signals import reload_on_sighup
 
 Address = tuple[str, int]
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
@@ -65,7 +67,7 @@ async def serve(
     `watched`: the files and folders whose changes cause a reload.
     """
     loop, stopped, leaves = asyncio.get_running_loop(), asyncio.Event(), False
-    hung_up, seen = asyncio.Event(), files.versions(watched)
+    seen = files.versions(watched)
 
     def stop(leave: Callable[[], bool]) -> None:
         nonlocal leaves
@@ -73,25 +75,33 @@ async def serve(
         stopped.set()
 
     async def reload() -> None:
+        with contextlib.suppress(ConsulError):
+            await host.reload()
+
+    async def hung_up() -> None:
         nonlocal seen
-        while True:
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(hung_up.wait(), WATCH_S if watched else None)
+        log.info("SIGHUP: reloading the configuration and any changed certificates")
+        host.nodes.reload_certificates()
+        seen = await asyncio.to_thread(files.versions, watched)
+        await reload()
+
+    async def watch() -> None:
+        nonlocal seen
+        while watched:
+            await asyncio.sleep(WATCH_S)
             before, seen = seen, await asyncio.to_thread(files.versions, watched)
-            if hung_up.is_set() or seen != before:
-                hung_up.clear()
-                with contextlib.suppress(ConsulError):
-                    await host.reload()
+            if seen != before:
+                await reload()
 
     loop.add_signal_handler(signal.SIGTERM, stop, lambda: host.options.leave_on_terminate)
     loop.add_signal_handler(signal.SIGINT, stop, lambda: not host.options.skip_leave_on_interrupt)
-    loop.add_signal_handler(signal.SIGHUP, hung_up.set)
     async with running(host, places, monitors, stopped.set) as tasks:
-        reloads = tasks.create_task(reload())
+        reloads = tasks.create_task(reload_on_sighup(hung_up)), tasks.create_task(watch())
         readiness.notify(readiness.READY)
         await stopped.wait()
         readiness.notify(readiness.STOPPING)
-        reloads.cancel()
+        for task in reloads:
+            task.cancel()
         try:
             await (host.sync.leave() if leaves else host.sync.stop())
             return
@@ -118,6 +128,7 @@ async def running(
         runner = web.AppRunner(
             _application(host, known, monitors, stop),
             access_log=None,
+            logger=server_log,
             handler_cancellation=True,
             shutdown_timeout=STOP_S,
         )

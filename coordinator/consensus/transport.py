@@ -349,11 +349,10 @@ class TcpTransport:
 
     async def _renew(self, tls: PeerTls) -> None:
         """Reloads changed certificates, and closes connections whose certificates are revoked. Runs until cancelled."""
-        revoked: frozenset[str] = frozenset()
         while True:
             await asyncio.sleep(RENEW_S)
             # Use a thread, because the files may be on a slow disk, and a new certificate is tested in a handshake.
-            if await asyncio.to_thread(tls.renew) or revoked != tls.revoked.ids:
-                revoked = tls.revoked.ids
-                for connection in list(self._open.values()):
-                    connection.refuse_chain()
+            await asyncio.to_thread(tls.renew)
+            # Even if that found no change: SIGHUP may have loaded the files first.
+            for connection in list(self._open.values()):
+                connection.refuse_chain()

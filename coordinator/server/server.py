@@ -60,6 +60,7 @@ from coordinator.server.regain_root import answer_requests
 from coordinator.server.revocations import RevocationKeeper
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Settings
+from coordinator.signals import reload_on_sighup
 from coordinator.state.model import SYSTEM, VERSION
 from coordinator.version import BUILD
 from coordinator.work.freed_memory import return_freed_memory
@@ -195,7 +196,7 @@ class Server:
         )
         self._stalls = StallMonitor(self._measures, self.node.lateness)
         revoked = RevokedByCluster()
-        peer_tls = peer_tls_of(settings, revoked)
+        self._peer_tls = peer_tls = peer_tls_of(settings, revoked)
         self._engine = Engine(
             EngineSettings(
                 name=settings.name,
@@ -454,6 +455,19 @@ class Server:
         except Exception as error:
             self._fail(error)
 
+    async def reload(self) -> None:
+        """Reads the certificates again, even if their files look unchanged. Unusable files change nothing."""
+        if self._encryption is None and self._peer_tls is None:
+            log.info(
+                "SIGHUP: this node has no certificates to reload; settings change at a restart"
+            )
+            return
+        log.info("SIGHUP: reloading the certificates")
+        if self._encryption is not None:
+            self._encryption.renew(force=True)
+        if self._peer_tls is not None:
+            await asyncio.to_thread(self._peer_tls.renew, force=True)
+
     async def failed(self) -> BaseException:
         """Waits for an error because of which the node must stop, and returns it."""
         return await asyncio.shield(self._failed)
@@ -562,6 +576,7 @@ async def serve(settings: Settings) -> None:
     settings = fit_open_files(settings)
     report_capped(settings)
     server = Server(settings, finding.result())
+    reloads = asyncio.create_task(reload_on_sighup(server.reload))
     try:
         await server.start()
         failed = asyncio.create_task(server.failed())
@@ -572,5 +587,6 @@ async def serve(settings: Settings) -> None:
         failed.cancel()
         log.info("stopping", name=settings.name)
     finally:
+        reloads.cancel()
         end_within(settings.timing.drain_ms / 1000 + STOP_EXCESS_S, loop)
         await server.stop()

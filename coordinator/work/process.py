@@ -50,8 +50,6 @@ def resident_bytes() -> int:
 
 def main() -> None:
     """Runs jobs."""
-    # Ctrl-C in a terminal is for the node, which then ends this process.
-    signal.signal(signal.SIGINT, signal.SIG_IGN)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     # It fails if the limit is lower already, and on macOS.
     with contextlib.suppress(ValueError, OSError):

@@ -18,6 +18,7 @@ import msgspec
 from msgspec.msgpack import decode, encode
 
 from coordinator.errors import RequestError, Status
+from coordinator.signals import shielding_children
 from coordinator.work.fair_queue import FairQueue
 from coordinator.work.frames import Answer, Job, read_frame, write_frame
 from coordinator_common.sizes import size_text
@@ -50,12 +51,13 @@ class _Worker:
         if self._process is not None and self._process.poll() is not None:
             self.end()
         if self._process is None:
-            self._process = subprocess.Popen(
-                # -P: no module in the working directory replaces one of ours.
-                [sys.executable, "-P", "-m", "coordinator.work.process", str(MEMORY_BYTES_MAX)],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-            )
+            with shielding_children():
+                self._process = subprocess.Popen(
+                    # -P: no module in the working directory replaces one of ours.
+                    [sys.executable, "-P", "-m", "coordinator.work.process", str(MEMORY_BYTES_MAX)],
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                )
         process, frame = self._process, None
         assert process.stdin is not None and process.stdout is not None
         if self._closed:

@@ -54,12 +54,17 @@ def bridging(log: Path, *arguments: str, **variables: str) -> Iterator[Bridge]:
             assert "Traceback" not in log.read_text(), log.read_text()
         finally:
             process.kill()
-            cleaner = re.search(r"process (\d+) removes", log.read_text())
-            if cleaner and process.wait() < 0:
-                # If it has ended, another process may have its id, but hardly leads a session.
-                with contextlib.suppress(ProcessLookupError):
-                    if os.getsid(pid := int(cleaner[1])) == pid:
-                        os.kill(pid, signal.SIGKILL)
+            end_cleaner(process, log)
+
+
+def end_cleaner(process: subprocess.Popen[bytes], log: Path) -> None:
+    """Kills the helper process that a killed bridge to Eureka leaves behind."""
+    cleaner = re.search(r"process (\d+) removes", log.read_text())
+    if cleaner and process.wait() < 0:
+        # If it has ended, another process may have its id, but hardly leads a session.
+        with contextlib.suppress(ProcessLookupError):
+            if os.getsid(pid := int(cleaner[1])) == pid:
+                os.kill(pid, signal.SIGKILL)
 
 
 class Interface(Protocol):

@@ -234,6 +234,7 @@ PACKAGES = {
     "errors": allow("", "coordinator_common.statuses"),
     "version": allow("", "coordinator_common.commit"),
     "limit_log": allow("", "structlog"),
+    "signals": allow("", ""),
     "metrics": allow("", "prometheus_client"),
     "metrics.measures": allow("thresholds", ""),
     "thresholds": allow("", "coordinator_common.diagnosis.troubles"),
@@ -241,7 +242,7 @@ PACKAGES = {
     "settings": allow("settings.core errors net.naming", "coordinator_common.configuration.text"),
     "agent": allow(
         "errors access.browsers catalog checks gateways.consul gateways.dns gateways.interface net.naming "
-        "net.outbound server.logs server.readiness settings.core work.process",
+        "net.http.listener.server_log net.outbound server.logs server.readiness settings.core work.process",
         "aiohttp click msgspec structlog yarl coordinator_common coordinator_client.errors",
     ),
     "tools": allow("", ""),
@@ -283,7 +284,7 @@ PACKAGES = {
     "tools.bridge": allow(
         "errors net.naming net.outbound catalog.interface tools.cluster_identity tools.marks tools.tls_options",
         "aiohttp click yarl coordinator_common.printing coordinator_common.service_rules "
-        "coordinator_common.tls coordinator_client.errors",
+        "coordinator_common.standard_streams coordinator_common.tls coordinator_client.errors",
     ),
     "tools.setup": allow(
         "errors net.naming net.encryption certificates consensus.encryption consensus.folder "
@@ -470,7 +471,7 @@ def complain_about_import(module: str, imported: str) -> str | None:
     fine = includes(
         rules.own
         | {home, "__version__", "version"}
-        | (set() if home == "state" else {LIMIT_LOG})
+        | (set() if home == "state" else {LIMIT_LOG, "signals"})
         | (DECLARING if module.endswith(".settings") else set()),
         name,
     )

@@ -136,6 +136,43 @@ def test_the_life_of_a_cluster(guest):
     assert keys(guest) == {"first", "restored"}
 
 
+def test_a_reload_renews_the_certificate_and_ends_no_process(guest):
+    guest.run(f"""
+        for n in 2 3; do [ ! -e /run/machines/$n ] || power_cut $n; done
+        new_machine 1
+        coordinator init --dir alone 10.0.0.1
+        tar -cC alone/n1 . | {N1} coordinator systemd install -
+        echo '{{"type": "object"}}' >schema.json
+        coordctl --context alone/admin put /config/orders/default.yaml 'port: 8080'
+        coordctl --context alone/admin config schema orders schema.json
+    """)
+    processes = f"{N1} pgrep -a -u coordinator -f 'serve\\|work.process'"
+    before = guest.run(processes)
+    assert "coordinator.work.process" in before
+
+    def wait_reloads(count: int) -> None:
+        wait(
+            guest, f"[ $({N1} journalctl -u coordinator | grep -c 'SIGHUP: reloading') = {count} ]"
+        )
+
+    guest.run(f"{N1} systemctl kill --signal HUP coordinator")
+    wait_reloads(1)
+    assert guest.run(processes) == before
+
+    process = guest.run(PROCESS)
+    guest.run(f"""
+        coordinator certs renew alone
+        for file in node-n1.pem node-n1.key; do {N1} "cat >/etc/coordinator/$file" <alone/n1/$file; done
+        {N1} systemctl reload coordinator
+    """)
+    wait_reloads(2)
+    shown = guest.run(
+        """python3 -c 'import ssl; print(ssl.get_server_certificate(("10.0.0.1", 2379)))'"""
+    )
+    assert shown.strip() in guest.run("cat alone/n1/node-n1.pem")
+    assert guest.run(PROCESS) == process
+
+
 def test_an_upgrade_and_the_way_back(guest):
     """From the first release, which has no `init` and no TLS; so this node is alone, and serves only its machine."""
     guest.run(f"""
@@ -159,7 +196,11 @@ def test_an_upgrade_and_the_way_back(guest):
     guest.run(f"{coordctl} put /written/new 2")
     for path in EARLIER.values():
         assert f"from {path}" in guest.run(f"{SWITCH} {path}")
+        # SIGHUP would kill these versions.
+        process = guest.run(PROCESS)
+        guest.run(f"{N1} systemctl reload coordinator")
         assert path in guest.run(f"{N1} systemctl status -l -n0 coordinator")
+        assert guest.run(PROCESS) == process
     guest.run(SWITCH)
     assert f"format {VERSION}" in guest.run(f"{coordctl} upgrade finalize")
     assert f"format {VERSION}" in guest.run(f"{SWITCH} {EARLIER[releases.SECOND]}", code=2)

@@ -16,6 +16,7 @@ from pathlib import Path
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.snapshots import SnapshotStore
 from coordinator.errors import DamageError
+from coordinator.signals import shielding_children
 from coordinator.state.machine import StateMachine
 from coordinator_common.sizes import size_text
 
@@ -46,13 +47,14 @@ class Trial:
         if (free_bytes := free_memory_bytes()) is not None and free_bytes < needed_bytes:
             return f"that needs {size_text(needed_bytes)} of free memory: give the node more"
         try:
-            self._process = process = subprocess.Popen(
-                [sys.executable, "-P", "-m", __name__, file],
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.PIPE,
-                text=True,
-                errors="replace",
-            )
+            with shielding_children():
+                self._process = process = subprocess.Popen(
+                    [sys.executable, "-P", "-m", __name__, file],
+                    stdin=subprocess.DEVNULL,
+                    stdout=subprocess.PIPE,
+                    text=True,
+                    errors="replace",
+                )
         except OSError as error:
             return f"no process could be started: {error.strerror}"
         if self._closed:

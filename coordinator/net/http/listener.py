@@ -45,8 +45,9 @@ class _ForeignErrors(logging.Filter):
         return not isinstance(error, HttpProcessingError)
 
 
-_server_log = logging.getLogger("coordinator.net.http")
-_server_log.addFilter(_ForeignErrors())
+server_log = logging.getLogger("coordinator.net.http")
+"""For aiohttp's servers. Their own logger would quote malformed requests, including any token."""
+server_log.addFilter(_ForeignErrors())
 
 
 class Stopping(CoordinatorError):
@@ -111,7 +112,7 @@ class HttpListener:
             self._app,
             handle_signals=False,
             access_log=None,
-            logger=_server_log,
+            logger=server_log,
             keepalive_timeout=KEEP_ALIVE_S,
             max_line_size=HEADER_SIZE_BYTES_MAX,
             max_field_size=HEADER_SIZE_BYTES_MAX,

@@ -16,6 +16,7 @@ from urllib.parse import quote, unquote, urlsplit
 import click
 
 from coordinator.net.naming import split_address
+from coordinator.signals import reload_on_sighup
 from coordinator.tools.bridge.cleaner import Cleaner, clean
 from coordinator.tools.bridge.consul import Consul
 from coordinator.tools.bridge.copying import bridge
@@ -25,6 +26,7 @@ from coordinator.tools.bridge.servers import Server, Servers
 from coordinator.tools.tls_options import Command, tls_of, tls_options
 from coordinator_client.errors import InvalidArgument
 from coordinator_common.printing import visible
+from coordinator_common.standard_streams import drop_output
 from coordinator_common.tls import CurrentContext, Tls, secured
 
 EXIT_FAILED = 1
@@ -214,12 +216,22 @@ def run(kind: type[Consul | Eureka], theirs: Access, ours: Access, ttl_s: int) -
         async with opened(theirs) as registry:
             await clean(registry, ttl_s)
 
+    async def reload() -> None:
+        say("SIGHUP: reloading any changed certificates")
+        for side in (theirs, ours):
+            if side.tls is not None:
+                side.tls.get()
+
     async def until_stopped() -> list[str]:
         stop = asyncio.Event()
         for number in (signal.SIGINT, signal.SIGTERM):
             asyncio.get_running_loop().add_signal_handler(number, stop.set)
         async with opened(theirs) as one, opened(ours) as other:
-            return await bridge(one, other, ttl_s, say, stop)
+            reloads = asyncio.create_task(reload_on_sighup(reload))
+            try:
+                return await bridge(one, other, ttl_s, say, stop)
+            finally:
+                reloads.cancel()
 
     cleaner = Cleaner(lambda: asyncio.run(after_crash())) if kind is Eureka else None
     if cleaner is not None:
@@ -238,4 +250,8 @@ def run(kind: type[Consul | Eureka], theirs: Access, ours: Access, ttl_s: int) -
 
 def say(text: str) -> None:
     """Prints a line, which may contain whatever a registry has sent."""
-    click.echo(visible(text), err=True)
+    # The bridge runs on if its terminal has closed, or the reader of its output has ended.
+    try:
+        click.echo(visible(text), err=True)
+    except OSError:
+        drop_output(sys.stderr)

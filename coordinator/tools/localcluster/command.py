@@ -254,13 +254,15 @@ def logs_command(cluster: LocalCluster, node: int, follow: bool) -> None:
 
 
 class Interruptions:
-    """Records SIGINT, SIGTERM and SIGHUP, so that the program can react where it is safe."""
+    """Records the signals that stop the cluster, so that the program can react where it is safe."""
 
-    NUMBERS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+    NUMBERS = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT, signal.SIGHUP)
 
     def __init__(self) -> None:
         self._seen = False
-        self._before = {number: signal.signal(number, self._note) for number in self.NUMBERS}
+        under_nohup = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
+        numbers = [each for each in self.NUMBERS if each != signal.SIGHUP or not under_nohup]
+        self._before = {number: signal.signal(number, self._note) for number in numbers}
 
     def restore(self) -> None:
         """Restores the previous signal handlers."""

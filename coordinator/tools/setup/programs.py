@@ -28,7 +28,8 @@ try:
     refusal = ""
 except cli.ConfigError as error:
     refusal = str(error)
-has = [os.path.exists(f"{__path__[0]}/{name}.py") for name in ("server/readiness", "certificates/revoked_by_cluster")]
+modules = "server/readiness", "certificates/revoked_by_cluster", "signals"
+has = [os.path.exists(f"{__path__[0]}/{name}.py") for name in modules]
 print(json.dumps([__version__, getattr(model, "VERSION", 1), *has, __path__[0], refusal]))
 """
 """Uses only what every release has. They can't be told apart by their numbers: two are called 0.1.0."""
@@ -44,6 +45,8 @@ class Release:
     """Whether it tells systemd when it is ready."""
     revokes: bool
     """Whether it refuses the certificates of `coordctl cert revoke`."""
+    reloads: bool
+    """Whether SIGHUP reloads its certificates, instead of killing it."""
 
 
 def examine(python: Path, settings: Path) -> Release:
@@ -64,11 +67,11 @@ def examine(python: Path, settings: Path) -> Release:
     if done.returncode:
         reason = done.stderr.strip().rpartition("\n")[2]
         raise ConfigError(f"{python} can't run Coordinator: {reason}")
-    version, format_max, notifies, revokes, package, refusal = json.loads(done.stdout)
+    version, format_max, notifies, revokes, reloads, package, refusal = json.loads(done.stdout)
     check_visible(package)
     if refusal:
         raise ConfigError(f"version {version} refuses the settings: {refusal}; change them first")
-    return Release(version, format_max, notifies, revokes)
+    return Release(version, format_max, notifies, revokes, reloads)
 
 
 def check_visible(*paths: str) -> None:

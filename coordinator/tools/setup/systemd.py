@@ -44,6 +44,11 @@ _OF_NODE = re.compile(r"node-[A-Za-z0-9._-]+\.(pem|key)")
 _REJOIN = b"[Service]\nEnvironment=COORDINATOR_REJOIN=true\n"
 _HOLD = b"[Service]\nEnvironment=COORDINATOR_HOLD_FORMAT=true\n"
 _SILENT = b"# This version does not tell systemd when it is ready.\n[Service]\nType=exec\n"
+_RELOAD = b"[Service]\nExecReload=/bin/kill -HUP $MAINPID\nRestartForceExitStatus=SIGHUP\n"
+_NO_RELOAD = (
+    b"# SIGHUP would kill this version. It notices changed certificates by itself.\n"
+    b"[Service]\nExecReload=\nExecReload=/bin/true\n"
+)
 
 
 def _belongs(name: str) -> bool:
@@ -295,7 +300,7 @@ class Service:
             elif data_dir.exists():
                 aside = f"{data_dir}.removed-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
                 lines.append(f"the data is in {data_dir.rename(aside)}")
-            files = [unit, *map(self._drop_in, ("rejoin", "hold", "silent", "change"))]
+            files = [unit, *map(self._drop_in, ("rejoin", "hold", "silent", "reload", "change"))]
             files += sorted(file for file in self.settings_dir.iterdir() if _belongs(file.name))
             # The settings go last, as a repetition needs them.
             for file in sorted(files, key=lambda file: file.name == SETTINGS):
@@ -330,6 +335,12 @@ class Service:
                 change.remove(self._drop_in("silent"))
             else:
                 change.put(self._drop_in("silent"), _SILENT, 0o644)
+            if not release.reloads:
+                change.put(self._drop_in("reload"), _NO_RELOAD, 0o644)
+            elif "\nExecReload=" in unit:
+                change.remove(self._drop_in("reload"))
+            else:
+                change.put(self._drop_in("reload"), _RELOAD, 0o644)
             for name in ("coordinator", "coordctl"):
                 if (self.commands_dir / name).is_symlink() and python.with_name(name).exists():
                     change.link(self.commands_dir / name, python.with_name(name))

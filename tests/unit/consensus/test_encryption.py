@@ -288,7 +288,8 @@ async def test_changed_files_apply_to_new_connections(tmp_path, monkeypatch, cap
             await both_connected(one, two)
 
 
-async def test_a_revoked_certificate_is_refused(tmp_path, monkeypatch, caplog):
+@pytest.mark.parametrize("sighup", [False, True])
+async def test_a_revoked_certificate_is_refused(tmp_path, monkeypatch, caplog, sighup):
     """The existing connection of that member is closed, too."""
     monkeypatch.setattr(transport, "RENEW_S", 0.01)
     ours = Authority(tmp_path)
@@ -300,6 +301,8 @@ async def test_a_revoked_certificate_is_refused(tmp_path, monkeypatch, caplog):
         await both_connected(one, two)
         await both_connected(one, three)
         ours.revoke(files[0])
+        if sighup:
+            one.settings.tls.renew(force=True)
         await one.listener.until(lambda: not one.transport.connected(2))
         await logged(caplog, "its certificate is revoked")
         stranger = await dial(peers[0], files)

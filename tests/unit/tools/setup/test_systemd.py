@@ -260,7 +260,9 @@ def test_another_version_gets_a_unit_that_fits_it_and_stays_when_settings_change
 ):
     (python := machine.top / "old/bin/python").parent.mkdir(parents=True)
     python.touch()
-    release = SimpleNamespace(version="0.1.0", format_max=2, notifies=False, revokes=False)
+    release = SimpleNamespace(
+        version="0.1.0", format_max=2, notifies=False, revokes=False, reloads=False
+    )
     monkeypatch.setattr(programs, "examine", lambda *_: release)
     monkeypatch.setattr(programs, "HIDDEN_FROM_SERVICE", ())
 
@@ -278,9 +280,17 @@ def test_another_version_gets_a_unit_that_fits_it_and_stays_when_settings_change
     machine.edit()
     machine.install(force=True)
     assert all(text in unit() for text in (bytes(python), b"Type=exec", b"HOLD_FORMAT=true"))
-    release.notifies = True
+    assert b"ExecReload=\nExecReload=/bin/true" in unit()
+    release.notifies = release.reloads = True
     machine.service.switch(Path(sys.executable), allow_outage=False)
     assert bytes(python) not in unit() and b"Type=exec" not in unit()
+    assert unit().count(b"ExecReload=") == 1
+
+    # The unit of an earlier release can't reload.
+    file, line = machine.top / "units/coordinator.service", b"ExecReload=/bin/kill -HUP $MAINPID\n"
+    file.write_bytes(file.read_bytes().replace(line, b""))
+    machine.service.switch(Path(sys.executable), allow_outage=False)
+    assert line in unit()
 
 
 @pytest.mark.ci
@@ -288,7 +298,9 @@ def test_an_installation_says_what_it_knows_and_which_settings_it_refuses(tmp_pa
     monkeypatch.setattr(programs, "HIDDEN_FROM_SERVICE", ())
     (file := tmp_path / "coordinator.toml").write_text("hold_format = true")
     found = programs.examine(Path(sys.executable), file)
-    assert found == programs.Release(__version__, VERSION, notifies=True, revokes=True)
+    assert found == programs.Release(
+        __version__, VERSION, notifies=True, revokes=True, reloads=True
+    )
     file.write_text("of_the_future = true")
     with pytest.raises(
         ConfigError, match="refuses the settings: there is no setting of_the_future"

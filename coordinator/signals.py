@@ -1,0 +1,84 @@
+"""What SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 do to the command `coordinator`; see docs/reference/signals.md.
+
+This module imports little, because SIGHUP kills the process until `prepare` has run.
+"""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import faulthandler
+import signal
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+
+SERVICES = ("serve", "agent", "bridge-consul", "bridge-eureka")
+"""The commands for which SIGHUP means a reload. For the others, it means that their terminal has closed."""
+_UNUSED = (signal.SIGUSR1, signal.SIGUSR2)
+"""Hooks that rotate logs send these."""
+_STANDARD_ERROR = 2
+
+_reload_requested = False
+
+
+def prepare(arguments: Sequence[str]) -> None:
+    """Installs the handlers for a command line, for the rest of the process's life. Idempotent."""
+    for number in _UNUSED:
+        if signal.getsignal(number) is signal.SIG_DFL:
+            # Unlike an ignored signal, a handler is not inherited by the scripts that an agent runs.
+            _survive(number, lambda *_: None)
+    if arguments and arguments[0] in SERVICES:
+        _survive(signal.SIGHUP, _request_reload)
+        faulthandler.register(signal.SIGQUIT, _STANDARD_ERROR, chain=True)
+
+
+def _survive(number: int, handler: Callable[..., None]) -> None:
+    signal.signal(number, handler)
+    # Python removes its handlers before it frees the memory, which takes long after a large state.
+    atexit.register(signal.signal, number, signal.SIG_IGN)
+
+
+def _request_reload(*_: object) -> None:
+    global _reload_requested
+    _reload_requested = True
+
+
+async def reload_on_sighup(reload: Callable[[], Awaitable[object]]) -> None:
+    """Calls `reload` after SIGHUP, also after one that arrived during the start. Runs until it is cancelled.
+
+    All signals that arrive during a reload cause one further reload.
+    """
+    import asyncio
+
+    global _reload_requested
+    loop, arrived = asyncio.get_running_loop(), asyncio.Event()
+
+    def wake(*_: object) -> None:
+        _request_reload()
+        loop.call_soon_threadsafe(arrived.set)
+
+    # When a handler of the event loop is removed, the signal kills the process again.
+    before = signal.signal(signal.SIGHUP, wake)
+    try:
+        while True:
+            while _reload_requested:
+                _reload_requested = False
+                await reload()
+            await arrived.wait()
+            arrived.clear()
+    finally:
+        signal.signal(signal.SIGHUP, before)
+
+
+@contextlib.contextmanager
+def shielding_children() -> Iterator[None]:
+    """Processes that this thread starts in the block never get the signals that are meant for the node.
+
+    A terminal and `systemctl kill` signal all processes of a node. A child inherits the signal mask, so it is safe
+    from its first instruction on.
+    """
+    blocked = signal.SIGHUP, signal.SIGINT, signal.SIGPIPE, *_UNUSED
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, blocked)
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
