@@ -60,8 +60,7 @@ PACKAGES = {
         "msgspec zstandard structlog pysyncobj",
     ),
     "consensus": allow(
-        "errors settings.core certificates.files certificates.names certificates.revocation "
-        "certificates.revoked_by_cluster certificates.validity",
+        "errors settings.core certificates",
         "msgspec zstandard structlog xxhash coordinator_common.snapshot_format",
     ),
     "node": allow(
@@ -214,7 +213,7 @@ PACKAGES = {
     "server.server": allow(
         "errors settings.core metrics.measures access api audit catalog certificates.revoked_by_cluster consensus "
         "gateways.interface net node schemas server state work",
-        "structlog coordinator_common.revoked",
+        "structlog",
     ),
     "server.revocations": allow(
         f"errors certificates.revoked_by_cluster state.view {NODE}",
@@ -226,8 +225,8 @@ PACKAGES = {
     ),
     "server.gateways": allow("gateways features checks.settings", ""),
     "net": allow(
-        "errors certificates.files certificates.revocation certificates.revoked_by_cluster certificates.validity",
-        "grpc structlog",
+        "errors certificates",
+        "grpc structlog coordinator_common.x509",
     ),
     "net.rpc": allow("errors settings.core", ""),
     "net.protobuf": allow("net.rpc", ""),
@@ -260,7 +259,8 @@ PACKAGES = {
     ),
     "certificates": allow(
         "errors net.naming",
-        "cryptography msgspec structlog coordinator_common.files.private coordinator_common.revoked",
+        "cryptography msgspec structlog coordinator_common.files.private coordinator_common.revoked "
+        "coordinator_common.chains coordinator_common.reloading coordinator_common.x509",
     ),
     "net.naming": allow("", ""),
     "net.dead_peers": allow("", ""),
@@ -379,8 +379,8 @@ CLIENT_CORE = {
     "txn watch watch_stream watchdog writes",
     "_model.": "calls compares durations keepalive_schedule operations reminders values watch_cursor",
     "_services.": "ejection instances service_settings service_table",
-    "coordinator_common.": "grpc_options lazy logs mixed_clusters prefixes printing runs schemes "
-    "service_reader service_rules sizes statuses tls validation",
+    "coordinator_common.": "chains grpc_options lazy logs mixed_clusters prefixes printing reloading runs schemes "
+    "service_reader service_rules sizes statuses tls validation x509",
     "coordinator_common.http2.": "client connection errors events flow_control frames header_compression headers "
     "limits messages",
     "pb.": "auth_pb2 channel_pb2 cluster_pb2 common_pb2 kv_pb2 pipeline_pb2 registry_pb2 session_pb2 watch_pb2",

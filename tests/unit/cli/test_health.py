@@ -363,6 +363,10 @@ def test_quotas_and_paths_are_shown_to_those_who_may_know_them(examined: Examine
     assert "secret" not in examined.finds(1, "warning backups b")
     assert brief(examined.json("doctor", "--user", "ann:top", code=1)) == ["warning backups b"]
     assert len(examined.json("doctor", "--user", "root:top", code=1)["findings"]) == 2
+    later_s = time.time() + DAY_S
+    failing = CertificateStatus("tls_cert_file", later_s, later_s, reload_error="/mnt/secret")
+    examined.b.measures.certificates = lambda: [failing]
+    assert "secret" not in examined.finds(1, "warning certificates b", "warning backups b")
     assert "password is wrong" in examined.run("doctor", "--user", "root:guess", code=3).stderr
     examined.run("status", "--user", "root:guess", code=4)
 
