@@ -8,6 +8,7 @@ FRONT, BUDGET = (
     "coordinator/net/grpc/front/connection.py",
     "tests/unit/net/grpc/front/test_budget.py",
 )
+RETURNING = "tests/simulation/test_returning_fleet.py"
 PAUSED = "tests/simulation/test_paused_clients.py"
 
 MUTATIONS = [
@@ -60,5 +61,47 @@ MUTATIONS = [
         "request.number <= entry.added_after",
         "False",
         "tests/unit/client/model/test_keepalive_schedule.py",
+    ),
+    Mutation(
+        "fleet-the-wait-for-returns-is-bounded",
+        "coordinator/node/sessions/disruptions.py",
+        "extension.since(each.returned_at), each.began_at + WAIT_S_MAX)",
+        "extension.since(each.returned_at), math.inf)",
+        f"{RETURNING}::test_the_wait_is_bounded",
+    ),
+    Mutation(
+        "fleet-a-session-returns-once",
+        "coordinator/node/sessions/disruptions.py",
+        " if end <= each.ended_at + ttl_s",
+        "",
+        f"{RETURNING}::test_programs_that_fail_after_their_return_go_on_time",
+    ),
+    Mutation(
+        "fleet-a-slow-client-is-not-late",
+        "coordinator/node/sessions/disruptions.py",
+        " and session_id not in self._unpunctual",
+        "",
+        f"{RETURNING}::test_clients_that_always_renew_late_keep_no_other_session",
+    ),
+    Mutation(
+        "fleet-a-single-crash-is-not-awaited",
+        "coordinator/node/sessions/disruptions.py",
+        "broke_at is None or broke_at <= self._many_broke_at",
+        "True",
+        f"{RETURNING}::test_a_crash_is_seen_on_time_while_other_clients_return",
+    ),
+    Mutation(
+        "fleet-waiting-is-no-silence",
+        "coordinator/node/sessions/expirer.py",
+        ", *self._deadlines.disruptions.periods(at)",
+        "",
+        f"{RETURNING}::test_the_next_leader_goes_on_waiting",
+    ),
+    Mutation(
+        "fleet-handshakes-wait-for-their-turn",
+        "coordinator/net/acceptor.py",
+        "self.waiting_handshakes or not self._scheduler.has_time()",
+        "False",
+        "tests/unit/net/test_tls_transport.py::test_a_flood_of_handshakes_keeps_the_turns_short",
     ),
 ]

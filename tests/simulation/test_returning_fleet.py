@@ -180,12 +180,12 @@ def test_programs_that_fail_after_their_return_go_on_time(disrupt):
     run(1, 3, work)
 
 
-def test_a_crash_is_seen_on_time_while_the_clients_of_another_node_return():
+def test_a_crash_is_seen_on_time_while_other_clients_return():
     async def work(world):
         fleet = Fleet(world, 1)
         await fleet.start()
         fleet.connected = {DEAD: fleet.connected[DEAD]}
-        world.hosts.kill(world.hosts.all[world.followers(fleet.leader)[1]], power=False)
+        await asyncio.sleep(0.6 * TTL_S)
         fleet.break_stream(DEAD)
         await fleet.come_back(LIVE, GRACE_S + 0.3)
         assert fleet.ended() == [DEAD]
