@@ -35,7 +35,7 @@ $(error This folder was moved or copied. Run `rm -rf $(VENV) $(GEN_VENV) build .
 endif
 
 .DEFAULT_GOAL := help
-.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-systemd podman-tools qemu programs etcd zookeeper browser fuzzers gen pins docs check fix wheel try-install bench peers clean python
+.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-systemd podman-tools qemu programs cfssl etcd zookeeper browser fuzzers gen pins docs check fix wheel try-install bench peers clean python
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -56,7 +56,7 @@ test-all: $(INSTALLED) ## Run all tests, part by part (PARTS='consul faults': on
 	@$(MAKE) --no-print-directory programs || echo "The tests that need these programs are skipped."
 	@$(BIN)/python -m tests.parts $(PARTS) -- $(ARGS)
 
-test-etcd: $(INSTALLED) etcd ## Compare etcd's API with a real etcd (PROGRAMS=10000: number of random programs; SEED)
+test-etcd: $(INSTALLED) cfssl etcd ## Compare etcd's API with a real etcd (PROGRAMS=10000: number of random programs; SEED)
 	@$(BIN)/python -m pytest tests/etcd $(ARGS)
 
 test-zookeeper: $(INSTALLED) zookeeper ## Compare with a real ZooKeeper, and run its clients (PROGRAMS, SEED as above)
@@ -72,9 +72,9 @@ test-systemd: $(INSTALLED) qemu ## Run the manual's commands with a real systemd
 	@$(BIN)/python -m pytest -m full tests/systemd $(ARGS)
 
 programs: ## Install the Debian packages that tests need, if they are missing; this needs root
-	@scripts/install-debian chromium curl dig etcd gcc haproxy ip nghttp nginx openssl ps redis systemd-analyze zookeeper
+	@scripts/install-debian cfssl chromium curl dig etcd gcc haproxy ip nghttp nginx openssl ps redis systemd-analyze zookeeper
 
-etcd podman-tools qemu zookeeper:
+cfssl etcd podman-tools qemu zookeeper:
 	@scripts/install-debian $@
 
 browser: $(BROWSER_INSTALLED) ## Install Debian's Chromium, for the tests of the dashboard

@@ -7,7 +7,7 @@ import threading
 from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.server import Server
@@ -21,7 +21,7 @@ ResultT = TypeVar("ResultT")
 
 
 @contextmanager
-def node(folder: Path) -> Iterator[str]:
+def node(folder: Path, **settings: Any) -> Iterator[str]:
     """Runs a node with its data in a folder. Yields its address once it serves."""
     client, peer = (f"127.0.0.1:{port}" for port in find_free_ports(2))
     config = Settings(
@@ -30,6 +30,7 @@ def node(folder: Path) -> Iterator[str]:
         peer_address=peer,
         limits=Limits(logins_per_s_max=1_000_000),
         grpc_host=HOST,
+        **settings,
     )
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)
