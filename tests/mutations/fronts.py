@@ -134,16 +134,16 @@ MUTATIONS = [
     ),
     Mutation(
         "clients-show-certificates",
-        "coordinator/certificates/files.py",
+        "coordinator/certificates/contexts.py",
         "context.verify_mode = ssl.CERT_REQUIRED",
         "context.verify_mode = ssl.CERT_OPTIONAL",
         "tests/unit/net/test_encryption.py",
     ),
     Mutation(
         "changed-authorities-take-effect",
-        "coordinator/net/encryption.py",
-        "files = [certificate, key, *([] if client_authorities is None else [client_authorities])]",
-        "files = [certificate, key]",
+        "coordinator/certificates/files.py",
+        "Reloads(files)",
+        "Reloads(files[:2])",
         "tests/unit/net/test_encryption.py",
     ),
     Mutation(

@@ -18,7 +18,7 @@ MUTATIONS = [
     of_host(
         "gateways-refuse-revoked-certificates",
         "ports",
-        "port.encryption and port.encryption.refuses(transport)",
+        "port.encryption and port.encryption.refuses(transport, new=True)",
         "False",
     ),
     of_host(

@@ -255,7 +255,7 @@ TLS = [
     of_consensus(
         "a-member-would-accept-its-own-certificate",
         "encryption",
-        "        self._check_own_certificate(made)\n",
+        "        self._check_own_certificate(made, contents)\n",
         "",
         "encryption",
     ),
