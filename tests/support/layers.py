@@ -225,7 +225,7 @@ PACKAGES = {
     ),
     "server.gateways": allow("gateways features checks.settings", ""),
     "net": allow(
-        "errors certificates",
+        "errors certificates work.scheduler",
         "grpc structlog coordinator_common.x509",
     ),
     "net.rpc": allow("errors settings.core", ""),
