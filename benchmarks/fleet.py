@@ -342,7 +342,8 @@ async def main(options: argparse.Namespace) -> bool:
                 await study.crash()
                 await study.faults(options.spread)
                 missed |= study.missed and not minimal
-        except TimeoutError:
+        except (TimeoutError, EOFError):
+            # Programs that keep reconnecting are killed for lack of memory, as they collect no garbage.
             print(f"{name:12} does not keep up on this machine; try fewer --programs", flush=True)
             missed |= not minimal
     return missed
