@@ -74,6 +74,13 @@ def revoke(files: tuple[Path, ...], serials: tuple[str, ...], force: bool) -> No
         unconfirmed = _await_members(client, revision, cut_off)
     listed = ", ".join(f"{id} ({name})" if name else id for id, name in names.items())
     report(f"revoked {listed}", revoked=list(names), unconfirmed=list(unconfirmed))
+    for serial in map(revoked.serial_number, serials):
+        if not revoked.is_unique(serial):
+            click.echo(
+                f"note: a number as short as {serial:X} revokes only users and members. To revoke an intermediate "
+                "authority, add its issuer's revocation list to the nodes' CA files.",
+                err=True,
+            )
     for name, why in unconfirmed.items():
         print_error(f"{name} {why}")
     if unconfirmed:

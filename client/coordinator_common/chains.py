@@ -1,7 +1,8 @@
 """Builds chains of certificates, and judges their dates and purposes, for nodes, agents and the library alike.
 
 OpenSSL judges the peer in each full handshake. This module applies the same rules where there is none: to a program's
-own files, to resumed sessions, and for warnings. As in etcd, every certificate in a CA file is a trust anchor.
+own files, to resumed sessions, and for warnings. As in etcd, every certificate in a CA file is a trust anchor;
+`Authorities.up_to_roots` is the exception.
 """
 
 from __future__ import annotations
@@ -33,6 +34,36 @@ class Authorities:
     certificates: Sequence[Certificate] = ()
     is_signed_by: Callable[[Certificate, Certificate], bool] = lambda certificate, issuer: True
     """Checks a signature. Without it, names alone link a chain, which is enough only for a program's own files."""
+    up_to_roots: bool = False
+    """Whether only the roots are anchors for peers, so that the dates and constraints of all authorities apply."""
+
+    def are_complete(self) -> bool:
+        """Returns whether each certificate, or another version of it, leads to a root in the file."""
+        rooted = [each for each in self.certificates if each.is_root]
+        rest = {each for each in self.certificates if not each.is_root}
+        while rooted and rest:
+            above = rooted.pop()
+            found = {each for each in rest if each.is_version_of(above) or self.links(each, above)}
+            rooted += found
+            rest -= found
+        return not rest
+
+    def links(self, certificate: Certificate, issuer: Certificate) -> bool:
+        """Returns whether one certificate has issued another."""
+        return certificate.issuer == issuer.subject and self.is_signed_by(certificate, issuer)
+
+    def chain_of_peer(self, shown: Chain) -> list[Certificate]:
+        """Returns the chain that a handshake verifies."""
+        chain = self.chain_of(shown)
+        return self.extended(chain) if self.up_to_roots else chain
+
+    def needed_of(self, shown: Chain) -> list[Certificate]:
+        """Returns the chain in a certificate's file up to a known root, and so without a cross-signed copy of that."""
+        chain = as_sent(shown)
+        for length, link in enumerate(chain, 1):
+            if any(each.is_root and self.links(link, each) for each in self.certificates):
+                return chain[:length]
+        return chain
 
     def chain_of(self, shown: Chain) -> list[Certificate]:
         """Returns the chain from the first certificate to its nearest trust anchor, or as far as it leads.
@@ -68,32 +99,38 @@ class Authorities:
         named.sort(key=lambda each: (each.is_valid_at(now_s), each.expires_s), reverse=True)
         return next((each for each in named if self.is_signed_by(last, each)), None)
 
-    def fault_of_own(self, shown: Chain, purposes: Sequence[Purpose]) -> str:
+    def faults_of_own(self, shown: Chain, purposes: Sequence[Purpose]) -> list[str]:
         """Returns why peers would refuse a program's own certificate, with or without these authorities."""
-        return fault_of(as_sent(shown), purposes) or fault_of(self.chain_of(shown), purposes)
+        return _faults(self.needed_of(shown), purposes) + _faults(self.chain_of(shown), purposes)
+
+    def _fault_of_trusted(self, trusted: Certificate, purposes: Sequence[Purpose]) -> str:
+        chain = self.chain_of_peer([trusted])
+        faults = (_fault(each, purposes, issues=each.is_authority) for each in chain)
+        return next(filter(None, faults), "")
 
     def fault(self, purposes: Sequence[Purpose]) -> str:
         """Returns why no peer would be accepted; empty: one of the authorities is usable."""
-        faults = [_fault_of_anchor(each, purposes) for each in self.certificates]
+        faults = [self._fault_of_trusted(each, purposes) for each in self.certificates]
         return faults[0] if faults and all(faults) else ""
 
     def loss_since(self, before: Authorities, purposes: Sequence[Purpose]) -> str:
-        """Returns why the file is unusable, or an authority in it, if that was usable in the file before."""
+        """Returns why the file is unusable, or an authority in it, if that takes the place of a usable one."""
         usable, were_usable = (
             {
                 each.subject: each
                 for each in file.certificates
-                if not _fault_of_anchor(each, purposes)
+                if not file._fault_of_trusted(each, purposes)
             }
             for file in (self, before)
         )
+        lost = were_usable.keys() - usable.keys()
         for each in self.certificates:
             if (
-                each.subject not in usable
-                and were_usable
-                and (each.subject in were_usable or not usable)
+                lost
+                and each.subject not in usable
+                and (each.subject in lost or each not in before.certificates or not usable)
             ):
-                return _fault_of_anchor(each, purposes)
+                return self._fault_of_trusted(each, purposes)
         signs, signed = (
             any(each.is_authority or each.is_root for each in found.values())
             for found in (usable, were_usable)
@@ -112,12 +149,12 @@ def as_sent(shown: Chain) -> list[Certificate]:
 
 def fault_of(chain: Chain, purposes: Sequence[Purpose] = ()) -> str:
     """Returns why a chain can't be used now for all of these purposes; empty: it can."""
+    return next(iter(_faults(chain, purposes)), "")
+
+
+def _faults(chain: Chain, purposes: Sequence[Purpose]) -> list[str]:
     faults = (_fault(each, purposes, issues=index > 0) for index, each in enumerate(chain))
-    return next(filter(None, faults), "")
-
-
-def _fault_of_anchor(anchor: Certificate, purposes: Sequence[Purpose]) -> str:
-    return _fault(anchor, purposes, issues=anchor.is_authority)
+    return list(filter(None, faults))
 
 
 def _fault(certificate: Certificate, purposes: Sequence[Purpose], *, issues: bool) -> str:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from coordinator_common.chains import Authorities, Chain
+from coordinator_common.chains import Authorities, Chain, as_sent
 from coordinator_common.x509 import Purpose
 
 RETRY_SHARE = 0.01
@@ -35,7 +35,10 @@ class Certificates:
 
     def fault_of_own(self) -> str:
         """Returns why peers would refuse the program now; empty: no reason is known."""
-        return self.authorities.fault_of_own(self.own, self.purposes)
+        return next(iter(self._faults_of_own()), "")
+
+    def _faults_of_own(self) -> list[str]:
+        return self.authorities.faults_of_own(self.own, self.purposes)
 
     def fault_of_authorities(self) -> str:
         """Returns why the program would refuse all peers now; empty: it would not."""
@@ -44,12 +47,18 @@ class Certificates:
     def objection_to(self, new: Certificates) -> str:
         """Returns why other files must not replace these; empty: they may.
 
-        What is unusable already may stay so. Otherwise, an expired certificate would hold up a new revocation list.
+        A fault that exists already may stay. Otherwise, an expired certificate would hold up new authorities.
         """
         if loss := new.authorities.loss_since(self.authorities, self._purposes_of_peers):
             return f"{new.authorities_file}: {loss}"
-        if (fault := new.fault_of_own()) and not self.fault_of_own():
-            return f"{new.own_file}: {fault}"
+        known = self._faults_of_own()
+        for fault in new._faults_of_own():
+            if fault not in known:
+                return f"{new.own_file}: {fault}"
+        if len(new.authorities.extended(new.authorities.chain_of(new.own))) == 1:
+            for issuer in as_sent(self.own)[1:2]:
+                if new.authorities.links(new.own[0], issuer):
+                    return f"{new.own_file}: the authority {issuer.name[:64]!r} is missing after the certificate"
         return ""
 
 

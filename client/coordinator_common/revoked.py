@@ -52,7 +52,12 @@ def is_revocable_issuer(issuer: x509.Certificate) -> bool:
 
     That can't be undone, so it must not happen because a user's certificate has the same number.
     """
-    return not issuer.is_root and issuer.serial.bit_length() > _UNIQUE_SERIAL_BITS
+    return not issuer.is_root and is_unique(issuer.serial)
+
+
+def is_unique(serial: int) -> bool:
+    """Returns whether a serial number is so long that no other certificate has it."""
+    return serial.bit_length() > _UNIQUE_SERIAL_BITS
 
 
 def serial_number(text: str) -> int:

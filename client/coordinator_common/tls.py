@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import codecs
+import copy
 import importlib.util
 import os
 import re
 import ssl
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
@@ -58,36 +59,57 @@ class Tls:
         return cls(**found) if any(found.values()) else None
 
 
+@dataclass(frozen=True)
+class _Loaded:
+    """One version of the files. Its `reloads` does not change once other threads can see it."""
+
+    reloads: Reloads
+    files: tuple[bytes | None, ...]
+    context: ssl.SSLContext
+
+
 class CurrentContext:
-    """An `SSLContext` that follows the files: after one has changed, new connections use the new content."""
+    """An `SSLContext` that follows the files: after one has changed, new connections use the new content.
+
+    It has no lock, which a fork, a finalizer or a signal handler could find taken. Each caller that sees a change reads
+    the files itself, and stores the result together with their stamps. So the next caller notices an outdated result.
+    """
 
     def __init__(self, tls: Tls) -> None:
         """Raises InvalidArgument if a file can't be used."""
         self._tls = tls
-        self._reloads = Reloads((tls.ca_file, tls.cert_file, tls.key_file))
-        self.files = _read_files(tls)
-        """The contents in use of the CA file, the key file and the certificate file."""
-        self._context = _make_context(tls)
+        reloads = Reloads((tls.ca_file, tls.cert_file, tls.key_file))
+        self._loaded = _Loaded(reloads, _read_files(tls), _make_context(tls))
 
-    def get(self) -> ssl.SSLContext:
-        """Returns the context for a new connection. Files that can't be used don't replace usable ones."""
-        if self._reloads.begin():
-            error = self._reload()
-            if self._reloads.end(error) and error:
-                _log.warning("the changed files of certificates can't be used yet: %s", error)
-        return self._context
+    @property
+    def files(self) -> tuple[bytes | None, ...]:
+        """The contents of the CA file, the key file and the certificate file for a new connection."""
+        return self._current(force=False).files
 
-    def _reload(self) -> str:
-        """Takes the files into use, or returns why not."""
-        tls = self._tls
+    def get(self, force: bool = False) -> ssl.SSLContext:
+        """Returns the context for a new connection. Files that can't be used don't replace usable ones.
+
+        With `force`, it reads them even if they look unchanged.
+        """
+        return self._current(force).context
+
+    def _current(self, force: bool) -> _Loaded:
+        before, tls = self._loaded, self._tls
+        reloads = copy.copy(before.reloads)
+        if not reloads.begin(force):
+            return before
         try:
-            files, context = _read_files(tls), _make_context(tls)
+            loaded = _Loaded(reloads, _read_files(tls), _make_context(tls))
+            old, new = (_certificates(tls, each.files) for each in (before, loaded))
+            error = reloads.disturbance() or old.objection_to(new)
         except InvalidArgument as unusable:
-            return str(unusable)
-        objection = _certificates(tls, self.files).objection_to(_certificates(tls, files))
-        if not (error := self._reloads.disturbance() or objection):
-            self.files, self._context = files, context
-        return error
+            error = str(unusable)
+        if (reloads.end(error) or force) and error:
+            _log.warning("the changed files of certificates can't be used yet: %s", error)
+        if error:
+            loaded = replace(self._loaded, reloads=reloads)
+        self._loaded = loaded
+        return loaded
 
 
 @dataclass(frozen=True)
@@ -109,7 +131,6 @@ class Secured:
         """The current contents of the files, as credentials for a grpcio channel."""
         import grpc
 
-        self.context.get()
         return grpc.ssl_channel_credentials(*self.context.files)
 
 

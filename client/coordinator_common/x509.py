@@ -43,6 +43,7 @@ class Certificate:
     """The most specific common name of its subject."""
     subject: Name
     issuer: Name
+    public_key: bytes
     begins_s: float
     expires_s: float
     is_authority: bool
@@ -55,6 +56,10 @@ class Certificate:
         """Whether it names itself as its issuer."""
         return self.subject == self.issuer
 
+    def is_version_of(self, other: Certificate) -> bool:
+        """Returns whether both have the same subject and key, and so vouch for the same certificates."""
+        return (self.subject, self.public_key) == (other.subject, other.public_key)
+
     def is_valid_at(self, time_s: float) -> bool:
         """Returns whether a time is within its dates."""
         return self.begins_s <= time_s < self.expires_s
@@ -64,7 +69,7 @@ def parse(der: bytes) -> Certificate:
     """Reads a certificate in DER. Raises ValueError."""
     try:
         fields = _items(_inner(der)[0][1])
-        number, _, issuer, dates, subject, _, *rest = fields[fields[0][0] == _VERSION :]
+        number, _, issuer, dates, subject, key, *rest = fields[fields[0][0] == _VERSION :]
         if (number[0], issuer[0], subject[0]) != (_INTEGER, _SEQUENCE, _SEQUENCE):
             raise ValueError("it is not a certificate")
         listed = (
@@ -81,6 +86,7 @@ def parse(der: bytes) -> Certificate:
             dict(attributes).get(_COMMON_NAME, ""),
             _comparable(attributes),
             _comparable(_attributes(issuer[1])),
+            key[1],
             begins_s,
             expires_s,
             constraints is not None and _TRUE in _inner(constraints),

@@ -120,9 +120,9 @@ class Nodes:
         return len(self._urls)
 
     def reload_certificates(self) -> None:
-        """Reads changed files now, instead of before the next request. The log says if they can't be used."""
+        """Reads the files again, even if they look unchanged. The log says if they can't be used."""
         if self._context is not None:
-            self._context.get()
+            self._context.get(force=True)
 
     async def close(self) -> None:
         await self._session.close()

@@ -80,7 +80,7 @@ async def serve(
 
     async def hung_up() -> None:
         nonlocal seen
-        log.info("SIGHUP: reloading the configuration and any changed certificates")
+        log.info("SIGHUP: reloading the configuration and the certificates")
         host.nodes.reload_certificates()
         seen = await asyncio.to_thread(files.versions, watched)
         await reload()

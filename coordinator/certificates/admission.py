@@ -6,21 +6,24 @@ OpenSSL has checked no revocation, and for a resumed session, nothing at all.
 from __future__ import annotations
 
 import _ssl
+import copy
 import ssl
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any
 from weakref import WeakSet
 
 from coordinator.certificates.contents import Contents
+from coordinator.certificates.revocation import Revocations
 from coordinator.certificates.revoked_by_cluster import CERTIFICATES_CACHED_MAX, RevokedByCluster
 from coordinator.certificates.validity import AUTHORITIES_MAX, DAY_S
-from coordinator_common.chains import Chain, fault_of
+from coordinator_common.chains import LENGTH_MAX, Authorities, Chain, fault_of
 from coordinator_common.x509 import Certificate, parse
 
 REVOKED = "its certificate is revoked"
+UNKNOWN = "the authority of its resumed session is not known"
 
 Connection = ssl.SSLObject | ssl.SSLSocket
 
@@ -50,9 +53,32 @@ class Admission:
         self._authorities = contents.certificates.authorities
         self._lists = contents.revocations
         self._revoked = revoked
-        self._uses: dict[Certificate, _Use] = {}
-        if before is not None and before._authorities == self._authorities:
-            self._uses = before._uses
+        self._uses: dict[Certificate, _Use] = (
+            before._uses_under(self._authorities) if before else {}
+        )
+
+    def _uses_under(self, new: Authorities) -> dict[Certificate, _Use]:
+        """Returns the uses of the authorities that a new file still trusts, and of which it brings no new version."""
+        if new == self._authorities:
+            return self._uses
+        uses = self._uses.copy()
+        changed = {
+            each.subject for each in {*new.certificates} - {*self._authorities.certificates, *uses}
+        }
+        removed = {*self._authorities.certificates} - {*new.certificates}
+        return {
+            each: use
+            for each, use in uses.items()
+            if each.subject not in changed
+            and each not in removed
+            and new.chain_of([each, *uses])[-1] in new.certificates
+        }
+
+    def with_lists(self, lists: Revocations) -> Admission:
+        """Returns one that also refuses what is on these lists; this very object if they add nothing."""
+        stricter = copy.copy(self)
+        stricter._lists = self._lists.joined(lists)
+        return self if stricter._lists is self._lists else stricter
 
     @property
     def has_revocations(self) -> bool:
@@ -74,11 +100,17 @@ class Admission:
         resumed = bool(connection.session_reused)
         try:
             if resumed:
-                return self.refusal_of_shown(_parsed(inner.get_unverified_chain()), dates=new)
+                shown = _parsed(inner.get_unverified_chain())
+                return self.refusal_of_shown(shown, dates=new, connection=connection)
             chain = inner.get_verified_chain() or ()
             issuers = _parsed(chain[1:])
             if self.has_revocations:
                 above = self._authorities.extended([*_parsed(chain[:1]), *issuers])
+                if above and not above[-1].is_root:
+                    # Only the peer may have the links between the anchor and the signer of a list.
+                    sent = _parsed(inner.get_unverified_chain()[1:LENGTH_MAX])
+                    known = [*self._authorities.certificates, *sent]
+                    above = replace(self._authorities, certificates=known).extended(above)
                 if refusal := self._revocation(above):
                     return refusal
         except ValueError:
@@ -87,21 +119,26 @@ class Admission:
             self._note_use(issuers, connection)
         return ""
 
-    def refusal_of_shown(self, shown: Chain, *, dates: bool) -> str:
+    def refusal_of_shown(
+        self, shown: Chain, *, dates: bool, connection: Connection | None = None
+    ) -> str:
         """Judges the certificates that a peer has sent, if it is not known which chain OpenSSL made of them."""
         if not shown:
             return "its certificates can't be read"
         authorities = self._authorities
+        if self.has_revocations:
+            # All count, so that further certificates can't lead the search away from a revoked one.
+            links = [link for each in shown for link in authorities.extended([each])]
+            if refusal := self._revocation(links):
+                return refusal
         if dates:
-            chain = authorities.chain_of(shown)
+            chain = authorities.chain_of_peer(shown)
             if chain[-1] not in authorities.certificates:
-                return "the authority of its resumed session is not known"
+                return UNKNOWN
             if fault := fault_of(chain):
                 return fault
-        if not self.has_revocations:
-            return ""
-        # All count, so that further certificates can't lead the search away from a revoked one.
-        return self._revocation([link for each in shown for link in authorities.extended([each])])
+            self._note_use(chain[1:], connection)
+        return ""
 
     def _revocation(self, chain: Chain) -> str:
         if chain and (self._revoked.include(chain[0]) or self._lists.include(chain[0])):
@@ -110,17 +147,32 @@ class Admission:
             # A root is not revoked, but removed from the file.
             if each.is_root and each in self._authorities.certificates:
                 continue
-            if self._lists.include(each) or self._revoked.include_issuer(each):
+            if self._is_revoked(each) and not self._is_reissued(each):
                 return f"its authority {each.name[:64]!r} is revoked"
         return ""
 
-    def _note_use(self, issuers: Chain, connection: Connection) -> None:
+    def _is_revoked(self, authority: Certificate) -> bool:
+        return self._lists.include(authority) or self._revoked.include_issuer(authority)
+
+    def _is_reissued(self, authority: Certificate) -> bool:
+        """Returns whether the file has a usable successor with the same key, from the same issuer."""
+        return any(
+            each.is_version_of(authority)
+            and each.issuer == authority.issuer
+            and authority.begins_s <= each.begins_s
+            and each.is_valid_at(time.time())
+            and not self._is_revoked(each)
+            for each in self._authorities.certificates
+        )
+
+    def _note_use(self, issuers: Chain, connection: Connection | None) -> None:
         uses = self._uses
         for each in issuers:
             if (use := uses.get(each)) is None:
                 use = uses[each] = _Use()
             use.last_s = time.time()
-            use.connections.add(connection)
+            if connection is not None:
+                use.connections.add(connection)
         while len(uses) > AUTHORITIES_MAX:
             del uses[max(uses, key=lambda each: (not uses[each].goes_on, each.expires_s))]
 

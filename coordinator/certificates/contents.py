@@ -6,6 +6,7 @@ import codecs
 import contextlib
 import ssl
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
 
@@ -33,6 +34,9 @@ class Contents:
             self.authorities_pem = _read(authorities)
             self.revocations = parse_revocations(self.authorities_pem, authorities)
         trusted = Authorities(parse_pem(self.authorities_pem), _is_signed_by)
+        # On the client port, a root's constraints may be what keeps an intermediate from naming any user.
+        if "client" not in purposes and trusted.are_complete():
+            trusted = replace(trusted, up_to_roots=True)
         own = parse_pem(self.certificate_pem)
         self.certificates = Certificates(own, certificate, trusted, authorities, purposes)
 
@@ -43,6 +47,11 @@ class Contents:
         if len(own) != 1 or len(chain) == 1:
             return b""
         return "".join(ssl.DER_cert_to_PEM_cert(each.der) for each in chain).encode()
+
+
+def read_revocations(authorities: Path) -> Revocations:
+    """Reads only the lists in a file of authorities. Raises ConfigError."""
+    return parse_revocations(_read(authorities), authorities)
 
 
 @lru_cache(SIGNATURES_CACHED_MAX)

@@ -25,9 +25,12 @@ def make_context(contents: Contents, *, server: bool = True) -> ssl.SSLContext:
         # Tickets take a sixth of a handshake's time, and are useless after a restart, when most clients connect.
         # TLS 1.3 then keeps no sessions. Python can't turn off the cache of TLS 1.2, whose clients may still resume.
         context.num_tickets = 0
+    # The key comes first, so that a wrong one fails before OpenSSL reads long revocation lists.
+    _load_certificate(context, contents.certificate_file, contents.key_file)
     if contents.authorities_file is not None:
         load_authorities(context, contents.authorities_file)
-    _load_certificate(context, contents.certificate_file, contents.key_file)
+        if contents.certificates.authorities.up_to_roots:
+            context.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN
     if chain := contents.completed_chain():
         _prepare_chain(context, chain, contents.key_file)
     return context

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -13,7 +14,7 @@ from typing import Generic, TypeVar
 import structlog
 
 from coordinator.certificates.admission import Admission
-from coordinator.certificates.contents import Contents
+from coordinator.certificates.contents import Contents, read_revocations
 from coordinator.certificates.revoked_by_cluster import RevokedByCluster
 from coordinator.certificates.validity import (
     DAY_S,
@@ -33,6 +34,8 @@ log = structlog.get_logger()
 
 class Renewable(Generic[T]):
     """An object that is made from files, and made again when one of them changes."""
+
+    admission: Admission
 
     def __init__(
         self,
@@ -79,7 +82,8 @@ class Renewable(Generic[T]):
     def renew(self, force: bool = False) -> bool:
         """Reads the files again after a change or a failure, or with `force`; returns whether `current` is new.
 
-        It stays as it is if they can't be used, for instance while only some of them have been replaced.
+        It stays as it is if they can't be used, for instance while only some of them have been replaced. New
+        revocations apply even then, as a new `admission`.
         """
         with self._reloading:
             self._warn_of_expiry()
@@ -88,6 +92,7 @@ class Renewable(Generic[T]):
             try:
                 self._reload()
             except Exception as error:  # Whatever the cause is, the caller's checks must go on.
+                self._add_revocations()
                 if self._reloads.end(str(error) or repr(error)) or force:
                     log.warning(
                         "changed certificate files can't be used; the previous ones stay in use",
@@ -101,13 +106,20 @@ class Renewable(Generic[T]):
 
     def _reload(self) -> None:
         contents = self._read()
-        made, admission = self._make(contents), Admission(contents, self._revoked, self.admission)
-        objection = self.contents.certificates.objection_to(contents.certificates)
-        if error := self._reloads.disturbance() or objection:
-            raise ConfigError(error)
+        admission = Admission(contents, self._revoked, self.admission)
+        if objection := self.contents.certificates.objection_to(contents.certificates):
+            raise ConfigError(objection)
         if self._is_revoked(contents, admission) and not self._is_revoked(self.contents, admission):
             raise ConfigError(f"the certificate in {contents.certificate_file} is revoked")
+        made = self._make(contents)
+        if disturbance := self._reloads.disturbance():
+            raise ConfigError(disturbance)
         self._use(contents, made, admission)
+
+    def _add_revocations(self) -> None:
+        if (file := self.contents.authorities_file) is not None:
+            with contextlib.suppress(Exception):  # The reload has failed, and is reported.
+                self.admission = self.admission.with_lists(read_revocations(file))
 
     @staticmethod
     def _is_revoked(contents: Contents, admission: Admission) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
     from cryptography import x509
 
 LIST = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----\s*", re.DOTALL)
+FILES_CACHED_MAX = 2
+"""One for clients and one for members: a failing reload reads the same long lists again and again."""
 
 
 class Revocations:
@@ -33,11 +36,25 @@ class Revocations:
         """Returns whether a certificate is on a list of its issuer."""
         return certificate.serial in self._serials.get(certificate.issuer, ())
 
+    def joined(self, other: Revocations) -> Revocations:
+        """Returns the entries of both; this very object if the other adds none."""
+        more = {
+            issuer: serials | known
+            for issuer, serials in other._serials.items()
+            if not serials <= (known := self._serials.get(issuer, set()))
+        }
+        if not more:
+            return self
+        both = Revocations()
+        both._serials = self._serials | more
+        return both
+
     def __bool__(self) -> bool:
         """Whether there are any lists."""
         return bool(self._serials)
 
 
+@lru_cache(FILES_CACHED_MAX)
 def parse_revocations(content: bytes, authorities: Path) -> Revocations:
     """Reads the lists in the content of a file of authorities. Raises ConfigError."""
     found = LIST.findall(content)
@@ -60,7 +77,7 @@ def parse_revocations(content: bytes, authorities: Path) -> Revocations:
 
 def has_signed(issuer: x509.Certificate, listed: x509.CertificateRevocationList) -> bool:
     """Returns whether a list is that of an authority."""
-    if issuer.subject != listed.issuer:
+    if parse_name(issuer.subject.public_bytes()) != parse_name(listed.issuer.public_bytes()):
         return False
     try:
         return listed.is_signature_valid(issuer.public_key())  # type: ignore[arg-type]  # others raise TypeError

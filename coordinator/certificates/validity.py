@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from coordinator_common.chains import Authorities, Chain, as_sent
 from coordinator_common.revoked import is_revocable_issuer
-from coordinator_common.x509 import Certificate
+from coordinator_common.x509 import Certificate, parse_name
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -61,7 +61,7 @@ def validity_of_chain(own: Chain, authorities: Authorities, host: str = "") -> V
         return Validity()
     chain = authorities.extended(authorities.chain_of(own))
     issuers = dict.fromkeys([*as_sent(own)[1:], *chain[1:]])
-    first = min([own[0], *issuers], key=lambda each: each.expires_s)
+    first = min([*authorities.needed_of(own), *chain], key=lambda each: each.expires_s)
     named = not host or all(_names(each, host) for each in _load(own[:1]))
     return Validity(
         *_times(first),
@@ -82,13 +82,18 @@ def validity_of_authorities(authorities: Authorities, own: Chain = ()) -> Validi
     """
     found, now_s = sorted(authorities.certificates, key=_times), time.time()
     intermediates = [each for each in found if each.is_authority and not each.is_root]
+    roots = [each for each in found if each.is_authority and each.is_root]
     newest = {each.subject: each for each in intermediates if each.is_valid_at(now_s)}
     issuing = list(newest.values()) or intermediates[-1:]
     in_use = [link for each in issuing for link in authorities.extended([each])]
     in_use += [each for each in authorities.extended(authorities.chain_of(own)) if each in found]
+    parents = _signers(intermediates, authorities)
+    if not replace(authorities, certificates=[*roots, *intermediates]).are_complete():
+        # The missing link may lead to any of the roots.
+        parents += roots
     return Validity(
         authorities=_labels(authorities.certificates),
-        parents=_labels(_signers(intermediates, authorities)),
+        parents=_labels(parents),
         intermediates=_labels(intermediates),
     ).limited_by([*found[-1:], *in_use])
 
@@ -98,9 +103,7 @@ def _signers(signed: Chain, authorities: Authorities) -> list[Certificate]:
     return [
         each
         for each in authorities.certificates
-        if any(
-            link.issuer == each.subject and authorities.is_signed_by(link, each) for link in signed
-        )
+        if any(authorities.links(link, each) for link in signed)
     ]
 
 
@@ -121,9 +124,28 @@ def label_of(authority: x509.Certificate) -> str:
 def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
     """Returns whether an authority has signed a certificate itself."""
     from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+    from cryptography.hazmat.primitives.asymmetric import dsa, ec, ed448, ed25519, padding, rsa
 
+    # Unlike OpenSSL, `verify_directly_issued_by` demands that both names have the same encoding.
     with contextlib.suppress(ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
-        certificate.verify_directly_issued_by(authority)
+        issuer, subject = certificate.issuer.public_bytes(), authority.subject.public_bytes()
+        if parse_name(issuer) != parse_name(subject):
+            return False
+        key, digest = authority.public_key(), certificate.signature_hash_algorithm
+        signed = certificate.signature, certificate.tbs_certificate_bytes
+        if isinstance(key, ed25519.Ed25519PublicKey | ed448.Ed448PublicKey):
+            key.verify(*signed)
+        elif digest and isinstance(key, rsa.RSAPublicKey):
+            named = certificate.signature_algorithm_parameters
+            key.verify(
+                *signed, named if isinstance(named, padding.PSS) else padding.PKCS1v15(), digest
+            )
+        elif digest and isinstance(key, ec.EllipticCurvePublicKey):
+            key.verify(*signed, ec.ECDSA(digest))
+        elif digest and isinstance(key, dsa.DSAPublicKey):
+            key.verify(*signed, digest)
+        else:
+            certificate.verify_directly_issued_by(authority)
         return True
     return False
 

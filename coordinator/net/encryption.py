@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import ssl
 import time
+from collections import OrderedDict
 from collections.abc import Sequence
 from functools import lru_cache
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from coordinator.certificates.admission import UNKNOWN
 from coordinator.certificates.contents import Contents
 from coordinator.certificates.contexts import explain, make_context
 from coordinator.certificates.files import Renewable
@@ -25,6 +27,8 @@ ALPN_HTTP1 = "http/1.1"
 ALPN = ("h2", ALPN_HTTP1)
 REVOCATION_CHECK_S = 1.0
 """How often the certificate files are checked for changes."""
+CONNECTIONS_REMEMBERED_MAX = 65_536
+"""Of grpcio's server, which does not say when a connection begins or ends."""
 
 
 class _Contexts(NamedTuple):
@@ -56,10 +60,12 @@ class Encryption:
         """These are refused besides those in the file of authorities."""
         self._refusal_of_pem = lru_cache(CERTIFICATES_CACHED_MAX)(self._judge_pem)
         self.revoked.on_change(self._refusal_of_pem.cache_clear)
+        self._admitted: OrderedDict[int, None] = OrderedDict()
+        """Hashes of the connections of grpcio's server that have made a call, the latest caller last."""
         files = certificate, key, client_authorities
         self._current = Renewable(files, _make_contexts, ("server",), self.revoked, host)
         self.renewals = 0
-        """How often changed files were taken into use. Any of the servers that share them may notice a change."""
+        """How often changed files or lists were taken into use. Any server that shares them may notice a change."""
 
     @property
     def context(self) -> ssl.SSLContext:
@@ -93,12 +99,24 @@ class Encryption:
             report_refused_handshake(address_of(transport), reason)
         return bool(reason)
 
-    def refusal_of_call(self, pem: bytes, client: str, *, dates: bool) -> str:
-        """Returns why grpcio's server must refuse a call with these certificates. `client`: for the log."""
-        reason = self._refusal_of_pem(pem, int(time.time()) if dates else None)
-        if reason:
-            report_refused_handshake(client, reason)
-        return reason
+    def refusal_of_call(self, pem: bytes, peer: str, *, resumed: bool) -> str:
+        """Returns why grpcio's server must refuse a call with these certificates, from this address and port.
+
+        Dates count only for a connection's first call, as an open connection outlasts its certificates.
+        """
+        connection = hash((pem, peer, resumed))
+        new, reason = connection not in self._admitted, ""
+        if new or self.has_revocations:
+            reason = self._refusal_of_pem(pem, int(time.time()) if new else None)
+        # In a full handshake, grpcio has found the authority.
+        if reason and (resumed or reason != UNKNOWN):
+            report_refused_handshake(peer.rpartition(":")[0], reason)
+            return reason
+        self._admitted[connection] = None
+        self._admitted.move_to_end(connection)
+        if len(self._admitted) > CONNECTIONS_REMEMBERED_MAX:
+            self._admitted.popitem(last=False)
+        return ""
 
     def _judge_pem(self, pem: bytes, second: int | None) -> str:
         """`second`: the time for which the verdict is cached; None: dates don't count."""
@@ -116,8 +134,9 @@ class Encryption:
 
     def renew(self, force: bool = False) -> bool:
         """Takes changed files into use; returns whether it did. The old ones stay if the new ones can't be used."""
+        before = self._current.admission
         renewed = self._current.renew(force)
-        if renewed:
+        if self._current.admission is not before:
             self.renewals += 1
             self._refusal_of_pem.cache_clear()
         return renewed

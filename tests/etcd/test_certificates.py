@@ -70,6 +70,8 @@ ONLY_ETCD_ADMITS = {
             "spiffe ours",
         ),
     ),
+    # The file has an intermediate and its root, which has expired.
+    ("dead heir", ""): ("orphan heir",),
     # The file has the client's own certificate, and the client sends an issuer that is not valid.
     ("ann", ""): ("ann old", "ann coming"),
     # The client leaves out its revoked intermediate, which the file has.

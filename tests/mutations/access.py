@@ -267,8 +267,8 @@ MUTATIONS = [
     Mutation(
         "unusable-certificates-replace-no-usable-ones",
         "coordinator/certificates/files.py",
-        "disturbance() or objection:",
-        "disturbance():",
+        "raise ConfigError(objection)",
+        "pass",
         "tests/unit/certificates/test_chains.py",
     ),
     Mutation(

@@ -32,8 +32,9 @@ class Issued:
         only: str = "",
         key_of: Issued | None = None,
         serial: int = 0,
+        excludes: Issued | None = None,
     ) -> None:
-        """`only`: the one extended key usage, such as `SERVER_AUTH`."""
+        """`only`: the one extended key usage, such as `SERVER_AUTH`. `excludes`: by a name constraint."""
         self.key: ec.EllipticCurvePrivateKey = (
             key_of.key if key_of else ec.generate_private_key(ec.SECP256R1())
         )
@@ -49,6 +50,10 @@ class Issued:
         if only:
             made = made.add_extension(
                 x509.ExtendedKeyUsage([getattr(x509.ExtendedKeyUsageOID, only)]), False
+            )
+        if excludes:
+            made = made.add_extension(
+                x509.NameConstraints(None, [x509.DirectoryName(excludes.name)]), True
             )
         self.pem = made.sign(by.key, hashes.SHA256()).public_bytes(Encoding.PEM)
 

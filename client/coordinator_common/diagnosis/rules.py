@@ -484,7 +484,7 @@ def _certificates(case: _Case) -> _Found:
                 each.name,
                 f"The {kind} of {each.name} ({_listed(names)}) {when} on {date}.",
                 "Replace it with `coordinator certs replace-authority`. If it is your company's, install its successor "
-                "on nodes and clients, and remove it from the files."
+                "on nodes and clients, and remove it from the files. If nothing uses it any more, just remove it."
                 if authority
                 else f"Run `coordinator certs renew DIR {each.name}` and install the result; it needs no restart.",
             )
@@ -520,7 +520,8 @@ def _roots_beside_intermediates(case: _Case) -> _Found:
             "",
             f"`{setting}` has {_listed(parents)} besides an intermediate authority. So every other authority below "
             f"that is trusted too, and can issue a certificate for {who}.",
-            "To let in only the certificates of the intermediate authority, keep only that in the file.",
+            "To let in only the certificates of the intermediate authority, keep only that in the file. Remove the "
+            "revocation lists of the others too, because a list needs its authority.",
         )
 
 

@@ -141,7 +141,7 @@ class _RevocationCheck:
     @contextmanager
     def of(self, context: grpc.aio.ServicerContext[Any, Any]) -> Iterator[None]:
         """Raises RequestError before the block or in it, if the certificate of a call is revoked."""
-        if refusal := self._refusal(context, new=True):
+        if refusal := self._refusal(context):
             raise _revoked() if refusal.endswith("is revoked") else _not_valid(refusal)
         task = asyncio.current_task()
         assert task is not None
@@ -155,17 +155,14 @@ class _RevocationCheck:
         finally:
             self._calls.pop(task, None)
 
-    def _refusal(self, context: grpc.aio.ServicerContext[Any, Any], *, new: bool = False) -> str:
+    def _refusal(self, context: grpc.aio.ServicerContext[Any, Any]) -> str:
         encryption = self._encryption
         if encryption is None or not encryption.asks_for_certificates:
             return ""
         known = context.auth_context()
-        # grpcio resumes sessions without checking dates, and does not say when a connection began.
-        dates = new and b"true" in known.get("ssl_session_reused", ())
-        if not (dates or encryption.has_revocations):
-            return ""
+        resumed = b"true" in known.get("ssl_session_reused", ())
         pem = b"".join([*known.get("x509_pem_cert", ()), *known.get("x509_pem_cert_chain", ())])
-        return encryption.refusal_of_call(pem, context.peer().rpartition(":")[0], dates=dates)
+        return encryption.refusal_of_call(pem, context.peer(), resumed=resumed)
 
     def watch(self, seen: int = -1) -> None:
         """Ends calls after the files have changed; repeats itself. `seen`: see `Encryption.renewals`."""

@@ -217,10 +217,10 @@ def run(kind: type[Consul | Eureka], theirs: Access, ours: Access, ttl_s: int) -
             await clean(registry, ttl_s)
 
     async def reload() -> None:
-        say("SIGHUP: reloading any changed certificates")
+        say("SIGHUP: reloading the certificates")
         for side in (theirs, ours):
             if side.tls is not None:
-                side.tls.get()
+                side.tls.get(force=True)
 
     async def until_stopped() -> list[str]:
         stop = asyncio.Event()

@@ -4,26 +4,34 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import errno
 import socket
 import ssl
 import tempfile
 import time
+from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 
 import grpc
 import pytest
 import structlog.testing
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from grpc.experimental.session_cache import ssl_session_cache_lru  # type: ignore[import-untyped]  # it has no stubs
 
 from coordinator import limit_log
 from coordinator.access.identity import user_in
-from coordinator.certificates.validity import DAY_S
+from coordinator.agent.nodes import Nodes
+from coordinator.certificates import contexts, revocation
+from coordinator.certificates.validity import DAY_S, is_signed_by
 from coordinator.consensus.encryption import PeerTls
 from coordinator.net.encryption import Encryption
 from coordinator_client._transport.tls_probe import GREETING
 from coordinator_common import reloading
+from coordinator_common import tls as library_tls
 from coordinator_common.tls import CurrentContext, Tls, fault_of_own_certificate
 from tests.support.company import ENDING, EXPIRED, FUTURE, Issued, install
 from tests.support.hosts import SERVERS
@@ -37,6 +45,12 @@ SOON = Issued("Our CA", POLICY, ENDING, key_of=OURS)
 ANN, EVE = Issued("ann", OURS), Issued("eve", OTHER)
 NODES = Issued("Nodes CA")
 NODE = Issued("n1", NODES)
+REISSUED = Issued("Other CA", ROOT, key_of=OTHER)
+CROSSED = Issued("Root CA", NODES, EXPIRED, key_of=ROOT)
+DEAD_ROOT = Issued("Root CA", days=EXPIRED, key_of=ROOT)
+RESPELLED = copy.copy(POLICY)
+RESPELLED.name = x509.Name.from_rfc4514_string("CN=POLICY  ca")
+BELOW_RESPELLED = Issued("Our CA", RESPELLED, key_of=OURS)
 TLS_1_2, TLS_1_3 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
 
 
@@ -114,7 +128,53 @@ PEERS: dict[str, tuple[list[Issued | bytes], list[Issued], bool]] = {
     "revoked anchor": ([ROOT, OTHER, ROOT.revokes(OTHER)], [EVE], False),
     "revoked above the anchor": ([ROOT, POLICY, OURS, ROOT.revokes(POLICY)], [ANN], False),
     "revoked sibling": ([ROOT, ROOT.revokes(OTHER)], [ANN, OURS, POLICY], True),
+    "revoked between": ([ROOT, OURS, ROOT.revokes(POLICY)], [ANN, OURS, POLICY], False),
+    "respelled": ([POLICY, RESPELLED.revokes(EVE)], [ANN, BELOW_RESPELLED], True),
+    "respelled, revoked": ([ROOT, POLICY, BELOW_RESPELLED, ROOT.revokes(POLICY)], [ANN], False),
+    "reissued": ([ROOT, OTHER, REISSUED, ROOT.revokes(OTHER)], [EVE], True),
+    "reissued, old one sent": ([ROOT, REISSUED, ROOT.revokes(OTHER)], [EVE, OTHER], True),
+    "new key": ([ROOT, OTHER, Issued("Other CA", ROOT), ROOT.revokes(OTHER)], [EVE], False),
+    "both revoked": ([ROOT, OTHER, REISSUED, *map(ROOT.revokes, (OTHER, REISSUED))], [EVE], False),
 }
+
+
+@pytest.mark.parametrize("case", [name for name, case in PEERS.items() if case[2]])
+def test_whoever_is_admitted_may_resume(tmp_path, case):
+    trusted, shown, _ = PEERS[case]
+    encryption = Encryption(*install(tmp_path, [NODE], *trusted))
+    context = client_of(tmp_path, shown, version=TLS_1_2)
+    client, _kept = shake_hands(context, encryption)
+    client, resumed = shake_hands(context, encryption, client.session)
+    assert client.session_reused and not encryption.refuses(resumed, new=True)
+
+
+@pytest.mark.parametrize(
+    "above",
+    [
+        [DEAD_ROOT, POLICY],
+        [DEAD_ROOT, CROSSED, POLICY],
+        [ROOT, Issued("Policy CA", ROOT, key_of=POLICY, only="SERVER_AUTH")],
+        [Issued("Root CA", key_of=ROOT, excludes=ANN), POLICY],
+    ],
+)
+def test_only_the_client_port_verifies_a_complete_file_up_to_its_roots(tmp_path, above):
+    context = client_of(tmp_path, [ANN])
+    with pytest.raises(ssl.SSLCertVerificationError):
+        shake_hands(context, Encryption(*install(tmp_path, [NODE], OURS, *above)))
+    assert admitted_by_member(
+        context, PeerTls("n1", *install(tmp_path, [NODE], NODES, OURS, *above))
+    )
+
+
+def test_an_expired_root_resumes_no_session_and_is_reported(tmp_path, monkeypatch):
+    encryption = Encryption(
+        *install(tmp_path, [NODE], OTHER, Issued("Root CA", days=ENDING, key_of=ROOT))
+    )
+    context = client_of(tmp_path, [EVE], version=TLS_1_2)
+    client, _kept = shake_hands(context, encryption)
+    pass_days(monkeypatch, 3)
+    assert encryption.refuses(shake_hands(context, encryption, client.session)[1], new=True)
+    assert "'Root CA' expired" in encryption.validities[1].fault
 
 
 @pytest.mark.parametrize("case", PEERS)
@@ -132,6 +192,30 @@ async def test_whom_the_client_port_admits(tmp_path, case, host):
     encryption = Encryption(*install(tmp_path, [NODE], *trusted))
     async with serving(host, encryption=encryption) as (_, _, port):
         assert await is_served(port, install(tmp_path / "client", shown, NODES)) is admitted
+
+
+@pytest.mark.parametrize(
+    ("new_key", "digest", "padded"),
+    [
+        (ed25519.Ed25519PrivateKey.generate, None, None),
+        (lambda: ec.generate_private_key(ec.SECP384R1()), hashes.SHA384(), None),
+        (lambda: rsa.generate_private_key(65537, 1024), hashes.SHA256(), None),
+        (
+            lambda: rsa.generate_private_key(65537, 1024),
+            hashes.SHA256(),
+            padding.PSS(padding.MGF1(hashes.SHA256()), 32),
+        ),
+    ],
+)
+def test_each_kind_of_signature_is_verified(new_key, digest, padded):
+    now = datetime.now(UTC)
+    one, other = (
+        x509.CertificateBuilder(RESPELLED.name, POLICY.name, key.public_key(), 1, now, now).sign(
+            key, digest, rsa_padding=padded
+        )
+        for key in (new_key(), new_key())
+    )
+    assert is_signed_by(one, one) and not is_signed_by(one, other)
 
 
 def test_the_library_trusts_an_intermediate_alone(tmp_path):
@@ -207,6 +291,17 @@ async def test_grpcio_serves_no_resumed_session_of_an_expired_chain(tmp_path, mo
         assert not await is_served(port, files, *resume)
 
 
+@pytest.mark.parametrize("resumed", [False, True])
+def test_grpcio_notes_and_checks_dates_at_the_first_call(tmp_path, monkeypatch, resumed):
+    encryption, pem = Encryption(*install(tmp_path, [NODE], POLICY)), ANN.pem + SOON.pem
+    assert not encryption.refusal_of_call(pem, "host:1", resumed=resumed)
+    assert days_left(encryption) == [900, 2]
+    pass_days(monkeypatch, 3)
+    for _ in range(2):
+        assert not encryption.refusal_of_call(pem, "host:1", resumed=resumed)
+        assert "expired" in encryption.refusal_of_call(pem, "host:2", resumed=resumed)
+
+
 def test_open_connections_outlast_their_dates_but_not_their_authority(tmp_path, monkeypatch):
     encryption = Encryption(*install(tmp_path, [NODE], POLICY))
     context = client_of(tmp_path, [ANN, SOON], version=TLS_1_2)
@@ -279,6 +374,8 @@ UNUSABLE = {
     "expired anchor": ([ANN], POLICY, OLD),
     "only an early authority": ([ANN, OURS], Issued("Next CA", days=FUTURE)),
     "old version of an authority": ([ANN, OURS], POLICY, Issued("Other CA", ROOT, EXPIRED)),
+    "early successor": ([ANN, OURS], POLICY, Issued("Next CA", days=FUTURE)),
+    "lost link": ([ANN], POLICY, OTHER),
     "no authority": ([ANN, OURS], EVE),
 }
 
@@ -288,9 +385,69 @@ def test_unusable_files_replace_no_usable_ones(tmp_path, reloads):
         install(tmp_path, *files)
         assert not reloads(), case
     # Leftovers do no harm.
-    install(tmp_path, [ANN, OURS, OLD], POLICY, Issued("Retired CA", days=EXPIRED))
+    install(tmp_path, [ANN, OURS, OLD], POLICY, OTHER, Issued("Retired CA", days=EXPIRED))
     assert reloads()
     assert not reloads()
+
+
+def test_an_expired_copy_of_a_known_root_does_no_harm(tmp_path, reloads):
+    files = install(tmp_path, [EVE, OTHER, CROSSED], ROOT)
+    assert reloads()
+    assert days_left(Encryption(*files)) == [900, 3650]
+
+
+def test_one_fault_excuses_no_other(tmp_path):
+    encryption = Encryption(*install(tmp_path, [EVE, OTHER, CROSSED])[:2])
+    for days in (EXPIRED, ENDING):
+        install(tmp_path, [Issued("n1", OTHER, days), OTHER, CROSSED])
+        assert encryption.renew() is (days is ENDING)
+
+
+@pytest.mark.parametrize("fault", ["date", "wrong key", "no key"])
+def test_a_failing_reload_applies_new_lists_and_parses_them_once(tmp_path, monkeypatch, fault):
+    files, context = install(tmp_path, [NODE], NODES, OURS), client_of(tmp_path, [ANN])
+    encryption, member = Encryption(*files), PeerTls("n1", *files)
+    _, transport = shake_hands(context, encryption)
+    own = Issued("n1", NODES, FUTURE) if fault == "date" else NODE
+    install(tmp_path, [own], NODES, OURS, OURS.revokes(ANN))
+    if fault == "wrong key":
+        files[0].write_bytes(EVE.pem)
+    elif fault == "no key":
+        files[1].unlink()
+    assert not encryption.renew() and not member.renew()
+    assert encryption.refuses(transport) and not admitted_by_member(context, member)
+    parsed = []
+    monkeypatch.setattr(revocation, "has_signed", lambda *given: parsed.append(given))
+    monkeypatch.setattr(contexts, "trust", lambda *given: parsed.append(given))
+    assert not encryption.renew()
+    assert encryption.renewals == 1 and not parsed
+
+
+def test_overlapping_reloads_of_the_library_use_the_newest_files(tmp_path, monkeypatch):
+    current = library(install(tmp_path, [ANN], ROOT))
+    first, judge = current.get(), library_tls._certificates
+
+    def interrupted(*given):
+        monkeypatch.setattr(library_tls, "_certificates", judge)
+        assert current.get() is not first
+        install(tmp_path, [NODE], ROOT)
+        assert current.files[2] == NODE.pem
+        return judge(*given)
+
+    monkeypatch.setattr(library_tls, "_certificates", interrupted)
+    # As if the last change came just after this check.
+    monkeypatch.setattr(reloading.Reloads, "disturbance", lambda self: "")
+    install(tmp_path, [EVE], ROOT)
+    current.get()
+    assert current.files[2] == NODE.pem
+
+
+def test_the_agent_reloads_files_that_look_unchanged(tmp_path):
+    nodes = Nodes.__new__(Nodes)
+    nodes._context = current = library(install(tmp_path, [ANN], ROOT))
+    before = current.get()
+    nodes.reload_certificates()
+    assert current.get() is not before
 
 
 def test_a_certificate_is_taken_once_it_is_valid(tmp_path, monkeypatch, reloads):
@@ -362,6 +519,23 @@ def days_left(encryption):
 )
 def test_the_earliest_date_in_use_counts(tmp_path, shown, trusted, days):
     assert days_left(Encryption(*install(tmp_path, shown, *trusted))) == days
+
+
+@pytest.mark.parametrize(
+    ("trusted", "days"), [([POLICY, NODES], 2), ([POLICY, OURS], 900), ([NODES], 900)]
+)
+def test_a_warning_lasts_until_its_authority_is_renewed_or_distrusted(tmp_path, trusted, days):
+    encryption = Encryption(*install(tmp_path, [NODE], POLICY))
+    _, transport = shake_hands(client_of(tmp_path, [ANN, SOON]), encryption)
+    assert not encryption.refuses(transport, new=True)
+    install(tmp_path, [NODE], *trusted)
+    assert encryption.renew() and days_left(encryption) == [900, days]
+
+
+@pytest.mark.parametrize("trusted", [[ROOT, OURS], [ROOT, OTHER, NODES]])
+def test_a_root_above_an_intermediate_is_reported(tmp_path, trusted):
+    (parent,) = Encryption(*install(tmp_path, [NODE], *trusted)).validities[1].parents
+    assert parent.startswith("Root CA")
 
 
 def test_an_authority_that_only_clients_send_counts_while_they_use_it(tmp_path, monkeypatch):

@@ -469,6 +469,7 @@ def test_chains_of_a_company(examined: ExaminedCluster, tmp_path: Path) -> None:
     assert "can't reload `tls_cert_file`" in examined.finds(1, *on_all("warning"))
     change(issuing, root)
     assert "any user, including root" in examined.finds(0, "info authorities")
+    assert "revocation lists" in str(examined.json("doctor"))
     change(Issued("Issuing CA", root, ENDING, key_of=issuing))
     assert "The authority 'Issuing CA' of a" in examined.finds(1, *on_all("warning"))
     # Members that trust different links of one chain still accept each other.
@@ -476,6 +477,19 @@ def test_chains_of_a_company(examined: ExaminedCluster, tmp_path: Path) -> None:
         tls = PeerTls("n1", *install(tmp_path, [own, issuing], trusted))
         node.measures.certificates = partial(certificates_of, None, tls)
     examined.finds(1, "warning authorities")
+
+
+def test_a_short_serial_number_is_revoked_with_a_note(
+    examined: ExaminedCluster, tmp_path: Path
+) -> None:
+    root = Issued("Root CA")
+    encryption = Encryption(*install(tmp_path, [Issued("n1", root)], root))
+    for node in examined.bus.nodes:
+        node.measures.settings = {"consul_prefix": "/consul/"}
+        node.measures.certificates = partial(certificates_of, encryption, None)
+        node.measures.revocations_revision = lambda: 1_000_000
+    said = examined.run("cert", "revoke", "--serial", "10:00", "--serial", "AB" * 16).stderr
+    assert said.count("note:") == 1 and "1000 revokes only users and members" in said
 
 
 def test_backups(examined: ExaminedCluster) -> None:
