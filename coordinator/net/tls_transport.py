@@ -16,12 +16,25 @@ from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
 PIECE_BYTES = 4096
-"""Data passes OpenSSL's memory buffers in pieces of this size, because these buffers never shrink."""
+HANDSHAKE_PIECE_BYTES = 512
+"""Data passes OpenSSL's memory buffers in pieces of these sizes, because these buffers never shrink."""
 RECORD_BYTES_MAX = 16384
 CLOSE_TIMEOUT_S = 30.0
 """How long a client may take to read the last output, and to close its side of the connection."""
+DESCRIPTIONS_MAX = 256
 
 _NOBODY = asyncio.Protocol()
+_descriptions: dict[bytes | None, object] = {}
+
+
+def _describe_peer(tls: ssl.SSLObject) -> object:
+    """Returns the result of `getpeercert`. It is shared, as the instances of a service often have one certificate."""
+    certificate = tls.getpeercert(binary_form=True)
+    if certificate not in _descriptions:
+        if len(_descriptions) >= DESCRIPTIONS_MAX:
+            _descriptions.clear()
+        _descriptions[certificate] = tls.getpeercert()
+    return _descriptions[certificate]
 
 
 class TlsTransport(asyncio.Transport, asyncio.Protocol):
@@ -66,12 +79,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             if not received:
                 raise ConnectionResetError
             await before_step(not answered)
-            self._incoming.write(received)
             try:
-                self._tls.do_handshake()
-                complete = True
-            except ssl.SSLWantReadError:
-                pass
+                complete = self._continue_handshake(received)
             except ssl.SSLError:
                 with contextlib.suppress(OSError):
                     connected.send(self._outgoing.read())
@@ -81,11 +90,22 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             if self._outgoing.pending:
                 answered = True
                 await loop.sock_sendall(connected, self._outgoing.read())
-        self._certificate = self._tls.getpeercert()
+        self._certificate = _describe_peer(self._tls)
         if sys.platform == "linux":
             # TLS 1.3 ends with a message of the client. With Nagle's algorithm, the client's first request waits until
             # that message is acknowledged, which the system would delay by 40 ms.
             connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+
+    def _continue_handshake(self, data: bytes) -> bool:
+        """Returns whether the handshake is complete. Any further input then waits in the buffer."""
+        while data:
+            piece, data = data[:HANDSHAKE_PIECE_BYTES], data[HANDSHAKE_PIECE_BYTES:]
+            self._incoming.write(piece)
+            with contextlib.suppress(ssl.SSLWantReadError):
+                self._tls.do_handshake()
+                self._incoming.write(data)
+                return True
+        return False
 
     # --- the protocol of TCP's transport --------------------------------------------------------
 

@@ -181,15 +181,14 @@ def test_a_damaged_record_ends_the_connection(talk):
 @pytest.fixture
 def steps(monkeypatch, work_clock):
     """Has an item for each step of the server's handshakes. Each step takes the budget of a turn."""
-    done, do_handshake = [], ssl.SSLObject.do_handshake
+    done, compute = [], TlsTransport._continue_handshake
 
-    def step(self):
-        if self.server_side:
-            done.append(None)
-            work_clock.spend(TURN_S)
-        do_handshake(self)
+    def step(self, data):
+        done.append(None)
+        work_clock.spend(TURN_S)
+        return compute(self, data)
 
-    monkeypatch.setattr(ssl.SSLObject, "do_handshake", step)
+    monkeypatch.setattr(TlsTransport, "_continue_handshake", step)
     return done
 
 
