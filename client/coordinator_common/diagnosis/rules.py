@@ -704,8 +704,8 @@ _POSTPONEMENTS = {
     ),
     "reconnects": (
         "many clients lost their connections at once",
-        "This ends soon after they have returned, and within two minutes. If it recurs, check the proxies between "
-        "clients and nodes.",
+        "This ends soon after they have returned, and within two minutes. If no node has failed or restarted, "
+        "check the proxies between clients and nodes.",
     ),
     "silent_member": (
         "{member} is slow to answer the leader",

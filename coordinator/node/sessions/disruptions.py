@@ -25,6 +25,8 @@ import math
 from collections import deque
 from dataclasses import dataclass
 
+import structlog
+
 from coordinator.node.health.load import Period
 from coordinator.node.sessions.extensions import Extension
 from coordinator.node.sessions.streams import RETURNS_FREE, Streams
@@ -44,6 +46,8 @@ PUNCTUAL_SHARE = 0.55
 
 Clients renew after a third or a half of the TTL. A client that always takes longer is never late.
 """
+
+log = structlog.get_logger()
 
 
 @dataclass(slots=True)
@@ -113,6 +117,8 @@ class Disruptions:
                 if each.ignored_returns:
                     each.ignored_returns -= late
                     continue
+                if each.returned_at <= each.began_at + GAP_S_MIN < now:
+                    log.info("clients are still returning; the leader waits for the other sessions")
                 absent_s = silent_s if late else now - each.began_at
                 gap_s = min(max(absent_s, GAP_S_MIN), GAP_S_MAX)
                 each.returned_at, each.awaited_until = now, max(each.awaited_until, now + gap_s)
