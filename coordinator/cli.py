@@ -34,7 +34,7 @@ SWITCH_INTERVAL_S = 0.0005
 
 UNUSED_EXTRAS = ("colorama", "cryptography", "greenlet", "rich")
 """PySyncObj and structlog import these if they can, for features of their own that a node does not use. With TLS, it
-imports cryptography later.
+may import cryptography later.
 """
 
 COMMANDS = {

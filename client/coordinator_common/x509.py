@@ -1,6 +1,7 @@
 """Reads the fields of X.509 certificates (RFC 5280, section 4.1), without checking their signatures.
 
 The library does not depend on the package `cryptography`, and the module `ssl` describes only a peer's own certificate.
+A node avoids that package too, as it takes about 10 MiB of memory.
 """
 
 from __future__ import annotations
@@ -22,12 +23,16 @@ _INTEGER, _UTC_TIME, _SEQUENCE, _VERSION, _EXTENSIONS = 0x02, 0x17, 0x30, 0xA0, 
 _ENCODINGS = {0x14: "latin-1", 0x1C: "utf-32-be", 0x1E: "utf-16-be"}
 _COMMON_NAME, _BASIC_CONSTRAINTS = b"\x55\x04\x03", b"\x55\x1d\x13"
 _KEY_USAGE, _EXTENDED_KEY_USAGE = b"\x55\x1d\x0f", b"\x55\x1d\x25"
+_KEY_ID, _ISSUER_KEY_ID = b"\x55\x1d\x0e", b"\x55\x1d\x23"
+_ALTERNATIVE_NAMES = b"\x55\x1d\x11"
+_KEY_IDENTIFIER, _DNS_NAME, _IP_ADDRESS = 0x80, 0x82, 0x87
 _PURPOSES: dict[Purpose, tuple[bytes, int]] = {
     "server": (b"\x2b\x06\x01\x05\x05\x07\x03\x01", 0xA8),
     "client": (b"\x2b\x06\x01\x05\x05\x07\x03\x02", 0x88),
 }
 """The extended key usage of each purpose, and the bits of the key usage of which OpenSSL demands one."""
 _SIGNS_CERTIFICATES = 0x04
+_EMPTY = bytes([_SEQUENCE, 0])
 _TRUE = (0x01, b"\xff")
 
 
@@ -50,6 +55,15 @@ class Certificate:
     purposes: tuple[Purpose, ...]
     """What it allows as the first certificate of a chain."""
     purposes_as_issuer: tuple[Purpose, ...]
+    key_id: bytes
+    issuer_key_id: bytes
+    """The identifiers of its own key and of its issuer's key; empty: it has none."""
+    hosts: tuple[str, ...]
+    """The DNS names for which it is valid."""
+    addresses: tuple[bytes, ...]
+    """The IP addresses for which it is valid, packed."""
+    label: str
+    """A text by which people and members tell authorities apart. All releases compute the same one."""
 
     @property
     def is_root(self) -> bool:
@@ -79,6 +93,10 @@ def parse(der: bytes) -> Certificate:
         constraints = extensions.get(_BASIC_CONSTRAINTS)
         attributes = _attributes(subject[1])
         begins_s, expires_s = (_time_s(*each) for each in _items(dates[1]))
+        common_names = [text for oid, text in attributes if oid == _COMMON_NAME]
+        alternatives = _inner(extensions.get(_ALTERNATIVE_NAMES, _EMPTY))
+        hosts = [text.decode("latin-1") for tag, text in alternatives if tag == _DNS_NAME]
+        mark = hashlib.sha256(_signed_part(der)).hexdigest()[:8]
         return Certificate(
             der,
             int.from_bytes(number[1], signed=True),
@@ -91,6 +109,14 @@ def parse(der: bytes) -> Certificate:
             expires_s,
             constraints is not None and _TRUE in _inner(constraints),
             *_purposes(extensions),
+            key_id=_items(extensions.get(_KEY_ID, _EMPTY))[0][1],
+            issuer_key_id=dict(_inner(extensions.get(_ISSUER_KEY_ID, _EMPTY))).get(
+                _KEY_IDENTIFIER, b""
+            ),
+            # OpenSSL still takes the common names of a certificate without DNS names.
+            hosts=tuple(hosts or common_names),
+            addresses=tuple(packed for tag, packed in alternatives if tag == _IP_ADDRESS),
+            label=f"{common_names[0][:64] if common_names else 'authority'} ({mark})",
         )
     except IndexError:
         raise ValueError("it is not a certificate") from None
@@ -108,6 +134,13 @@ def parse_pem(content: bytes) -> list[Certificate]:
 def parse_name(der: bytes) -> Name:
     """Reads a well-formed name in DER."""
     return _comparable(_attributes(_items(der)[0][1]))
+
+
+def _signed_part(der: bytes) -> bytes:
+    """Returns the first item of a certificate, including its tag and length."""
+    content = _items(der)[0][1]
+    header_size = 2 + max(content[1] - 0x80, 0)
+    return content[: header_size + len(_items(content)[0][1])]
 
 
 def _purposes(extensions: dict[bytes, bytes]) -> tuple[tuple[Purpose, ...], tuple[Purpose, ...]]:

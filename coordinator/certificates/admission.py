@@ -59,7 +59,7 @@ class Admission:
 
     def _uses_under(self, new: Authorities) -> dict[Certificate, _Use]:
         """Returns the uses of the authorities that a new file still trusts, and of which it brings no new version."""
-        if new == self._authorities:
+        if new.certificates == self._authorities.certificates:
             return self._uses
         uses = self._uses.copy()
         changed = {

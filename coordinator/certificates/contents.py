@@ -7,7 +7,7 @@ import contextlib
 import ssl
 from collections.abc import Sequence
 from dataclasses import replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 
 from coordinator.certificates.revocation import Revocations, parse_revocations
@@ -33,11 +33,11 @@ class Contents:
         if authorities is not None:
             self.authorities_pem = _read(authorities)
             self.revocations = parse_revocations(self.authorities_pem, authorities)
-        trusted = Authorities(parse_pem(self.authorities_pem), _is_signed_by)
+        own, listed = parse_pem(self.certificate_pem), parse_pem(self.authorities_pem)
+        trusted = Authorities(listed, partial(_is_issued_by, frozenset([*own, *listed])))
         # On the client port, a root's constraints may be what keeps an intermediate from naming any user.
         if "client" not in purposes and trusted.are_complete():
             trusted = replace(trusted, up_to_roots=True)
-        own = parse_pem(self.certificate_pem)
         self.certificates = Certificates(own, certificate, trusted, authorities, purposes)
 
     def completed_chain(self) -> bytes:
@@ -54,9 +54,24 @@ def read_revocations(authorities: Path) -> Revocations:
     return parse_revocations(_read(authorities), authorities)
 
 
+def _is_issued_by(
+    installed: frozenset[Certificate], certificate: Certificate, issuer: Certificate
+) -> bool:
+    """Checks the signature of what a peer has sent. Among the `installed` certificates, key identifiers are enough.
+
+    So most nodes never load the package `cryptography`.
+    """
+    if certificate in installed and issuer in installed:
+        if certificate.issuer_key_id and issuer.key_id:
+            return certificate.issuer_key_id == issuer.key_id
+        if certificate == issuer:
+            return True
+    return _is_signed_by(certificate, issuer)
+
+
 @lru_cache(SIGNATURES_CACHED_MAX)
 def _is_signed_by(certificate: Certificate, issuer: Certificate) -> bool:
-    from cryptography import x509  # slow to import, and not needed without TLS
+    from cryptography import x509
 
     with contextlib.suppress(ValueError, x509.InvalidVersion):
         return is_signed_by(*map(x509.load_der_x509_certificate, (certificate.der, issuer.der)))

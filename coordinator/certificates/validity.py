@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import ipaddress
 import math
 import time
@@ -13,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from coordinator_common.chains import Authorities, Chain, as_sent
 from coordinator_common.revoked import is_revocable_issuer
-from coordinator_common.x509 import Certificate, parse_name
+from coordinator_common.x509 import Certificate, parse, parse_name
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -62,7 +61,7 @@ def validity_of_chain(own: Chain, authorities: Authorities, host: str = "") -> V
     chain = authorities.extended(authorities.chain_of(own))
     issuers = dict.fromkeys([*as_sent(own)[1:], *chain[1:]])
     first = min([*authorities.needed_of(own), *chain], key=lambda each: each.expires_s)
-    named = not host or all(_names(each, host) for each in _load(own[:1]))
+    named = not host or _names(own[0], host)
     return Validity(
         *_times(first),
         missing_host="" if named else host,
@@ -109,16 +108,14 @@ def _signers(signed: Chain, authorities: Authorities) -> list[Certificate]:
 
 def _labels(authorities: Iterable[Certificate]) -> tuple[str, ...]:
     ordered = sorted(dict.fromkeys(authorities), key=lambda each: each.begins_s)
-    return tuple(map(label_of, _load(ordered[-AUTHORITIES_MAX:])))
+    return tuple(each.label for each in ordered[-AUTHORITIES_MAX:])
 
 
 def label_of(authority: x509.Certificate) -> str:
-    """Returns a text by which people and members tell authorities apart."""
-    from cryptography import x509
+    """Returns the `Certificate.label` of an authority."""
+    from cryptography.hazmat.primitives.serialization import Encoding
 
-    names = authority.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
-    mark = hashlib.sha256(authority.tbs_certificate_bytes).hexdigest()[:8]
-    return f"{str(names[0].value)[:64] if names else 'authority'} ({mark})"
+    return parse(authority.public_bytes(Encoding.DER)).label
 
 
 def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
@@ -150,39 +147,17 @@ def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
     return False
 
 
-def _load(certificates: Iterable[Certificate]) -> list[x509.Certificate]:
-    """Returns those that `cryptography` can read, which is stricter than OpenSSL."""
-    from cryptography import x509  # slow to import, and not needed without TLS
-
-    found = []
-    for each in certificates:
-        with contextlib.suppress(ValueError, x509.InvalidVersion):
-            found.append(x509.load_der_x509_certificate(each.der))
-    return found
-
-
 def _times(certificate: Certificate) -> tuple[float, float]:
     begins_s, expires_s = certificate.begins_s, certificate.expires_s
     return expires_s, expires_s - min(WARN_S_MAX, WARN_SHARE * (expires_s - begins_s))
 
 
-def _names(certificate: x509.Certificate, host: str) -> bool:
+def _names(certificate: Certificate, host: str) -> bool:
     """Returns whether clients accept a certificate for a host (RFC 9525, sections 6.3 and 6.4)."""
-    from cryptography import x509
-
     try:
-        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except x509.ExtensionNotFound:
-        names = x509.SubjectAlternativeName(())
-    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
-        return True
-    try:
-        return ipaddress.ip_address(host) in names.get_values_for_type(x509.IPAddress)
+        return ipaddress.ip_address(host).packed in certificate.addresses
     except ValueError:
-        # OpenSSL still takes the common name of a certificate without DNS names.
-        common = certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
-        patterns = names.get_values_for_type(x509.DNSName) or [str(each.value) for each in common]
-        return _matches(patterns, host)
+        return _matches(certificate.hosts, host)
 
 
 def _matches(patterns: Iterable[str], host: str) -> bool:

@@ -1,0 +1,48 @@
+"""A node reads its certificates as the package `cryptography` would, but does not load that package for them."""
+
+import hashlib
+import subprocess
+import sys
+
+import pytest
+from cryptography import x509
+
+from coordinator.tools.certs.authority import Use, create_authority
+from coordinator.tools.certs.folder import AUTHORITY, CertificateFolder
+from coordinator_common.x509 import parse_pem
+
+LOAD = """
+import sys
+from pathlib import Path
+from coordinator.consensus.encryption import PeerTls
+from coordinator.net.encryption import Encryption
+files = [*map(Path, sys.argv[1:])]
+for tls in Encryption(*files, host="::1"), PeerTls("n1", *files):
+    own, trusted = tls.validities
+    assert own.authorities == trusted.authorities != () and not own.missing_host
+assert "cryptography" not in sys.modules
+"""
+
+
+@pytest.fixture
+def files(tmp_path):
+    folder = CertificateFolder(tmp_path)
+    folder.store(AUTHORITY, create_authority(10), replace=True)
+    issued = folder.authority().issue(Use.NODE, "n1", ["n1.example", "::1"], 5)
+    folder.store("n1", issued, replace=True)
+    return folder.pair("n1").certificate, folder.pair("n1").key, folder.pair(AUTHORITY).certificate
+
+
+def test_the_fields(files):
+    (own,), (authority,) = (parse_pem(file.read_bytes()) for file in files[::2])
+    theirs = x509.load_der_x509_certificate(authority.der)
+    mark = hashlib.sha256(theirs.tbs_certificate_bytes).hexdigest()[:8]
+    assert authority.label == f"{authority.name} ({mark})"
+    key_id = theirs.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
+    assert own.issuer_key_id == authority.key_id == key_id
+    assert (own.hosts, own.addresses) == (("n1.example",), (bytes(15) + b"\x01",))
+
+
+@pytest.mark.ci
+def test_ordinary_files_need_no_cryptography(files):
+    subprocess.run([sys.executable, "-c", LOAD, *files], check=True, timeout=60)
