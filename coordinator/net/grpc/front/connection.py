@@ -159,8 +159,11 @@ class FrontConnection(asyncio.Protocol):
         """Streams that wait for the transport to accept more data."""
         self._waiting_for_window: dict[WaitingStream, None] = {}
         """Streams that wait for their window."""
-        self._checked_unsent_total = 0
-        """The value of `http2.unsent_total` when `_waiting_for_window` was last checked."""
+        self._checked_unsent_total: int | None = None
+        """The value of `http2.unsent_total` when `_waiting_for_window` was last checked.
+
+        None if a stream has begun to wait since then.
+        """
         self._unchecked_streams = 0
         """How many of `_waiting_for_window` are still to be checked, as their window may have opened."""
 
@@ -671,6 +674,8 @@ class FrontConnection(asyncio.Protocol):
             self._waiting_for_transport[stream] = None
         else:
             self._waiting_for_window[stream] = None
+            # When this stream's data has left, `unsent_total` may be back at the value of the last check.
+            self._checked_unsent_total = None
         await writable.wait()
 
     def stop_waiting(self, stream: WaitingStream) -> None:

@@ -440,6 +440,23 @@ async def settled(echoing: Echoing) -> int:
     return before
 
 
+async def test_a_stream_continues_at_once_when_one_update_lets_all_its_data_out(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    # The periodic check would resume the stream too, up to a second later.
+    monkeypatch.setattr(connection.FrontConnection, "check", lambda *_: None)
+    size = 200_000
+    async with serving() as (_, echoing, port), connected(port, reads=False) as client:
+        client.h2.increment_flow_control_window(10 * size)
+        stream_id = client.open(call_fields(FEED))
+        client.send(stream_id, framed(put(b"5 %d" % size)))
+        for count in range(1, 5):
+            await until(lambda count=count: echoing.sent == count)
+            client.h2.increment_flow_control_window(size, stream_id)
+            client.flush()
+        await until(lambda: echoing.ended == 1)
+
+
 async def test_a_stream_with_a_closed_window_waits_while_others_continue() -> None:
     async with serving() as (_, echoing, port), connected(port, reads=False) as client:
         stream_id = client.open(call_fields(FEED))
