@@ -26,7 +26,7 @@ from coordinator_client._model import values as model
 from coordinator_client._model.compares import Compare, Key
 from coordinator_client._model.operations import Get, Owner, Put, Range
 from coordinator_client._model.values import KeyValue, RangeResult
-from coordinator_client._process import forks
+from coordinator_client._process import clock, forks
 from coordinator_client._recipes.lock_rules import Rule, Wait, describe_program, make_key
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import Backoff
@@ -236,7 +236,7 @@ class BaseLock(io.LoopBound):
             with self._mutex:
                 if self._contender is contender:
                     self._contender, self._holder, self._depth = None, None, 0
-            await contender.session._give_up()
+            await contender.give_up()
 
     async def _end_block(self) -> bool:
         return await self._release()
@@ -534,6 +534,7 @@ class Contender:
         self.fence = 0
         """The revision at which the key was created; 0 until then."""
         self.has_held = False
+        self._jumps = clock.jumps()
 
     def guard(self) -> Compare:
         """Returns the condition that this contender's key still exists."""
@@ -609,7 +610,29 @@ class Contender:
 
     async def leave(self) -> bool:
         """Closes the session, which deletes the key; returns whether the session and the key still existed."""
-        return await self.session.close()
+        held = await self.session.close()
+        self._close_later_if_lost()
+        return held
+
+    async def give_up(self) -> None:
+        """Like `leave`, for a caller that has failed or was interrupted, and so should not wait long."""
+        await self.session._give_up()
+        self._close_later_if_lost()
+
+    def _close_later_if_lost(self) -> None:
+        """Closes the session in the background if it was lost only because no node answered.
+
+        After an outage, the cluster may keep such a session for much longer than its TTL, which blocks the lock.
+        """
+        if self.session._unconfirmed:
+            self.session._connection.cleanup.run_later(self._close_lost_session)
+
+    async def _close_lost_session(self) -> None:
+        # The key proves that the id still means this session, even if the cluster was replaced during the outage.
+        found = await self._keys.get(self.key)
+        # After a jump of the clock, this process may be a clone, whose original still holds the lock.
+        if found is not None and found.session == self.session.id and clock.jumps() == self._jumps:
+            await self.session._end(self._queue.call_timeout_s)
 
     async def _look(
         self, timeout: _AcquireTimeout, waited: bool

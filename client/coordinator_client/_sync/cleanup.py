@@ -97,6 +97,10 @@ class Cleanup:
                 self._continue(rest or work)
             raise
 
+    def run_later(self, step: Step) -> None:
+        """Repeats `step` in the background until it succeeds, the cluster refuses it, or the client is closed."""
+        self._repeat(step)
+
     def close(self) -> None:
         """Waits briefly for interrupted work to finish, and then stops all retries."""
         deadline = Deadline(CLOSE_TIMEOUT_S)

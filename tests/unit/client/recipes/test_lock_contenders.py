@@ -17,9 +17,11 @@ from coordinator_client import (
     Unavailable,
     aio,
 )
+from coordinator_client._async.keepalive import CLOCK_JUMPED, COPIED, UNCONFIRMED
 from coordinator_client._model import calls
+from coordinator_client._process import clock
 from tests.support.clocks import now
-from tests.support.waiting import idle
+from tests.support.waiting import idle, until
 from tests.unit.client.stage import Stage
 from tests.unit.client.turnstile import WAIT_S, keys_of, replace_txn, wait_count
 
@@ -228,3 +230,57 @@ async def test_closing_the_client_ends_the_wait(stage: Stage, client: aio.Client
         await other.close()
         with pytest.raises((Closed, SessionLost)):
             await asyncio.wait_for(waiting, WAIT_S)
+
+
+async def cleaned_up(client: aio.Client) -> None:
+    await until(lambda: not client._connection.cleanup._failed)
+
+
+async def test_a_lost_lock_is_passed_on_when_it_is_released_and_a_node_answers(
+    client: aio.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lock = client.lock("a", ttl=600)
+    await lock.acquire()
+    lock.session.declare_lost(UNCONFIRMED)
+    await cleaned_up(client)
+    assert await keys_of(client, "/locks/") == [lock.key]
+
+    async def fail_once(*_: object) -> None:
+        monkeypatch.undo()
+        raise Unavailable("no node answers")
+
+    monkeypatch.setattr(lock._queue.keys, "get", fail_once)
+    assert not await lock.release()
+    await cleaned_up(client)
+    assert await keys_of(client, "/locks/") == []
+
+
+async def test_a_lost_waiter_leaves_the_queue(client: aio.Client) -> None:
+    async with client.lock("a") as holder:
+        waiting = asyncio.create_task(client.lock("a", ttl=600).acquire())
+        await wait_count(client, "/locks/a/", 2)
+        (waiter,) = (
+            kv for kv in (await client.range("/locks/", prefix=True)).kvs if kv.key != holder.key
+        )
+        holder.session._keep_alive._lose([waiter.session], UNCONFIRMED)
+        with pytest.raises(SessionLost):
+            await waiting
+        await cleaned_up(client)
+        assert await keys_of(client, "/locks/") == [holder.key]
+
+
+@pytest.mark.parametrize("doubt", [COPIED, CLOCK_JUMPED, "later jump", "no key"])
+async def test_a_lost_session_stays_if_it_may_belong_to_another_process(
+    client: aio.Client, monkeypatch: pytest.MonkeyPatch, doubt: str
+) -> None:
+    lock = client.lock("a", ttl=600)
+    await lock.acquire()
+    session = lock.session
+    if doubt == "no key":
+        await client.delete(lock.key)
+    session.declare_lost(doubt if doubt in (COPIED, CLOCK_JUMPED) else UNCONFIRMED)
+    assert not await lock.release()
+    if doubt == "later jump":
+        monkeypatch.setattr(clock._jumps, "count", clock.jumps() + 1)
+    await cleaned_up(client)
+    assert session.id in [each.id for each in await client.sessions()]
