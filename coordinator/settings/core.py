@@ -314,7 +314,8 @@ class Timing(Section):
         30_000,
         "How long a client above `connection_unread_bytes_max` may go without reading, and how long the request "
         "message of a call may take to arrive (both only for `front`); also how long a client may take to read one "
-        "part of etcd's `RangeStream`.",
+        "part of etcd's `RangeStream` or of a streamed HTTP response, such as an export or a watch. A client that "
+        "pauses for longer is cut off, even below `connection_unread_bytes_max`.",
         internal=True,
     )
     drain_ms: int = timing(
