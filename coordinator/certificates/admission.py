@@ -22,7 +22,6 @@ from coordinator.certificates.validity import AUTHORITIES_MAX, DAY_S
 from coordinator_common.chains import LENGTH_MAX, Authorities, Chain, fault_of
 from coordinator_common.x509 import Certificate, parse
 
-REVOKED = "its certificate is revoked"
 UNKNOWN = "the authority of its resumed session is not known"
 
 Connection = ssl.SSLObject | ssl.SSLSocket
@@ -142,7 +141,7 @@ class Admission:
 
     def _revocation(self, chain: Chain) -> str:
         if chain and (self._revoked.include(chain[0]) or self._lists.include(chain[0])):
-            return REVOKED
+            return f"its certificate {chain[0].name[:64]!r} (serial number {chain[0].serial:X}) is revoked"
         for each in chain[1:]:
             # A root is not revoked, but removed from the file.
             if each.is_root and each in self._authorities.certificates:

@@ -8,6 +8,7 @@ import tempfile
 from pathlib import Path
 
 from coordinator.certificates.contents import Contents
+from coordinator.certificates.mistakes import explain_authorities, explain_pair
 from coordinator.errors import ConfigError
 from coordinator_common.chains import trust
 
@@ -25,49 +26,48 @@ def make_context(contents: Contents, *, server: bool = True) -> ssl.SSLContext:
         # Tickets take a sixth of a handshake's time, and are useless after a restart, when most clients connect.
         # TLS 1.3 then keeps no sessions. Python can't turn off the cache of TLS 1.2, whose clients may still resume.
         context.num_tickets = 0
-    # The key comes first, so that a wrong one fails before OpenSSL reads long revocation lists.
-    _load_certificate(context, contents.certificate_file, contents.key_file)
+    _load_certificate(context, contents.certificate_file, contents)
     if contents.authorities_file is not None:
-        load_authorities(context, contents.authorities_file)
+        _load_authorities(context, contents.authorities_file, contents)
         if contents.certificates.authorities.up_to_roots:
             context.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN
     if chain := contents.completed_chain():
-        _prepare_chain(context, chain, contents.key_file)
+        _prepare_chain(context, chain, contents)
     return context
 
 
-def _prepare_chain(context: ssl.SSLContext, chain: bytes, key: Path) -> None:
+def check_pair(contents: Contents) -> None:
+    """Raises ConfigError unless the certificate and its key can be loaded. It reads no long revocation lists."""
+    _load_certificate(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), contents.certificate_file, contents)
+
+
+def _prepare_chain(context: ssl.SSLContext, chain: bytes, contents: Contents) -> None:
     """Saves OpenSSL from building and verifying the chain of a single certificate in every handshake."""
     # Python loads a chain only from a file. Without a temporary folder, handshakes are merely slower.
     with contextlib.suppress(OSError), tempfile.NamedTemporaryFile(suffix=".pem") as file:
         file.write(chain)
         file.flush()
-        _load_certificate(context, Path(file.name), key)
+        _load_certificate(context, Path(file.name), contents)
 
 
-def _load_certificate(context: ssl.SSLContext, certificate: Path, key: Path) -> None:
+def _load_certificate(context: ssl.SSLContext, certificate: Path, contents: Contents) -> None:
     """Lets a context present a certificate. Raises ConfigError."""
+    key = contents.key_file
     try:
         # Without a password OpenSSL would ask for that of an encrypted key on the terminal.
         context.load_cert_chain(certificate, key, password="")
     except ssl.SSLError as error:
-        if error.reason == "KEY_VALUES_MISMATCH":
-            raise ConfigError(
-                f"the key in {key} is not that of the certificate in {certificate}"
-            ) from None
-        raise ConfigError(
-            f"{certificate} and {key} are not a certificate and its key, in PEM and without a password"
-        ) from None
+        raise ConfigError(explain_pair(contents, error)) from None
     except OSError as error:
         raise ConfigError(f"can't read {certificate} and {key}: {error.strerror}") from None
 
 
-def load_authorities(context: ssl.SSLContext, authorities: Path) -> None:
+def _load_authorities(context: ssl.SSLContext, authorities: Path, contents: Contents) -> None:
     """Lets a context require a certificate that one of these authorities signed. Raises ConfigError."""
     try:
         trust(context, authorities)
     except ssl.SSLError:
-        raise ConfigError(f"there is no certificate in PEM in {authorities}") from None
+        raise ConfigError(explain_authorities(contents, authorities)) from None
     except OSError as error:
         raise ConfigError(f"can't read {authorities}: {error.strerror}") from None
     context.verify_mode = ssl.CERT_REQUIRED

@@ -15,6 +15,8 @@ import structlog
 
 from coordinator.certificates.admission import Admission
 from coordinator.certificates.contents import Contents, read_revocations
+from coordinator.certificates.contexts import check_pair
+from coordinator.certificates.mistakes import ignored_content, wrong_intermediate
 from coordinator.certificates.revoked_by_cluster import RevokedByCluster
 from coordinator.certificates.validity import (
     DAY_S,
@@ -50,6 +52,9 @@ class Renewable(Generic[T]):
         The log warns before they expire, if they are unfit for `purposes`, and if the certificate does not name `host`.
         """
         self._host = host
+        self._for_clients = "client" not in purposes
+        self._setting = "tls_cert_file" if self._for_clients else "peer_tls_cert_file"
+        self._announced = False
         self._files = [str(file) for file in files if file is not None]
         self._read = partial(Contents, *files, purposes)
         self._make = make
@@ -87,6 +92,7 @@ class Renewable(Generic[T]):
         """
         with self._reloading:
             self._warn_of_expiry()
+            self._announce()
             if not self._reloads.begin(force):
                 return False
             try:
@@ -97,24 +103,65 @@ class Renewable(Generic[T]):
                     log.warning(
                         "changed certificate files can't be used; the previous ones stay in use",
                         error=self._reloads.error,
+                        setting=self._setting,
                         files=self._files,
                     )
                 return False
             self._reloads.end()
-            log.info("changed certificate files are in use", files=self._files)
+            self._log_use("changed certificate files are in use")
             return True
+
+    def _announce(self) -> None:
+        """Logs the first load. The constructor does not, because commands also use it to check files."""
+        if not self._announced and self.contents.authorities_file is not None:
+            self._announced = True
+            self._log_use("loaded the certificate files")
+
+    def _log_use(self, event: str) -> None:
+        count = self.contents.revocations.count
+        log.info(event, setting=self._setting, files=self._files, revocations=count)
 
     def _reload(self) -> None:
         contents = self._read()
+        check_pair(contents)
+        # A mistake that exists already may stay, so that it holds up no renewal.
+        if (ignored := ignored_content(contents)) and not ignored_content(self.contents):
+            raise ConfigError(ignored)
         admission = Admission(contents, self._revoked, self.admission)
         if objection := self.contents.certificates.objection_to(contents.certificates):
             raise ConfigError(objection)
         if self._is_revoked(contents, admission) and not self._is_revoked(self.contents, admission):
             raise ConfigError(f"the certificate in {contents.certificate_file} is revoked")
+        if self._for_clients and (lockout := self._lockout_by(contents)):
+            raise ConfigError(f"{lockout}; if you intend this, restart the node")
         made = self._make(contents)
         if disturbance := self._reloads.disturbance():
             raise ConfigError(disturbance)
+        self._warn_of_lost_lists(contents)
         self._use(contents, made, admission)
+
+    def _lockout_by(self, contents: Contents) -> str:
+        """Returns why clients that accept the certificate in use would refuse the new one; empty: none is known."""
+        if (wrong := wrong_intermediate(contents)) and not wrong_intermediate(self.contents):
+            return wrong
+        old, new = self.contents.certificates, contents.certificates
+        # Another authority may be unable to name the host, as a public one is for a private address.
+        is_renewal = old.own and new.own and old.own[0].issuer == new.own[0].issuer
+        host = validity_of_chain(new.own, new.authorities, self._host).missing_host
+        if is_renewal and host and not self._of_own.missing_host:
+            return f"the certificate in {contents.certificate_file} no longer names {host}, which this node advertises"
+        return ""
+
+    def _warn_of_lost_lists(self, new: Contents) -> None:
+        for each in new.certificates.authorities.certificates:
+            if self.contents.revocations.has_list_of(each) and not new.revocations.has_list_of(
+                each
+            ):
+                log.warning(
+                    "the revocation list of an authority is gone, so its entries no longer apply",
+                    file=self._files[-1],
+                    authority=each.name[:64],
+                )
 
     def _add_revocations(self) -> None:
         if (file := self.contents.authorities_file) is not None:
@@ -138,6 +185,8 @@ class Renewable(Generic[T]):
         for file, validity in zip(self._files[::2], self.validities, strict=True):
             if validity.fault:
                 log.warning("new TLS connections will fail", file=file, reason=validity.fault)
+        if ignored := ignored_content(contents):
+            log.warning("a part of the file of authorities is ignored", reason=ignored)
         if host := self._of_own.missing_host:
             log.warning(
                 "the certificate does not name this node's address, so clients that connect to it will refuse it: "

@@ -36,6 +36,15 @@ class Revocations:
         """Returns whether a certificate is on a list of its issuer."""
         return certificate.serial in self._serials.get(certificate.issuer, ())
 
+    @property
+    def count(self) -> int:
+        """How many certificates are on the lists."""
+        return sum(map(len, self._serials.values()))
+
+    def has_list_of(self, authority: Certificate) -> bool:
+        """Returns whether an authority has a list, even an empty one."""
+        return authority.subject in self._serials
+
     def joined(self, other: Revocations) -> Revocations:
         """Returns the entries of both; this very object if the other adds none."""
         more = {

@@ -94,9 +94,11 @@ class PeerTls:
                 client.receive(server.take(), received)
                 server.receive(client.take(), received)
         except ssl.SSLError as error:
+            fault = contents.certificates.fault_of_own()
+            detail = f" ({fault})" if fault else ""
             raise ConfigError(
                 f"other members would refuse the certificate in {self._certificate}, with the authorities in "
-                f"{self._authorities}: {explain(error)}"
+                f"{self._authorities}: {explain(error)}{detail}"
             ) from None
         if client.refusal(Admission(contents, RevokedByCluster()), new=False):
             raise ConfigError(f"the certificate in {self._certificate} is revoked")

@@ -168,7 +168,7 @@ def test_a_member_is_cut_off_and_returns_with_a_new_certificate(site: Site) -> N
     name = f"n{leader}"
     site.coordctl("cert", "revoke", "--force", site.setup / name / f"node-{name}.pem")
     site.wait_for(f"The certificate of {name} is revoked", "doctor")
-    site.wait_log(leader % 3 + 1, "its certificate is revoked")
+    site.wait_log(leader % 3 + 1, ") is revoked")
     site.wait_for("revision", "put", "/goes", "on")
     assert site.cluster.leader() != leader
 

@@ -120,7 +120,7 @@ MUTATIONS = [
     Mutation(
         "grpcio-refuses-revoked-certificates",
         "coordinator/net/grpc/grpc_aio.py",
-        "        if refusal := self._refusal(context, new=True):\n            raise",
+        "        if refusal := self._refusal(context):\n            raise",
         "        if False:\n            raise",
         "tests/unit/net/test_encryption.py",
     ),

@@ -33,6 +33,7 @@ class Issued:
         key_of: Issued | None = None,
         serial: int = 0,
         excludes: Issued | None = None,
+        names: tuple[x509.GeneralName, ...] = NAMES,
     ) -> None:
         """`only`: the one extended key usage, such as `SERVER_AUTH`. `excludes`: by a name constraint."""
         self.key: ec.EllipticCurvePrivateKey = (
@@ -46,7 +47,7 @@ class Issued:
             by.name, self.name, self.key.public_key(), self.serial, begins, ends
         )
         made = made.add_extension(x509.BasicConstraints(name.endswith("CA"), None), True)
-        made = made.add_extension(x509.SubjectAlternativeName(NAMES), False)
+        made = made.add_extension(x509.SubjectAlternativeName(names), False)
         if only:
             made = made.add_extension(
                 x509.ExtendedKeyUsage([getattr(x509.ExtendedKeyUsageOID, only)]), False

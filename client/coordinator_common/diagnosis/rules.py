@@ -30,6 +30,7 @@ BACKUP_INTERVALS_MAX = 2
 POSTPONED_S_MAX = 2.0
 CONNECTING_S = 10.0
 """How long a node may take after its start to connect to the others."""
+_IF_FROM_COMPANY = "If your company's authority issued the certificate, get the new one there."
 _REPLACE = re.compile("run `coordctl member replace [^`]*`")
 
 Severity = Literal["critical", "warning", "info"]
@@ -471,7 +472,7 @@ def _certificates(case: _Case) -> _Found:
                     each.name,
                     f"The certificate of {each.name} does not name {file.missing_host}, which it advertises.",
                     f"Run `coordinator certs renew DIR {each.name} --add-host {file.missing_host}` and install the "
-                    "result, or correct `advertised_client_address`.",
+                    "result, or correct `advertised_client_address`. " + _IF_FROM_COMPANY,
                 )
         for (expires_s, authority, issuer), names in settings.items():
             left_s = expires_s - vitals.time_s
@@ -486,7 +487,8 @@ def _certificates(case: _Case) -> _Found:
                 "Replace it with `coordinator certs replace-authority`. If it is your company's, install its successor "
                 "on nodes and clients, and remove it from the files. If nothing uses it any more, just remove it."
                 if authority
-                else f"Run `coordinator certs renew DIR {each.name}` and install the result; it needs no restart.",
+                else f"Run `coordinator certs renew DIR {each.name}` and install the result; it needs no restart. "
+                + _IF_FROM_COMPANY,
             )
 
 
@@ -496,7 +498,8 @@ def _unusable_files(member: str, file: Certificate, now_s: float) -> _Found:
             "warning",
             member,
             f"{member} can't reload `{file.setting}` with its key and authorities: {file.reload_error}.",
-            "Correct the files before the node restarts. It uses the previous ones, and keeps trying.",
+            f"Correct the files before the node restarts. For `{file.setting}`, it uses the previous ones, and keeps "
+            "trying. Its other port judges the files separately, and may have taken them.",
         )
     # An expiry has its own finding.
     if file.fault and now_s < file.expires_s:
@@ -640,6 +643,17 @@ def _backups(case: _Case) -> _Found:
         yield "info", "", "No member takes scheduled backups.", advice
 
 
+def _advice_on_unreachable(why: str) -> str:
+    if "its certificate" in why:
+        return (
+            "Check that its `tls_cert_file` is valid, names this host and has its intermediate authorities, and that "
+            "`--cacert` has its authority."
+        )
+    if "certificate" in why:
+        return "Read the reason in its log, and check `--cert` against its `tls_client_ca_file`."
+    return "Open the port in the firewall, or set its `advertised_client_address` to where clients reach it."
+
+
 def _addresses(case: _Case) -> _Found:
     running = {each.name: each for each, _ in case.running}
     closed = {each.name for each, vitals in case.running if vitals.trouble == "journal-lost"}
@@ -649,7 +663,7 @@ def _addresses(case: _Case) -> _Found:
                 "warning",
                 name,
                 f"{name} runs, but can't be reached at its advertised address {running[name].client_address}: {why}.",
-                "Open the port in the firewall, or set its `advertised_client_address` to where clients reach it.",
+                _advice_on_unreachable(why),
             )
     yield from _stored_addresses(case)
     starting = {each.id for each, vitals in case.reporting if vitals.uptime_s < CONNECTING_S}

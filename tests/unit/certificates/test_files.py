@@ -2,22 +2,27 @@
 
 from __future__ import annotations
 
-import ssl
 import time
 
 import pytest
 import structlog.testing
 
 from coordinator.certificates import contexts
+from coordinator.certificates.contents import Contents
 from coordinator.certificates.validity import DAY_S
 from coordinator.errors import ConfigError
 from coordinator.net.encryption import Encryption
 from tests.support.certificates import Authority, needs_openssl
+from tests.support.company import Issued, install
 
 
 def test_authorities_that_are_deleted_while_they_are_read_are_an_error(tmp_path):
-    with pytest.raises(ConfigError, match=r"can't read .*gone\.pem: No such file"):
-        contexts.load_authorities(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), tmp_path / "gone.pem")
+    root = Issued("Root CA")
+    files = install(tmp_path, [Issued("n1", root)], root)
+    contents = Contents(*files, ("server",))
+    files[2].unlink()
+    with pytest.raises(ConfigError, match=r"can't read .*ca\.pem: No such file"):
+        contexts.make_context(contents)
 
 
 @needs_openssl

@@ -273,6 +273,20 @@ def test_an_advertised_address_that_is_closed(examined: ExaminedCluster) -> None
     )
 
 
+def test_a_refused_certificate_is_not_blamed_on_the_firewall(
+    examined: ExaminedCluster, monkeypatch
+) -> None:
+    case, unreachable = rules._Case, dict[str, str]()
+    monkeypatch.setattr(rules, "_Case", lambda cluster, _: case(cluster, unreachable))
+    for why, advice in (
+        ("its certificate can't be trusted", "`tls_cert_file`"),
+        ("it does not accept the certificate in `--cert`", "`tls_client_ca_file`"),
+        ("connection refused", "firewall"),
+    ):
+        unreachable["b"] = why
+        assert advice in examined.finds(1, "warning addresses b")
+
+
 def test_an_advertised_address_of_another_member(examined: ExaminedCluster) -> None:
     examined.advertise(3, examined.stage.endpoints[0])
     (finding,) = examined.json("doctor", code=1)["findings"]
@@ -436,6 +450,7 @@ def test_certificates(examined: ExaminedCluster) -> None:
     examined.b.measures.certificates = lambda: files(10, "tls_cert_file", "peer_tls_cert_file")
     text = examined.finds(1, "warning certificates b")
     assert "(`tls_cert_file` and `peer_tls_cert_file`) expires in 10 days" in text
+    assert "your company's authority" in text
     examined.c.measures.certificates = lambda: files(-1, "peer_tls_ca_file")
     text = examined.finds(2, "critical certificates c", "warning certificates b")
     assert "The authority of c (`peer_tls_ca_file`) expired on" in text
@@ -466,7 +481,8 @@ def test_chains_of_a_company(examined: ExaminedCluster, tmp_path: Path) -> None:
     change(issuing)
     examined.finds(0)
     change()
-    assert "can't reload `tls_cert_file`" in examined.finds(1, *on_all("warning"))
+    text = examined.finds(1, *on_all("warning"))
+    assert "can't reload `tls_cert_file`" in text and "For `tls_cert_file`, it uses" in text
     change(issuing, root)
     assert "any user, including root" in examined.finds(0, "info authorities")
     assert "revocation lists" in str(examined.json("doctor"))

@@ -304,7 +304,7 @@ async def test_a_revoked_certificate_is_refused(tmp_path, monkeypatch, caplog, s
         if sighup:
             one.settings.tls.renew(force=True)
         await one.listener.until(lambda: not one.transport.connected(2))
-        await logged(caplog, "its certificate is revoked")
+        await logged(caplog, ") is revoked")
         stranger = await dial(peers[0], files)
         stranger.send(hello(2))
         assert await stranger.rest() == b""
