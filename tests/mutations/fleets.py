@@ -65,8 +65,8 @@ MUTATIONS = [
     Mutation(
         "fleet-the-wait-for-returns-is-bounded",
         "coordinator/node/sessions/disruptions.py",
-        "extension.since(each.returned_at), each.began_at + WAIT_S_MAX)",
-        "extension.since(each.returned_at), math.inf)",
+        "each.began_at + WAIT_S_MAX,\n",
+        "math.inf,\n",
         f"{RETURNING}::test_the_wait_is_bounded",
     ),
     Mutation(

@@ -148,6 +148,19 @@ def test_only_the_dead_program_loses_its_session(disrupt, streams, seed):
     run(seed, 3, work)
 
 
+def test_a_longer_pause_is_allowed_while_many_are_missing():
+    async def work(world):
+        fleet = Fleet(world, 1)
+        await fleet.start()
+        await all_restart(fleet)
+        await fleet.come_back(LIVE[:20], TTL_S + 1)
+        await asyncio.sleep(GAP_S_MAX + 2)
+        await fleet.come_back(LIVE[20:], 1)
+        await fleet.expect_only_the_dead_to_go()
+
+    run(1, 3, work)
+
+
 def test_the_next_leader_goes_on_waiting():
     async def work(world):
         fleet = Fleet(world, 1)

@@ -314,7 +314,7 @@ class Deadlines:
         end = self.end_of(session_id, extensions)
         extension = extensions.of(*self.way_of(session, extensions))
         until = self.disruptions.awaited_until(
-            self.ends[session_id], session.ttl_ms / 1000, end, extension
+            self.ends[session_id], session.ttl_ms / 1000, end, extension, len(self._extended)
         )
         return until if until > end else -math.inf
 
@@ -384,7 +384,8 @@ class Deadlines:
         self._streams.unsettle(session_id)
         end = self.end_of(session_id, extensions)
         if end <= now and extensions is not None:
-            end = self.awaited_until(session_id, extensions)
+            # The wait becomes shorter when other sessions return, so it must be computed again in time.
+            end = min(self.awaited_until(session_id, extensions), now + GAP_S_MAX)
         if end <= now:
             return False
         self.push(session_id, end)

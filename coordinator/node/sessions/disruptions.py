@@ -36,6 +36,9 @@ WAIT_S_MAX = 120.0
 GAP_S_MIN = 1.0
 GAP_S_MAX = 5.0
 """The leader waits for the next return for as long as the last session was absent, within these limits."""
+GAP_S_PER_MISSING = 0.02
+GAP_S_OF_MISSING_MAX = 25.0
+"""The leader waits longer for each session that is still missing, as many programs rather stall than die together."""
 TOGETHER_S = 1.0
 """Events within this time count as one disruption."""
 FEW_SESSIONS = 2
@@ -131,14 +134,21 @@ class Disruptions:
         broke_at = self._streams.broke_at(session_id)
         return broke_at is None or broke_at <= self._many_broke_at
 
-    def awaited_until(self, end: float, ttl_s: float, due_at: float, extension: Extension) -> float:
+    def awaited_until(
+        self, end: float, ttl_s: float, due_at: float, extension: Extension, missing: int
+    ) -> float:
         """Returns until when the leader waits for a session, or minus infinity if it does not wait.
 
         `due_at` is when the session would expire otherwise. Later disruptions don't count, as a series of them would
         keep the session for ever. The overload in `extension` extends the wait, as it keeps clients from returning.
+        `missing` is the number of sessions that are kept beyond their deadline.
         """
+        more_s = min(missing * GAP_S_PER_MISSING, GAP_S_OF_MISSING_MAX)
         ends = (
-            min(each.awaited_until + extension.since(each.returned_at), each.began_at + WAIT_S_MAX)
+            min(
+                each.awaited_until + more_s + extension.since(each.returned_at),
+                each.began_at + WAIT_S_MAX,
+            )
             for each in self._since_keep_alive(end, ttl_s)
             if each.began_at <= due_at
         )
