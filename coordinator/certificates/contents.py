@@ -61,11 +61,10 @@ def _is_issued_by(
 
     So most nodes never load the package `cryptography`.
     """
-    if certificate in installed and issuer in installed:
-        if certificate.issuer_key_id and issuer.key_id:
-            return certificate.issuer_key_id == issuer.key_id
-        if certificate == issuer:
-            return True
+    named = certificate.issuer_key_id
+    is_named = named == issuer.key_id if named else certificate == issuer
+    if is_named and certificate in installed and issuer in installed:
+        return True
     return _is_signed_by(certificate, issuer)
 
 
