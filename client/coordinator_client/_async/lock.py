@@ -337,7 +337,7 @@ class Lock(BaseLock):
 
         False means that the lock was lost or is not held. Releasing a released lock does nothing. A reentrant lock must
         be released as often as it was acquired. If no node can be reached or the call is interrupted, the client goes
-        on trying, and the lock is free after the session's TTL at the latest.
+        on trying, and the lock is free at the latest when the session expires.
         """
         with self._mutex:
             if self._depth > 1:

@@ -225,7 +225,7 @@ class Session(Opening):
 
         It is not an error if no node can be reached within `timeout_s` seconds, which defaults to the client's timeout.
         In that case, and if the call is interrupted, the client goes on trying in the background; the session ends
-        after its TTL at the latest.
+        at the latest when it expires.
         """
         if self._stop.is_set():
             return False
