@@ -79,7 +79,8 @@ class Acceptor:
         try_again: Callable[[bytes], bytes] | None = None,
         busy: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`bound`: a listening socket, which is closed with this object; `timeout_s`: for each handshake.
+        """`bound`: a listening socket, which is closed with this object; `timeout_s`: for the first byte of a TLS
+        handshake, and again for its rest.
 
         `full`: for the log, about a connection beyond the limit. `refusal`: sent to its client, if there is no TLS.
         `http2`: offer HTTP/2 in the handshake. `try_again` returns the reply to the input of a connection that has
@@ -210,8 +211,10 @@ class Acceptor:
             return protocol
         try:
             async with asyncio.timeout(self._timeout_s):
-                if not (encryption.required or await self._begins_tls(accepted)):
+                if not (await self._begins_tls(accepted) or encryption.required):
                     return protocol
+            # The time starts again: cutting off a slow client would waste the work that both sides have done.
+            async with asyncio.timeout(self._timeout_s):
                 context = encryption.context if self._http2 else encryption.context_without_http2
                 transport = TlsTransport(context, protocol)
                 await transport.shake_hands(accepted, partial(self._await_turn, accepted))
@@ -233,6 +236,8 @@ class Acceptor:
 
     async def _begins_tls(self, accepted: socket.socket) -> bool:
         """Waits for the client's first byte, and returns whether it starts a TLS handshake."""
+        with contextlib.suppress(BlockingIOError):
+            return accepted.recv(1, socket.MSG_PEEK) == TLS_HANDSHAKE
         readable = asyncio.Event()
         self._loop.add_reader(accepted, readable.set)
         try:

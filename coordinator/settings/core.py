@@ -307,7 +307,8 @@ class Timing(Section):
     client_greeting_ms: int = timing(
         10_000,
         "How long a new client connection may take to start speaking HTTP/2 (only for `front`), and how long a client "
-        "of a gateway with a port of its own, such as Redis, may take to log in, if users are set up.",
+        "of a gateway with a port of its own, such as Redis, may take to log in, if users are set up. With TLS, "
+        "a client first has this time to begin its handshake, and again to finish it.",
         internal=True,
     )
     client_stall_ms: int = timing(

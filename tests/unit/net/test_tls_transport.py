@@ -16,7 +16,9 @@ from coordinator.net import tls_transport
 from coordinator.net.acceptor import ACCEPTED_PER_TURN
 from coordinator.net.encryption import Encryption
 from coordinator.net.tls_transport import TlsTransport
+from coordinator.settings.core import Timing
 from coordinator.work.scheduler import TURN_S
+from coordinator_common.http2.frames import PREFACE
 from tests.support.certificates import Authority, needs_openssl
 from tests.support.waiting import until
 from tests.unit.net.grpc.echoing import serving
@@ -217,3 +219,25 @@ async def test_no_handshake_begins_for_a_client_that_has_left(authority, encrypt
         await until(lambda: front.statistics.connections_accepted == 1)
         await until(lambda: front.statistics.connections_open == 0)
         assert not steps
+
+
+async def test_a_slow_client_has_the_whole_time_for_each_phase(authority, encryption):
+    timing = Timing(client_greeting_ms=100_000)
+    async with serving(timing=timing, encryption=encryption) as (front, _, port):
+
+        async def stall():
+            for _ in range(10):
+                await asyncio.sleep(0)
+                asyncio.get_running_loop().jump(7)
+
+        client = Client(authority.client_context("h2"), ("127.0.0.1", port))
+        with client.socket:
+            await until(lambda: front.statistics.connections_open)
+            await stall()
+            await asyncio.to_thread(client.finish, client.tls.do_handshake)
+            await stall()
+            client.flush()
+            await until(lambda: all(each.connected for each in front._state.connections))
+            await stall()
+            client.tls.write(PREFACE)
+            assert await asyncio.to_thread(client.finish, client.tls.read)

@@ -98,6 +98,7 @@ class NewConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports are no subclasses of asyncio's.
         self._transport = transport = cast("asyncio.Transport", transport)
+        self._connected_at = self._server.loop.time()
         if self._server.closed or self._server.refuses(transport, new=True):
             transport.abort()
             return
