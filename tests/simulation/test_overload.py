@@ -7,7 +7,6 @@ import asyncio
 import pytest
 
 from coordinator.node.health.load import Overloads
-from coordinator.node.sessions.disruptions import GAP_S_MAX
 from coordinator.state.commands import SessionOpen
 from tests.simulation.chance import chance_of
 from tests.simulation.hosts import Host
@@ -48,8 +47,7 @@ def ended_sessions(seed: int) -> list[int]:
         await asyncio.sleep(chance.uniform(0, TTL_S / 2))
         for host in chance.sample(hosts, chance.randint(1, 3)):
             world.scenario.faults.slow_down(host, chance.choice((0.06, 0.2, 0.4, 0.8)), OVERLOAD_S)
-        # If the live sessions were late, the leader also waits for the dead one to return.
-        await asyncio.sleep(OVERLOAD_S + 4 + GAP_S_MAX)
+        await asyncio.sleep(OVERLOAD_S + 4)
         ended.extend(id for id, story in world.scenario.oracle.sessions.items() if story.ended_at)
 
     run(seed, 3, work)

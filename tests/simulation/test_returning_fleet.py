@@ -31,10 +31,6 @@ class Fleet:
         self.connected = {}
         """The number of each connected session's stream."""
 
-    @property
-    def now(self):
-        return self.world.scenario.loop.now
-
     async def start(self):
         self.leader = await self.world.start()
         self.host = self.world.hosts.all[self.world.followers(self.leader)[0]]
@@ -148,13 +144,14 @@ def test_only_the_dead_program_loses_its_session(disrupt, streams, seed):
     run(seed, 3, work)
 
 
-def test_a_longer_pause_is_allowed_while_many_are_missing():
+@pytest.mark.parametrize("pause_begins_s", [2.5, TTL_S + 1])
+def test_a_longer_pause_is_allowed_while_many_are_missing(pause_begins_s):
     async def work(world):
         fleet = Fleet(world, 1)
         await fleet.start()
         await all_restart(fleet)
-        await fleet.come_back(LIVE[:20], TTL_S + 1)
-        await asyncio.sleep(GAP_S_MAX + 2)
+        await fleet.come_back(LIVE[:20], pause_begins_s)
+        await asyncio.sleep(min(pause_begins_s, GAP_S_MAX) + 2)
         await fleet.come_back(LIVE[20:], 1)
         await fleet.expect_only_the_dead_to_go()
 
@@ -170,6 +167,24 @@ def test_the_next_leader_goes_on_waiting():
         leader = world.settled()
         await leader.life.spawn(leader.engine.transfer_leadership(None, 2))
         await fleet.come_back(LIVE[100:])
+        await fleet.expect_only_the_dead_to_go()
+
+    run(1, 3, work)
+
+
+def test_the_next_leader_does_not_deduct_the_longer_pause_from_the_ttl(monkeypatch):
+    monkeypatch.setattr(disruptions, "GAP_S_PER_MISSING", 0.1)
+
+    async def work(world):
+        fleet = Fleet(world, 1)
+        await fleet.start()
+        await all_restart(fleet)
+        await fleet.come_back(LIVE[:20], TTL_S + 1)
+        await asyncio.sleep(GAP_S_MAX + 2 * TTL_S)
+        leader = world.settled()
+        await leader.life.spawn(leader.engine.transfer_leadership(None, 2))
+        await asyncio.sleep(1)
+        await fleet.come_back(LIVE[20:], 1)
         await fleet.expect_only_the_dead_to_go()
 
     run(1, 3, work)

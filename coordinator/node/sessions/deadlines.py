@@ -143,7 +143,8 @@ class Deadlines:
 
     def _has_reconnected(self, session_id: int, number: int, now: float) -> bool:
         """Returns whether a keep-alive comes on a stream that replaces one that broke, or that an outage has ended."""
-        # Later new streams say nothing, as some clients open one for each keep-alive.
+        # Some clients open a new stream for each keep-alive. So a new stream is taken as a reconnection only in the
+        # first seconds after all deadlines were started.
         restarting = now < self.started_at + GAP_S_MAX
         return self._streams.is_lost(session_id) or (number == 0 and restarting)
 
@@ -314,7 +315,7 @@ class Deadlines:
         end = self.end_of(session_id, extensions)
         extension = extensions.of(*self.way_of(session, extensions))
         until = self.disruptions.awaited_until(
-            self.ends[session_id], session.ttl_ms / 1000, end, extension, len(self._extended)
+            self.ends[session_id], session.ttl_ms / 1000, end, extension
         )
         return until if until > end else -math.inf
 
@@ -382,6 +383,8 @@ class Deadlines:
         waits for its return.
         """
         self._streams.unsettle(session_id)
+        if self.end_of(session_id) <= now:
+            self.disruptions.missed_deadline(session_id)
         end = self.end_of(session_id, extensions)
         if end <= now and extensions is not None:
             # The wait becomes shorter when other sessions return, so it must be computed again in time.

@@ -38,11 +38,14 @@ GAP_S_MAX = 5.0
 """The leader waits for the next return for as long as the last session was absent, within these limits."""
 GAP_S_PER_MISSING = 0.02
 GAP_S_OF_MISSING_MAX = 25.0
-"""The leader waits longer for each session that is still missing, as many programs rather stall than die together."""
+"""The leader waits longer for each *missing* session, which is past its deadline, up to this total.
+
+When many sessions are missing, it is more likely that their programs are delayed than that all of them have died.
+"""
 TOGETHER_S = 1.0
 """Events within this time count as one disruption."""
 FEW_SESSIONS = 2
-"""So many sessions may be late without a common cause."""
+"""The leader infers a disruption only if more than this number of sessions are late."""
 LATE_SHARE = 0.6
 PUNCTUAL_SHARE = 0.55
 """A keep-alive is late after `LATE_SHARE` of the TTL, if the one before it came within `PUNCTUAL_SHARE`.
@@ -63,7 +66,7 @@ class _Disruption:
     returned_at: float = -math.inf
     """The time of the last return that was not ignored."""
     awaited_until: float = -math.inf
-    """Until when the leader waits for the next return, unless members are overloaded."""
+    """Until when the leader waits for the next return, without the extra time for overload and missing sessions."""
 
 
 class Disruptions:
@@ -76,6 +79,8 @@ class Disruptions:
         self._streams = streams
         self._recent: deque[_Disruption] = deque()
         self._unpunctual: set[int] = set()
+        """The sessions whose last keep-alive came after more than `PUNCTUAL_SHARE` of the TTL."""
+        self._missing: set[int] = set()
         self._breaks: deque[tuple[float, int]] = deque(maxlen=RETURNS_FREE + 1)
         """The last streams that broke, each with its time and one of its sessions."""
         self._many_broke_at = -math.inf
@@ -105,7 +110,12 @@ class Disruptions:
     def renewed(
         self, session_id: int, end: float, ttl_s: float, now: float, *, reconnected: bool
     ) -> bool:
-        """Counts a keep-alive if it is a return. Returns whether it was punctual; if not, pass the next one, too."""
+        """Records a keep-alive, and prolongs the wait if it is a return. Returns whether it was punctual.
+
+        The caller may skip this method for a punctual keep-alive on an unbroken stream, but only if the session's
+        previous keep-alive was punctual, too.
+        """
+        self._missing.discard(session_id)
         silent_s = now - end + ttl_s
         late = silent_s > LATE_SHARE * ttl_s and session_id not in self._unpunctual
         if punctual := silent_s <= PUNCTUAL_SHARE * ttl_s:
@@ -122,31 +132,40 @@ class Disruptions:
                     continue
                 if each.returned_at <= each.began_at + GAP_S_MIN < now:
                     log.info("clients are still returning; the leader waits for the other sessions")
-                absent_s = silent_s if late else now - each.began_at
+                # An inferred disruption began before the leader noticed it, so a late session's silence counts, too.
+                # Silence beyond the TTL is left out, because an extension for overload has already made up for it.
+                absent_s = max(now - each.began_at, min(silent_s, ttl_s) if late else 0)
                 gap_s = min(max(absent_s, GAP_S_MIN), GAP_S_MAX)
                 each.returned_at, each.awaited_until = now, max(each.awaited_until, now + gap_s)
         return punctual
 
+    def missed_deadline(self, session_id: int) -> None:
+        """Counts a session as missing until it is renewed or ends."""
+        self._missing.add(session_id)
+
+    @property
+    def _gap_s_for_missing(self) -> float:
+        return min(len(self._missing) * GAP_S_PER_MISSING, GAP_S_OF_MISSING_MAX)
+
     def may_await(self, session_id: int) -> bool:
-        """Returns whether `awaited_until` applies to a session. A stream that broke alone is the sign of a crash."""
+        """Returns whether `awaited_until` applies to a session.
+
+        It does not apply if the session's stream broke on its own, because that indicates a crash of the program.
+        """
         if not any(each.returned_at > -math.inf for each in self._recent):
             return False
         broke_at = self._streams.broke_at(session_id)
         return broke_at is None or broke_at <= self._many_broke_at
 
-    def awaited_until(
-        self, end: float, ttl_s: float, due_at: float, extension: Extension, missing: int
-    ) -> float:
+    def awaited_until(self, end: float, ttl_s: float, due_at: float, extension: Extension) -> float:
         """Returns until when the leader waits for a session, or minus infinity if it does not wait.
 
         `due_at` is when the session would expire otherwise. Later disruptions don't count, as a series of them would
         keep the session for ever. The overload in `extension` extends the wait, as it keeps clients from returning.
-        `missing` is the number of sessions that are kept beyond their deadline.
         """
-        more_s = min(missing * GAP_S_PER_MISSING, GAP_S_OF_MISSING_MAX)
         ends = (
             min(
-                each.awaited_until + more_s + extension.since(each.returned_at),
+                each.awaited_until + self._gap_s_for_missing + extension.since(each.returned_at),
                 each.began_at + WAIT_S_MAX,
             )
             for each in self._since_keep_alive(end, ttl_s)
@@ -155,19 +174,23 @@ class Disruptions:
         return max(ends, default=-math.inf)
 
     def periods(self, now: float) -> list[Period]:
-        """Returns the recent periods in which the leader waited for a slow return."""
+        """Returns the recent periods in which the leader waited for a slow return. They don't count as silence."""
+        more_s = self._gap_s_for_missing
         return [
-            (each.began_at, min(each.awaited_until, each.began_at + WAIT_S_MAX, now))
+            (each.began_at, min(each.awaited_until + more_s, each.began_at + WAIT_S_MAX, now))
             for each in self._recent
             if each.returned_at > each.began_at + GAP_S_MIN
         ]
 
     def ended(self, session_id: int) -> None:
         """Forgets a session."""
+        self._missing.discard(session_id)
         self._unpunctual.discard(session_id)
 
     def _since_keep_alive(self, end: float, ttl_s: float) -> list[_Disruption]:
-        # Subtracting the TTL could round the start of a term's TTLs to a time after the start of that term.
+        """Returns the disruptions that happened at or after a session's last keep-alive."""
+        # A new leader starts all TTLs at the very time of a disruption. With floating point, `end - ttl_s` could be
+        # slightly later than that time, so the TTL is added on the other side.
         return [each for each in self._recent if end <= each.ended_at + ttl_s]
 
     def _forget_old(self, now: float) -> None:
