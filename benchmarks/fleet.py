@@ -93,9 +93,15 @@ class Process:
         self.pid = self._process.pid
 
     async def call(self, name: str, *arguments: object) -> Any:
-        """Calls a method of its `Programs`."""
-        self._pipe.send((name, arguments))
-        return await asyncio.to_thread(self._pipe.recv)
+        """Calls a method of its `Programs`. Raises ChildProcessError if the process has ended."""
+        try:
+            self._pipe.send((name, arguments))
+            return await asyncio.to_thread(self._pipe.recv)
+        except (EOFError, ConnectionError):
+            await asyncio.to_thread(self._process.join)
+            raise ChildProcessError(
+                f"a process with programs has ended with the exit code {self._process.exitcode}"
+            ) from None
 
     def kill(self) -> None:
         """Ends it as a crash would."""
@@ -342,8 +348,10 @@ async def main(options: argparse.Namespace) -> bool:
                 await study.crash()
                 await study.faults(options.spread)
                 missed |= study.missed and not minimal
-        except (TimeoutError, EOFError):
-            # Programs that keep reconnecting are killed for lack of memory, as they collect no garbage.
+        except ChildProcessError as error:
+            print(f"{name:12} was not measured to the end: {error}", flush=True)
+            missed = True
+        except TimeoutError:
             print(f"{name:12} does not keep up on this machine; try fewer --programs", flush=True)
             missed |= not minimal
     return missed

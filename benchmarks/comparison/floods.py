@@ -6,7 +6,6 @@ They send bytes that were encoded once, and read only as much of a reply as show
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import itertools
 import re
 import select
@@ -21,6 +20,7 @@ from typing import cast
 import dns.message
 
 from benchmarks.comparison.zookeeper_client import GET_DATA
+from coordinator_client._transport.tls_engine import TlsEngine
 from coordinator_client.pb import common_pb2, kv_pb2, watch_pb2
 from coordinator_common.http2 import frames
 from coordinator_common.http2.errors import ErrorCode
@@ -237,31 +237,20 @@ class Calls(Flood):
 
 
 class _Encryption:
-    """The TLS state of one connection. It never resumes a session."""
+    """The TLS of one connection, which holds a request back until the handshake is complete. It never resumes."""
 
     def __init__(self, context: ssl.SSLContext) -> None:
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._incoming, self._outgoing)
+        self._engine = TlsEngine(context, "localhost")
+        self.decrypt = self._engine.decrypt
         self._held = b""
 
     def encrypt(self, data: bytes = b"") -> bytes:
-        """Returns what must be sent next. It holds `data` back until the handshake is complete."""
+        """Takes more of a request, and returns the bytes that must be sent next."""
         self._held += data
-        if self._held:
-            with contextlib.suppress(ssl.SSLWantReadError):
-                self._tls.do_handshake()
-                self._tls.write(self._held)
-                self._held = b""
-        return self._outgoing.read()
-
-    def decrypt(self, data: bytes) -> bytes:
-        """Returns the plain text of the records that `data` completes."""
-        self._incoming.write(data)
-        plain = b""
-        with contextlib.suppress(ssl.SSLWantReadError):
-            while self._incoming.pending and (part := self._tls.read(1 << 16)):
-                plain += part
-        return plain
+        if self._held and self._engine.handshake(b""):
+            self._engine.encrypt(self._held)
+            self._held = b""
+        return self._engine.take()
 
 
 class _Exchange:
