@@ -38,9 +38,10 @@ GAP_S_MAX = 5.0
 """The leader waits for the next return for as long as the last session was absent, within these limits."""
 GAP_S_PER_MISSING = 0.02
 GAP_S_OF_MISSING_MAX = 25.0
-"""The leader waits longer for each *missing* session, which is past its deadline, up to this total.
+"""The leader waits longer for each *missing* session, up to this total.
 
-When many sessions are missing, it is more likely that their programs are delayed than that all of them have died.
+A session is missing from when it passes its deadline until its next keep-alive. When many are missing, it is more
+likely that their programs are delayed than that all of them have died.
 """
 TOGETHER_S = 1.0
 """Events within this time count as one disruption."""
