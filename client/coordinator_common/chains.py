@@ -1,8 +1,10 @@
 """Builds chains of certificates, and judges their dates and purposes, for nodes, agents and the library alike.
 
-OpenSSL judges the peer in each full handshake. This module applies the same rules where there is none: to a program's
-own files, to resumed sessions, and for warnings. As in etcd, every certificate in a CA file is a trust anchor;
-`Authorities.up_to_roots` is the exception.
+OpenSSL judges the peer in each full handshake. This module applies the same rules where there is no such handshake: to
+a program's own files, to resumed sessions, and for warnings. As in etcd, every certificate in a CA file is a trust
+anchor. `Authorities.up_to_roots` describes the one exception.
+
+A parameter named `shown` holds the certificates that a program presents in a handshake, with its own one first.
 """
 
 from __future__ import annotations
@@ -12,11 +14,12 @@ import ssl
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 
 from coordinator_common.x509 import Certificate, Purpose
 
 LENGTH_MAX = 16
-"""A chain is followed for so many certificates, and so many of those that a peer sends are considered."""
+"""The maximum length of a chain, and the maximum number of a peer's certificates that are used to build it."""
 
 Chain = Sequence[Certificate]
 
@@ -33,12 +36,16 @@ class Authorities:
 
     certificates: Sequence[Certificate] = ()
     is_signed_by: Callable[[Certificate, Certificate], bool] = lambda certificate, issuer: True
-    """Checks a signature. Without it, names alone link a chain, which is enough only for a program's own files."""
+    """Checks a signature. By default, names alone link a chain, which is enough only for a program's own files."""
     up_to_roots: bool = False
-    """Whether only the roots are anchors for peers, so that the dates and constraints of all authorities apply."""
+    """Whether a peer's chain is verified up to its root if the file has the whole chain.
 
-    def are_complete(self) -> bool:
-        """Returns whether each certificate, or another version of it, leads to a root in the file."""
+    The dates and constraints of all authorities in that chain then apply. The `rootless` certificates stay anchors.
+    """
+
+    @cached_property
+    def rootless(self) -> frozenset[Certificate]:
+        """The certificates that don't lead to a root in the file, neither themselves nor through another version."""
         rooted = [each for each in self.certificates if each.is_root]
         rest = {each for each in self.certificates if not each.is_root}
         while rooted and rest:
@@ -46,7 +53,7 @@ class Authorities:
             found = {each for each in rest if each.is_version_of(above) or self.links(each, above)}
             rooted += found
             rest -= found
-        return not rest
+        return frozenset(rest)
 
     def links(self, certificate: Certificate, issuer: Certificate) -> bool:
         """Returns whether one certificate has issued another."""
@@ -55,10 +62,15 @@ class Authorities:
     def chain_of_peer(self, shown: Chain) -> list[Certificate]:
         """Returns the chain that a handshake verifies."""
         chain = self.chain_of(shown)
-        return self.extended(chain) if self.up_to_roots else chain
+        if self.up_to_roots and chain and chain[-1] not in self.rootless:
+            return self.extended(chain)
+        return chain
 
     def needed_of(self, shown: Chain) -> list[Certificate]:
-        """Returns the chain in a certificate's file up to a known root, and so without a cross-signed copy of that."""
+        """Returns the part of a presented chain that a peer with these authorities needs.
+
+        That part ends below the first trusted root, so it leaves out a cross-signed copy of the root.
+        """
         chain = as_sent(shown)
         for length, link in enumerate(chain, 1):
             if any(each.is_root and self.links(link, each) for each in self.certificates):
@@ -77,6 +89,8 @@ class Authorities:
             if issuer is None:
                 break
             chain.append(issuer)
+            # Trying each presented certificate only once limits the number of signatures that a peer makes us verify.
+            intermediates = [each for each in intermediates if each.subject != issuer.subject]
         return chain
 
     def extended(self, chain: Chain) -> list[Certificate]:
@@ -109,12 +123,15 @@ class Authorities:
         return next(filter(None, faults), "")
 
     def fault(self, purposes: Sequence[Purpose]) -> str:
-        """Returns why no peer would be accepted; empty: one of the authorities is usable."""
+        """Returns why no peer would be accepted, or an empty string if one of the authorities is usable."""
         faults = [self._fault_of_trusted(each, purposes) for each in self.certificates]
         return faults[0] if faults and all(faults) else ""
 
     def loss_since(self, before: Authorities, purposes: Sequence[Purpose]) -> str:
-        """Returns why the file is unusable, or an authority in it, if that takes the place of a usable one."""
+        """Returns why these authorities must not replace those in `before`, or an empty string if they may.
+
+        Removing an authority is allowed. Replacing a usable authority by an unusable one is not.
+        """
         usable, were_usable = (
             {
                 each.subject: each
@@ -143,12 +160,12 @@ class Authorities:
 
 
 def as_sent(shown: Chain) -> list[Certificate]:
-    """Returns the chain in a certificate's file, without a root, of which peers use their own copy."""
+    """Returns the chain in a certificate's file without its root, because peers use their own copy of the root."""
     return Authorities().chain_of([*shown[:1], *(each for each in shown[1:] if not each.is_root)])
 
 
 def fault_of(chain: Chain, purposes: Sequence[Purpose] = ()) -> str:
-    """Returns why a chain can't be used now for all of these purposes; empty: it can."""
+    """Returns why a chain can't be used now for all of these purposes, or an empty string if it can."""
     return next(iter(_faults(chain, purposes)), "")
 
 

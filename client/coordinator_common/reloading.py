@@ -11,7 +11,7 @@ from coordinator_common.chains import Authorities, Chain, as_sent
 from coordinator_common.x509 import Purpose
 
 RETRY_SHARE = 0.01
-"""Retries with files that look unchanged take about this share of the time."""
+"""The share of the time that is spent on repeating a failed reload while the files look unchanged."""
 RETRY_S_MAX = 5.0
 
 File = str | os.PathLike[str]
@@ -20,7 +20,7 @@ _Stamp = tuple[int, int, int, int] | None
 
 @dataclass(frozen=True)
 class Certificates:
-    """What a program shows and whom it trusts, with the files' names. Either may be empty."""
+    """A program's own chain and the authorities that it trusts, with the names of their files. Both may be empty."""
 
     own: Chain
     own_file: File | None
@@ -34,20 +34,21 @@ class Certificates:
         return ["client" if each == "server" else "server" for each in self.purposes]
 
     def fault_of_own(self) -> str:
-        """Returns why peers would refuse the program now; empty: no reason is known."""
+        """Returns why peers would refuse the program now, or an empty string if no reason is known."""
         return next(iter(self._faults_of_own()), "")
 
     def _faults_of_own(self) -> list[str]:
         return self.authorities.faults_of_own(self.own, self.purposes)
 
     def fault_of_authorities(self) -> str:
-        """Returns why the program would refuse all peers now; empty: it would not."""
+        """Returns why the program would refuse all peers now, or an empty string if it would not."""
         return self.authorities.fault(self._purposes_of_peers)
 
     def objection_to(self, new: Certificates) -> str:
-        """Returns why other files must not replace these; empty: they may.
+        """Returns why the `new` files must not replace those in use, or an empty string if they may.
 
-        A fault that exists already may stay. Otherwise, an expired certificate would hold up new authorities.
+        A fault that the files in use have too is accepted. Otherwise, an expired certificate would prevent every
+        change of the authorities.
         """
         if loss := new.authorities.loss_since(self.authorities, self._purposes_of_peers):
             return f"{new.authorities_file}: {loss}"
@@ -70,7 +71,7 @@ class Reloads:
 
     def __init__(self, files: Sequence[File | None]) -> None:
         self.error = ""
-        """Why the last reload failed; empty: it did not."""
+        """Why the last reload failed. It is empty after a successful reload."""
         self._files = files
         self._stamps = self._look()
         self._began_s = self._retry_s = 0.0
@@ -84,7 +85,7 @@ class Reloads:
         return True
 
     def disturbance(self) -> str:
-        """Returns an error if a file has changed since `begin`: then OpenSSL may have loaded what was not judged."""
+        """Returns an error if a file has changed since `begin`, as OpenSSL may then have loaded unchecked content."""
         return "" if self._look() == self._stamps else "the files changed while they were read"
 
     def end(self, error: str = "") -> bool:
@@ -99,7 +100,7 @@ class Reloads:
 
 
 def _stamp(file: File) -> _Stamp:
-    """Returns a value that changes with a file's content, owner or permissions; None: there is no file."""
+    """Returns a value that changes with a file's content, owner or permissions, or None if there is no file."""
     try:
         found = os.stat(file)
     except (OSError, ValueError, TypeError):

@@ -38,7 +38,7 @@ _TRUE = (0x01, b"\xff")
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """Times are in seconds since 1970."""
+    """The fields of one certificate. Times are in seconds since 1970."""
 
     der: bytes
     serial: int
@@ -53,11 +53,11 @@ class Certificate:
     expires_s: float
     is_authority: bool
     purposes: tuple[Purpose, ...]
-    """What it allows as the first certificate of a chain."""
+    """The purposes that the certificate allows when it is the first of a chain."""
     purposes_as_issuer: tuple[Purpose, ...]
     key_id: bytes
     issuer_key_id: bytes
-    """The identifiers of its own key and of its issuer's key; empty: it has none."""
+    """The identifiers of its own key and of its issuer's key. Each is empty if the certificate lacks it."""
     hosts: tuple[str, ...]
     """The DNS names for which it is valid."""
     addresses: tuple[bytes, ...]
@@ -123,7 +123,7 @@ def parse(der: bytes) -> Certificate:
 
 
 def parse_pem(content: bytes) -> list[Certificate]:
-    """Returns the readable certificates in a PEM file. Whether the others matter is for OpenSSL to say."""
+    """Returns the readable certificates in a PEM file. OpenSSL reports damaged ones when it loads the file."""
     found = []
     for text in _PEM.findall(content):
         with contextlib.suppress(ValueError):

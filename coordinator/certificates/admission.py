@@ -1,6 +1,6 @@
 """Decides whether a client or member that has passed OpenSSL's handshake may use its connection.
 
-OpenSSL has checked no revocation, and for a resumed session, nothing at all.
+OpenSSL is not asked to check revocations (see `revocation`), and for a resumed session it checks nothing at all.
 """
 
 from __future__ import annotations
@@ -23,11 +23,19 @@ from coordinator_common.chains import LENGTH_MAX, Authorities, Chain, fault_of
 from coordinator_common.x509 import Certificate, parse
 
 UNKNOWN = "the authority of its resumed session is not known"
+CACHED_BYTES_MAX = 4_096
+"""Larger certificates are parsed anew each time, so that clients can't make the cache large."""
 
 Connection = ssl.SSLObject | ssl.SSLSocket
 
-_parse = lru_cache(CERTIFICATES_CACHED_MAX)(parse)
-"""Cached, as each revocation checks all connections, and these share their authorities."""
+_parse_cached = lru_cache(CERTIFICATES_CACHED_MAX)(parse)
+"""The cache matters because each new revocation makes the node check all its connections."""
+
+
+class Revoked(str):
+    """The reason for a refusal that is due to a revocation."""
+
+    __slots__ = ()
 
 
 @dataclass
@@ -43,12 +51,15 @@ class _Use:
 
 
 class Admission:
-    """Judges peers by one version of the files. Each refusal is a reason for the log; empty: there is none."""
+    """Judges peers by one version of the node's files.
+
+    A *refusal* is the reason, for the log, why a peer is not admitted. An empty string means that it is admitted.
+    """
 
     def __init__(
         self, contents: Contents, revoked: RevokedByCluster, before: Admission | None = None
     ) -> None:
-        """`before`: the one that this replaces."""
+        """`before` is the admission by the previous files, which knows the authorities that are in use."""
         self._authorities = contents.certificates.authorities
         self._lists = contents.revocations
         self._revoked = revoked
@@ -74,7 +85,7 @@ class Admission:
         }
 
     def with_lists(self, lists: Revocations) -> Admission:
-        """Returns one that also refuses what is on these lists; this very object if they add nothing."""
+        """Returns an admission that also applies these revocation lists, or `self` if they add no entry."""
         stricter = copy.copy(self)
         stricter._lists = self._lists.joined(lists)
         return self if stricter._lists is self._lists else stricter
@@ -89,7 +100,7 @@ class Admission:
         return [each for each, use in self._uses.copy().items() if use.goes_on]
 
     def refusal(self, connection: Connection, *, new: bool) -> str:
-        """Judges a connection. Dates count only if it is `new`, as an open one outlasts its certificates."""
+        """Judges a connection. Dates count only if it is `new`: an open connection outlasts its certificates."""
         if not (new or self.has_revocations) or connection.context.verify_mode == ssl.CERT_NONE:
             return ""
         # The methods for chains exist since Python 3.10, but are public only since 3.13.
@@ -99,17 +110,19 @@ class Admission:
         resumed = bool(connection.session_reused)
         try:
             if resumed:
-                shown = _parsed(inner.get_unverified_chain())
+                shown = _parsed((inner.get_unverified_chain() or ())[: LENGTH_MAX + 1])
                 return self.refusal_of_shown(shown, dates=new, connection=connection)
             chain = inner.get_verified_chain() or ()
+            # OpenSSL does not check the dates of an anchor from `contexts._mark_as_anchors`.
+            if new and len(chain) > 1 and (fault := fault_of(_parsed(chain[-1:]))):
+                return fault
             issuers = _parsed(chain[1:])
             if self.has_revocations:
                 above = self._authorities.extended([*_parsed(chain[:1]), *issuers])
                 if above and not above[-1].is_root:
-                    # Only the peer may have the links between the anchor and the signer of a list.
+                    # The links between the anchor and the signer of a revocation list may be missing in the file.
                     sent = _parsed(inner.get_unverified_chain()[1:LENGTH_MAX])
-                    known = [*self._authorities.certificates, *sent]
-                    above = replace(self._authorities, certificates=known).extended(above)
+                    above = self._extended_by_peer(above, sent)
                 if refusal := self._revocation(above):
                     return refusal
         except ValueError:
@@ -117,6 +130,13 @@ class Admission:
         if new:
             self._note_use(issuers, connection)
         return ""
+
+    def _extended_by_peer(self, chain: Chain, sent: Chain) -> list[Certificate]:
+        """Returns a chain followed by the authorities above its anchor, from the file or from what the peer sent."""
+        # Considering one of the peer's certificates for each name limits the number of signatures to verify.
+        by_name = {each.subject: each for each in reversed(sent)}
+        known = [*self._authorities.certificates, *by_name.values()]
+        return replace(self._authorities, certificates=known).extended(chain)
 
     def refusal_of_shown(
         self, shown: Chain, *, dates: bool, connection: Connection | None = None
@@ -126,10 +146,12 @@ class Admission:
             return "its certificates can't be read"
         authorities = self._authorities
         if self.has_revocations:
-            # All count, so that further certificates can't lead the search away from a revoked one.
-            links = [link for each in shown for link in authorities.extended([each])]
+            # Every certificate is checked, so that a peer can't hide a revoked one behind others.
+            links = [link for each in shown[:LENGTH_MAX] for link in authorities.extended([each])]
             if refusal := self._revocation(links):
                 return refusal
+            if len(shown) > LENGTH_MAX:
+                return f"it has sent more than {LENGTH_MAX} certificates"
         if dates:
             chain = authorities.chain_of_peer(shown)
             if chain[-1] not in authorities.certificates:
@@ -141,13 +163,15 @@ class Admission:
 
     def _revocation(self, chain: Chain) -> str:
         if chain and (self._revoked.include(chain[0]) or self._lists.include(chain[0])):
-            return f"its certificate {chain[0].name[:64]!r} (serial number {chain[0].serial:X}) is revoked"
+            return Revoked(
+                f"its certificate {chain[0].name[:64]!r} (serial number {chain[0].serial:X}) is revoked"
+            )
         for each in chain[1:]:
-            # A root is not revoked, but removed from the file.
+            # A trusted root can't be revoked. To distrust it, the operator removes it from the file.
             if each.is_root and each in self._authorities.certificates:
                 continue
             if self._is_revoked(each) and not self._is_reissued(each):
-                return f"its authority {each.name[:64]!r} is revoked"
+                return Revoked(f"its authority {each.name[:64]!r} is revoked")
         return ""
 
     def _is_revoked(self, authority: Certificate) -> bool:
@@ -176,6 +200,10 @@ class Admission:
             del uses[max(uses, key=lambda each: (not uses[each].goes_on, each.expires_s))]
 
 
-def _parsed(chain: Sequence[Any] | None) -> list[Certificate]:
+def _parse(der: bytes) -> Certificate:
+    return _parse_cached(der) if len(der) <= CACHED_BYTES_MAX else parse(der)
+
+
+def _parsed(chain: Sequence[Any]) -> list[Certificate]:
     """Reads certificates of the module `_ssl`. Raises ValueError."""
-    return [_parse(each.public_bytes(_ssl.ENCODING_DER)) for each in chain or ()]
+    return [_parse(each.public_bytes(_ssl.ENCODING_DER)) for each in chain]

@@ -36,12 +36,15 @@ class Contents:
         own, listed = parse_pem(self.certificate_pem), parse_pem(self.authorities_pem)
         trusted = Authorities(listed, partial(_is_issued_by, frozenset([*own, *listed])))
         # On the client port, a root's constraints may be what keeps an intermediate from naming any user.
-        if "client" not in purposes and trusted.are_complete():
+        if "client" not in purposes:
             trusted = replace(trusted, up_to_roots=True)
         self.certificates = Certificates(own, certificate, trusted, authorities, purposes)
 
     def completed_chain(self) -> bytes:
-        """Returns a single certificate followed by its issuers, in PEM; empty: there is nothing to add."""
+        """Returns the node's certificate followed by its issuers from the CA file, in PEM.
+
+        The result is empty if the certificate's file has a chain already, or the CA file has no issuer of it.
+        """
         own = self.certificates.own
         chain = self.certificates.authorities.extended(own)
         if len(own) != 1 or len(chain) == 1:
@@ -57,9 +60,10 @@ def read_revocations(authorities: Path) -> Revocations:
 def _is_issued_by(
     installed: frozenset[Certificate], certificate: Certificate, issuer: Certificate
 ) -> bool:
-    """Checks the signature of what a peer has sent. Among the `installed` certificates, key identifiers are enough.
+    """Returns whether `issuer` has signed a certificate.
 
-    So most nodes never load the package `cryptography`.
+    If both come from the node's own files (`installed`), matching key identifiers are proof enough. So most nodes never
+    load the package `cryptography`. In all other cases, the signature is verified.
     """
     named = certificate.issuer_key_id
     is_named = named == issuer.key_id if named else certificate == issuer

@@ -5,14 +5,22 @@ from __future__ import annotations
 import contextlib
 import ssl
 import tempfile
+from collections.abc import Iterable, Iterator
 from pathlib import Path
+
+import structlog
 
 from coordinator.certificates.contents import Contents
 from coordinator.certificates.mistakes import explain_authorities, explain_pair
 from coordinator.errors import ConfigError
 from coordinator_common.chains import trust
+from coordinator_common.x509 import Certificate
 
 _ALERTS = ("SSLV3_ALERT_", "TLSV1_ALERT_", "TLSV13_ALERT_")
+_TRUSTED_FOR_CLIENTS = bytes.fromhex("300c300a06082b06010505070302")
+"""OpenSSL's trust settings of a certificate (`X509_CERT_AUX`) in DER, with client authentication as the one use."""
+
+log = structlog.get_logger()
 
 
 def make_context(contents: Contents, *, server: bool = True) -> ssl.SSLContext:
@@ -29,25 +37,21 @@ def make_context(contents: Contents, *, server: bool = True) -> ssl.SSLContext:
     _load_certificate(context, contents.certificate_file, contents)
     if contents.authorities_file is not None:
         _load_authorities(context, contents.authorities_file, contents)
-        if contents.certificates.authorities.up_to_roots:
-            context.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN
     if chain := contents.completed_chain():
         _prepare_chain(context, chain, contents)
     return context
 
 
 def check_pair(contents: Contents) -> None:
-    """Raises ConfigError unless the certificate and its key can be loaded. It reads no long revocation lists."""
+    """Raises ConfigError if the certificate or its key can't be loaded. The CA file, which may be long, is not read."""
     _load_certificate(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), contents.certificate_file, contents)
 
 
 def _prepare_chain(context: ssl.SSLContext, chain: bytes, contents: Contents) -> None:
     """Saves OpenSSL from building and verifying the chain of a single certificate in every handshake."""
-    # Python loads a chain only from a file. Without a temporary folder, handshakes are merely slower.
-    with contextlib.suppress(OSError), tempfile.NamedTemporaryFile(suffix=".pem") as file:
-        file.write(chain)
-        file.flush()
-        _load_certificate(context, Path(file.name), contents)
+    # Without a temporary folder, handshakes are merely slower.
+    with contextlib.suppress(OSError), _as_file(chain) as file:
+        _load_certificate(context, file, contents)
 
 
 def _load_certificate(context: ssl.SSLContext, certificate: Path, contents: Contents) -> None:
@@ -64,13 +68,55 @@ def _load_certificate(context: ssl.SSLContext, certificate: Path, contents: Cont
 
 def _load_authorities(context: ssl.SSLContext, authorities: Path, contents: Contents) -> None:
     """Lets a context require a certificate that one of these authorities signed. Raises ConfigError."""
+    trusted = contents.certificates.authorities
+    has_whole_chains = any(
+        not each.is_root and each not in trusted.rootless for each in trusted.certificates
+    )
+    # With VERIFY_X509_PARTIAL_CHAIN, OpenSSL stops at the first authority that is in the file, and ignores its root.
+    verifies_roots = trusted.up_to_roots and (has_whole_chains or not trusted.rootless)
+    if verifies_roots and trusted.rootless:
+        _mark_as_anchors(context, trusted.rootless)
     try:
         trust(context, authorities)
     except ssl.SSLError:
         raise ConfigError(explain_authorities(contents, authorities)) from None
     except OSError as error:
         raise ConfigError(f"can't read {authorities}: {error.strerror}") from None
+    if verifies_roots:
+        context.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN
     context.verify_mode = ssl.CERT_REQUIRED
+
+
+def _mark_as_anchors(context: ssl.SSLContext, intermediates: Iterable[Certificate]) -> None:
+    """Makes some intermediates trust anchors for clients, as `openssl x509 -addtrust clientAuth` does.
+
+    Call this before loading the CA file, because OpenSSL keeps the first copy of a certificate. OpenSSL checks neither
+    the purposes nor the dates of such an anchor. So the purposes are checked here, and the dates in `Admission`.
+    """
+    marked = "".join(
+        ssl.DER_cert_to_PEM_cert(each.der + _TRUSTED_FOR_CLIENTS)
+        for each in intermediates
+        if each.is_authority and "client" in each.purposes_as_issuer
+    ).replace(" CERTIFICATE-", " TRUSTED CERTIFICATE-")
+    try:
+        if marked:
+            with _as_file(marked.encode()) as file:
+                context.load_verify_locations(file)
+    except OSError as error:
+        log.warning(
+            "the intermediates in tls_client_ca_file whose root is missing let no client in: "
+            "the node can't load them from a temporary file",
+            error=str(error),
+        )
+
+
+@contextlib.contextmanager
+def _as_file(content: bytes) -> Iterator[Path]:
+    """Yields a temporary file, as Python loads chains and trust settings only from files. Raises OSError."""
+    with tempfile.NamedTemporaryFile(suffix=".pem") as file:
+        file.write(content)
+        file.flush()
+        yield Path(file.name)
 
 
 def explain(error: ssl.SSLError) -> str:

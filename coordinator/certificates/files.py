@@ -13,7 +13,7 @@ from typing import Generic, TypeVar
 
 import structlog
 
-from coordinator.certificates.admission import Admission
+from coordinator.certificates.admission import Admission, Revoked
 from coordinator.certificates.contents import Contents, read_revocations
 from coordinator.certificates.contexts import check_pair
 from coordinator.certificates.mistakes import ignored_content, wrong_intermediate
@@ -47,7 +47,7 @@ class Renewable(Generic[T]):
         revoked: RevokedByCluster,
         host: str = "",
     ) -> None:
-        """`files`: a certificate, its key, and perhaps authorities. Raises ConfigError if they can't be loaded.
+        """`files` are a certificate, its key, and an optional CA file. Raises ConfigError if they can't be loaded.
 
         The log warns before they expire, if they are unfit for `purposes`, and if the certificate does not name `host`.
         """
@@ -66,7 +66,7 @@ class Renewable(Generic[T]):
 
     @property
     def validities(self) -> list[Validity]:
-        """Of the certificate in use, and of the authorities if there are any."""
+        """The status of the certificate in use, followed by that of the CA file if there is one."""
         certificates = self.contents.certificates
         own = replace(
             self._of_own,
@@ -87,8 +87,8 @@ class Renewable(Generic[T]):
     def renew(self, force: bool = False) -> bool:
         """Reads the files again after a change or a failure, or with `force`; returns whether `current` is new.
 
-        It stays as it is if they can't be used, for instance while only some of them have been replaced. New
-        revocations apply even then, as a new `admission`.
+        `current` is kept if the files can't be used, for instance while only some of them have been replaced. New
+        revocations apply even then, through a new `admission`. Any thread may call this method.
         """
         with self._reloading:
             self._warn_of_expiry()
@@ -124,7 +124,7 @@ class Renewable(Generic[T]):
     def _reload(self) -> None:
         contents = self._read()
         check_pair(contents)
-        # A mistake that exists already may stay, so that it holds up no renewal.
+        # A mistake that the files in use have too is accepted, so that it does not prevent a renewal.
         if (ignored := ignored_content(contents)) and not ignored_content(self.contents):
             raise ConfigError(ignored)
         admission = Admission(contents, self._revoked, self.admission)
@@ -141,14 +141,12 @@ class Renewable(Generic[T]):
         self._use(contents, made, admission)
 
     def _lockout_by(self, contents: Contents) -> str:
-        """Returns why clients that accept the certificate in use would refuse the new one; empty: none is known."""
+        """Returns why clients that accept the certificate in use would refuse the new one, or an empty string."""
         if (wrong := wrong_intermediate(contents)) and not wrong_intermediate(self.contents):
             return wrong
-        old, new = self.contents.certificates, contents.certificates
-        # Another authority may be unable to name the host, as a public one is for a private address.
-        is_renewal = old.own and new.own and old.own[0].issuer == new.own[0].issuer
+        new = contents.certificates
         host = validity_of_chain(new.own, new.authorities, self._host).missing_host
-        if is_renewal and host and not self._of_own.missing_host:
+        if host and not self._of_own.missing_host:
             return f"the certificate in {contents.certificate_file} no longer names {host}, which this node advertises"
         return ""
 
@@ -171,7 +169,7 @@ class Renewable(Generic[T]):
     @staticmethod
     def _is_revoked(contents: Contents, admission: Admission) -> bool:
         own = contents.certificates.own
-        return bool(own and admission.refusal_of_shown(own, dates=False))
+        return isinstance(admission.refusal_of_shown(own, dates=False), Revoked)
 
     def _use(self, contents: Contents, made: T, admission: Admission) -> None:
         own, authorities = contents.certificates.own, contents.certificates.authorities

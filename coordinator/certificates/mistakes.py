@@ -21,7 +21,7 @@ _TOO_WEAK = {
 
 
 def ignored_content(contents: Contents) -> str:
-    """Describes what the file of authorities has where a revocation list was probably meant; empty: nothing."""
+    """Describes content of the CA file that OpenSSL skips, such as a list in DER. Empty if there is none."""
     file = contents.authorities_file
     if _DER.search(contents.authorities_pem):
         return (
@@ -42,7 +42,7 @@ def wrong_intermediate(contents: Contents) -> str:
 
 
 def broken_block(content: bytes, file: Path) -> str:
-    """Describes a PEM block that does not end properly; empty: there is none."""
+    """Describes a PEM block that does not end properly. Returns an empty string if there is none."""
     if b"----------BEGIN" in content:
         return f"{file} lacks a line break between the END line of one PEM block and the BEGIN line of the next"
     parts = _BEGIN.split(content)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 LIST = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----\s*", re.DOTALL)
 FILES_CACHED_MAX = 2
-"""One for clients and one for members: a failing reload reads the same long lists again and again."""
+"""The CA files for clients and for members are cached, as a failing reload reads their long lists repeatedly."""
 
 
 class Revocations:
@@ -46,7 +46,7 @@ class Revocations:
         return authority.subject in self._serials
 
     def joined(self, other: Revocations) -> Revocations:
-        """Returns the entries of both; this very object if the other adds none."""
+        """Returns the entries of both, or `self` if `other` adds none."""
         more = {
             issuer: serials | known
             for issuer, serials in other._serials.items()

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from cryptography import x509
 
 AUTHORITIES_MAX = 32
-"""Only the newest so many of a file are reported."""
+"""The maximum number of authorities that are reported for a file. The newest ones are chosen."""
 DAY_S = 86_400
 WARN_S_MAX = 30 * DAY_S
 WARN_SHARE = 0.2
@@ -27,16 +27,19 @@ WARN_SHARE = 0.2
 
 @dataclass(frozen=True)
 class Validity:
-    """Times are in seconds since 1970; infinite: not known, as OpenSSL accepts some files that we can't read."""
+    """The status of one file of certificates.
+
+    Times are in seconds since 1970. They are infinite if unknown, as OpenSSL accepts some files that we can't parse.
+    """
 
     expires_s: float = math.inf
     warn_s: float = math.inf
     missing_host: str = ""
     """A host that the certificate should name, but does not."""
     authorities: tuple[str, ...] = ()
-    """The labels of those in a file of authorities, the oldest first; for a chain, of those that have signed it."""
+    """The labels of the authorities in a CA file, or of those that have signed a chain. The oldest comes first."""
     id: str = ""
-    """That of the first certificate of a chain."""
+    """The `Certificate.id` of the first certificate of a chain."""
     revoked: bool = False
     issuer_ids: tuple[str, ...] = ()
     expiring_authority: str = ""
@@ -44,10 +47,10 @@ class Validity:
     intermediates: tuple[str, ...] = ()
     fault: str = ""
     reload_error: str = ""
-    """`ExamineResponse` in cluster.proto describes these seven."""
+    """`ExamineResponse` in cluster.proto describes the fields from `revoked` on."""
 
     def limited_by(self, authorities: Iterable[Certificate]) -> Validity:
-        """Returns the same with the dates of the authority that expires first, unless that is later."""
+        """Returns a copy whose dates are those of the authority that expires first, if it expires before the file."""
         dates = [(*_times(each), each.name[:64] or "authority") for each in authorities]
         dates.append((self.expires_s, self.warn_s, self.expiring_authority))
         expires_s, warn_s, name = min(dates)
@@ -55,7 +58,7 @@ class Validity:
 
 
 def validity_of_chain(own: Chain, authorities: Authorities, host: str = "") -> Validity:
-    """Describes a certificate. It ends with the first in its chain that expires, whichever file has that."""
+    """Describes a node's certificate. Its expiry is the earliest in its chain, whichever file has that link."""
     if not own:
         return Validity()
     chain = authorities.extended(authorities.chain_of(own))
@@ -74,10 +77,11 @@ def validity_of_chain(own: Chain, authorities: Authorities, host: str = "") -> V
 
 
 def validity_of_authorities(authorities: Authorities, own: Chain = ()) -> Validity:
-    """Describes trusted authorities. They end with the first that is in use, and at the latest with the last of all.
+    """Describes a CA file. Its expiry is that of the first authority in use, and at the latest that of its last one.
 
-    Those above the node's `own` certificate count as in use, and so does the newest version of each valid intermediate.
-    If none is valid, the last one counts. Any other may have been replaced, and be left over.
+    The authorities above the node's `own` certificate count as in use, and so does the newest version of each valid
+    intermediate. If no intermediate is valid, the one that expires last counts. Other authorities don't count, because
+    they may be left over from a replacement.
     """
     found, now_s = sorted(authorities.certificates, key=_times), time.time()
     intermediates = [each for each in found if each.is_authority and not each.is_root]
@@ -87,7 +91,7 @@ def validity_of_authorities(authorities: Authorities, own: Chain = ()) -> Validi
     in_use = [link for each in issuing for link in authorities.extended([each])]
     in_use += [each for each in authorities.extended(authorities.chain_of(own)) if each in found]
     parents = _signers(intermediates, authorities)
-    if not replace(authorities, certificates=[*roots, *intermediates]).are_complete():
+    if replace(authorities, certificates=[*roots, *intermediates]).rootless:
         # The missing link may lead to any of the roots.
         parents += roots
     return Validity(

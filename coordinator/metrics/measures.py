@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from coordinator.thresholds import DISK_SLOW_S, DISK_SLOW_SYNCS
+from coordinator_common.diagnosis.facts import Certificate
 
 SHORT_S = tuple(0.000125 * 2**step for step in range(17))
 """Bounds from an eighth of a millisecond to 8 seconds: those of etcd's histograms, and three below."""
@@ -43,29 +44,6 @@ class Histogram:
     def count_above(self, duration_s: float) -> int:
         """Returns how many durations were in a higher class than this one."""
         return sum(self.counts[bisect_left(self.bounds, duration_s) + 1 :])
-
-
-@dataclass(frozen=True)
-class CertificateStatus:
-    """A file of certificates that is in use. Times are in seconds since 1970."""
-
-    setting: str
-    """The setting that names the file, such as `tls_cert_file` or `peer_tls_ca_file`."""
-    expires_s: float
-    warn_s: float
-    """From then on, it should be renewed."""
-    missing_host: str = ""
-    """The host that this node advertises to clients, if the certificate should name it but does not."""
-    authorities: tuple[str, ...] = ()
-    id: str = ""
-    revoked: bool = False
-    issuer_ids: tuple[str, ...] = ()
-    expiring_authority: str = ""
-    parents: tuple[str, ...] = ()
-    intermediates: tuple[str, ...] = ()
-    fault: str = ""
-    reload_error: str = ""
-    """`ExamineResponse` in cluster.proto describes the fields from `authorities` on."""
 
 
 @dataclass
@@ -196,7 +174,7 @@ class Measures:
         self.loop_stalls = 0
         self.loop_delay = Histogram(SHORT_S)
         """How late the event loop runs a timer: everything that this node does waits for so long."""
-        self.certificates: Callable[[], Sequence[CertificateStatus]] = tuple
+        self.certificates: Callable[[], Sequence[Certificate]] = tuple
         """Returns the files of certificates in use; none without TLS."""
         self.revocations_revision: Callable[[], int] = int
         """Returns the revision up to which revoked certificates are refused."""

@@ -192,32 +192,44 @@ class Acceptor:
             self._socket.listen(self._backlog)
 
     async def _establish(self, accepted: socket.socket, connection: Accepted, host: str) -> None:
+        protocol, encryption = cast("asyncio.Protocol", connection), self._encryption
         try:
-            protocol = await self._secure(accepted, cast("asyncio.Protocol", connection))
-            await self._loop.connect_accepted_socket(lambda: protocol, accepted)
+            if encryption is None:
+                await self._loop.connect_accepted_socket(lambda: protocol, accepted)
+                return
+            version = encryption.version
+            tls = await self._secure(accepted, protocol, encryption, host)
+            await self._loop.connect_accepted_socket(lambda: tls or protocol, accepted)
+            # After a revocation, the servers check only the connections that are established at that time.
+            if tls is not None and encryption.version != version and encryption.refuses(tls):
+                tls.abort()
         except OSError as error:
             # The client does not speak TLS, has no valid certificate, is too slow, or has disconnected.
-            if self._encryption is not None:
-                self._encryption.handshake_failed(error, host)
+            if encryption is not None:
+                encryption.handshake_failed(error, host)
         finally:
             if not connection.connected:
                 connection.connection_lost(None)
 
     async def _secure(
-        self, accepted: socket.socket, protocol: asyncio.Protocol
-    ) -> asyncio.Protocol:
-        """Does the TLS handshake, if any, and returns the socket's protocol. Closes the socket if it raises."""
-        if (encryption := self._encryption) is None:
-            return protocol
+        self, accepted: socket.socket, protocol: asyncio.Protocol, encryption: Encryption, host: str
+    ) -> TlsTransport | None:
+        """Does the TLS handshake, and judges the client's certificates. Closes the socket if it raises.
+
+        Returns None if the client does not use TLS, and need not.
+        """
         try:
             async with asyncio.timeout(self._timeout_s):
                 if not (await self._begins_tls(accepted) or encryption.required):
-                    return protocol
+                    return None
             # The time starts again: cutting off a slow client would waste the work that both sides have done.
             async with asyncio.timeout(self._timeout_s):
                 context = encryption.context if self._http2 else encryption.context_without_http2
                 transport = TlsTransport(context, protocol)
                 await transport.shake_hands(accepted, partial(self._await_turn, accepted))
+            # This runs in the turn of the handshake's last step, so its time counts towards the scheduler's budget.
+            if encryption.refuses(transport, new=True, host=host):
+                raise ConnectionRefusedError
         except BaseException:
             accepted.close()
             raise

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import ssl
 import time
 from collections import OrderedDict
-from collections.abc import Sequence
-from functools import lru_cache
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -28,7 +28,7 @@ ALPN = ("h2", ALPN_HTTP1)
 REVOCATION_CHECK_S = 1.0
 """How often the certificate files are checked for changes."""
 CONNECTIONS_REMEMBERED_MAX = 65_536
-"""Of grpcio's server, which does not say when a connection begins or ends."""
+"""How many connections of grpcio's server are remembered. That server does not say when a connection ends."""
 
 
 class _Contexts(NamedTuple):
@@ -58,8 +58,9 @@ class Encryption:
         self.required = required
         self.revoked = revoked or RevokedByCluster()
         """These are refused besides those in the file of authorities."""
-        self._refusal_of_pem = lru_cache(CERTIFICATES_CACHED_MAX)(self._judge_pem)
-        self.revoked.on_change(self._refusal_of_pem.cache_clear)
+        self._refusals: dict[tuple[bytes, int | None, int], str] = {}
+        """The cached results of `_refusal_of_pem`."""
+        self.revoked.on_change(self._refusals.clear)
         self._admitted: OrderedDict[int, None] = OrderedDict()
         """Hashes of the connections of grpcio's server that have made a call, the latest caller last."""
         files = certificate, key, client_authorities
@@ -79,7 +80,7 @@ class Encryption:
 
     @property
     def validities(self) -> Sequence[Validity]:
-        """Of the certificate in use, and of the clients' authorities if there are any."""
+        """The status of the certificate in use, followed by that of the clients' CA file if there is one."""
         return self._current.validities
 
     def handshake_failed(self, error: OSError, host: str) -> None:
@@ -91,12 +92,17 @@ class Encryption:
         if isinstance(error, ssl.SSLError) and not isinstance(error, left):
             report_refused_handshake(host, explain(error))
 
-    def refuses(self, transport: asyncio.BaseTransport, *, new: bool = False) -> bool:
-        """Returns whether the chain of a connected client is revoked, or has expired before a `new` connection."""
+    def refuses(
+        self, transport: asyncio.BaseTransport, *, new: bool = False, host: str = ""
+    ) -> bool:
+        """Returns whether the chain of a client is revoked, or has expired before a `new` connection.
+
+        `host` is the client's address for the log, if the transport does not know it yet.
+        """
         encrypted = transport.get_extra_info("ssl_object")
         reason = "" if encrypted is None else self._current.admission.refusal(encrypted, new=new)
         if reason:
-            report_refused_handshake(address_of(transport), reason)
+            report_refused_handshake(host or address_of(transport), reason)
         return bool(reason)
 
     def refusal_of_call(self, pem: bytes, peer: str, *, resumed: bool) -> str:
@@ -118,9 +124,21 @@ class Encryption:
             self._admitted.popitem(last=False)
         return ""
 
-    def _judge_pem(self, pem: bytes, second: int | None) -> str:
-        """`second`: the time for which the verdict is cached; None: dates don't count."""
-        return self._current.admission.refusal_of_shown(parse_pem(pem), dates=second is not None)
+    def _refusal_of_pem(self, pem: bytes, second: int | None) -> str:
+        """Judges certificates, with a cache. `second` is the present time, or None if dates don't count."""
+        key = hashlib.sha256(pem).digest(), second, self.renewals
+        if key not in self._refusals:
+            if len(self._refusals) >= CERTIFICATES_CACHED_MAX:
+                self._refusals.clear()
+            self._refusals[key] = self._current.admission.refusal_of_shown(
+                parse_pem(pem), dates=second is not None
+            )
+        return self._refusals[key]
+
+    @property
+    def version(self) -> object:
+        """A value that changes whenever a client that was admitted may have to be refused."""
+        return self.renewals, self.revoked.ids
 
     @property
     def asks_for_certificates(self) -> bool:
@@ -138,11 +156,29 @@ class Encryption:
         renewed = self._current.renew(force)
         if self._current.admission is not before:
             self.renewals += 1
-            self._refusal_of_pem.cache_clear()
         return renewed
 
+    def follow_changes(self, close_refused: Callable[[], None]) -> asyncio.Task[None]:
+        """Starts a task that reloads changed files, until the caller cancels it.
+
+        `close_refused` is called after each reload, whoever has made it, and after each revocation by the cluster.
+        """
+
+        async def follow(seen: int) -> None:
+            while True:
+                await asyncio.sleep(REVOCATION_CHECK_S)
+                # A long revocation list would hold the event loop for most of a second.
+                await asyncio.to_thread(self.renew)
+                if seen != self.renewals:
+                    seen = self.renewals
+                    # As a callback of the event loop, it can fail without ending this task.
+                    asyncio.get_running_loop().call_soon(close_refused)
+
+        self.revoked.on_change(close_refused)
+        return asyncio.create_task(follow(self.renewals))
+
     def credentials(self) -> grpc.ServerCredentials:
-        """Returns the same for grpcio's server."""
+        """Returns the certificate and the authorities for grpcio's server, which asks for changes itself."""
         import grpc
 
         seen = self.renewals

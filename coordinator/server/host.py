@@ -16,7 +16,7 @@ from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Caller, Gateway, Host, SharedT, Site, User
 from coordinator.metrics.measures import Measures
-from coordinator.net.encryption import REVOCATION_CHECK_S, Encryption
+from coordinator.net.encryption import Encryption
 from coordinator.net.http.health import register_health
 from coordinator.net.http.listener import HttpListener
 from coordinator.net.rpc import Call, Service
@@ -92,7 +92,7 @@ class NodeHost:
         """By the names of their addresses."""
         self._collectors: list[Collector] = []
         self._shared: dict[object, Any] = {}
-        self._revocation_check: asyncio.TimerHandle | None = None
+        self._revocation_check: asyncio.Task[None] | None = None
         self.node.on_accounts_change(self._accounts_changed)
         self._closing: list[_Closing] = []
         self.node.freshness.on_change(self._freshness_changed)
@@ -289,8 +289,9 @@ class NodeHost:
         if HTTP_ADDRESS in self._tcp:
             await self._tcp[HTTP_ADDRESS].start()
         if (encryption := self._encryption) is not None:
-            self._check_files(encryption, encryption.renewals)
-            encryption.revoked.on_change(lambda: self._close_revoked(encryption))
+            self._revocation_check = encryption.follow_changes(
+                lambda: self._close_revoked(encryption)
+            )
 
     def add_probes(self, not_ready: Callable[[], str]) -> None:
         """Gives every address with HTTP /livez and /readyz. Must be called before `start`."""
@@ -338,15 +339,6 @@ class NodeHost:
             if closes and not closed_before:
                 for transport in each.port.transports():
                     transport.abort()
-
-    def _check_files(self, encryption: Encryption, seen: int) -> None:
-        """Takes changed certificate files into use; repeats itself. `seen`: see `Encryption.renewals`."""
-        encryption.renew()
-        self._revocation_check = asyncio.get_running_loop().call_later(
-            REVOCATION_CHECK_S, self._check_files, encryption, encryption.renewals
-        )
-        if encryption.renewals != seen:
-            self._close_revoked(encryption)
 
     def _close_revoked(self, encryption: Encryption) -> None:
         """Closes connections whose certificate was revoked."""

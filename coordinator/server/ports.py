@@ -250,8 +250,7 @@ class _Connection(asyncio.Protocol):
         # uvloop's transports are no subclasses of asyncio's.
         self.transport = transport = cast("asyncio.Transport", transport)
         port = self._port
-        closed = port.stopped or (port.endpoint.closed is not None and port.endpoint.closed())
-        if closed or (port.encryption and port.encryption.refuses(transport, new=True)):
+        if port.stopped or (port.endpoint.closed is not None and port.endpoint.closed()):
             transport.abort()
             return
         client = Client(port.access, transport.get_extra_info, changed=self._await_login)

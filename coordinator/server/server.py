@@ -33,7 +33,7 @@ from coordinator.consensus.folder import IDENTITY
 from coordinator.consensus.settings import EngineSettings
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.interface import Gateway
-from coordinator.metrics.measures import CertificateStatus, Measures
+from coordinator.metrics.measures import Measures
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.front.metrics import FrontCollector
 from coordinator.net.grpc.front.server import FrontServer
@@ -66,6 +66,7 @@ from coordinator.version import BUILD
 from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.stalls import StallMonitor
 from coordinator.work.workers import Workers
+from coordinator_common.diagnosis.facts import Certificate
 
 if TYPE_CHECKING:
     from coordinator.net.grpc.grpc_aio import GrpcAioServer
@@ -151,10 +152,10 @@ def peer_tls_of(settings: Settings, revoked: RevokedByCluster | None = None) -> 
     )
 
 
-def certificates_of(clients: Encryption | None, peers: PeerTls | None) -> list[CertificateStatus]:
+def certificates_of(clients: Encryption | None, peers: PeerTls | None) -> list[Certificate]:
     """Describes the files that are in use."""
     return [
-        CertificateStatus(name, **vars(each))
+        Certificate(setting=name, **vars(each))
         for tls, names in (
             (clients, ("tls_cert_file", "tls_client_ca_file")),
             (peers, ("peer_tls_cert_file", "peer_tls_ca_file")),
@@ -463,10 +464,9 @@ class Server:
             )
             return
         log.info("SIGHUP: reloading the certificates")
-        if self._encryption is not None:
-            self._encryption.renew(force=True)
-        if self._peer_tls is not None:
-            await asyncio.to_thread(self._peer_tls.renew, force=True)
+        for tls in (self._encryption, self._peer_tls):
+            if tls is not None:
+                await asyncio.to_thread(tls.renew, force=True)
 
     async def failed(self) -> BaseException:
         """Waits for an error because of which the node must stop, and returns it."""

@@ -283,6 +283,9 @@ def test_sighup_reloads_certificates_whose_files_look_unchanged(tmp_path):
     with running(tmp_path, SERVE.format(*ports), *options) as node:
         node.wait_for("serving")
         assert shown() == {first}
+        # No file has been touched, so only the signal can cause these reloads.
+        reload(node)
+        node.wait(lambda: (tmp_path / "log").read_text().count("certificate files are in use") == 2)
         second = renew()
         reload(node)
         node.wait(lambda: shown() == {second})

@@ -252,9 +252,9 @@ MUTATIONS = [
     ),
     Mutation(
         "a-resumed-session-is-judged-by-its-dates",
-        "coordinator/net/grpc/front/new_connection.py",
-        "refuses(transport, new=True)",
-        "refuses(transport)",
+        "coordinator/net/acceptor.py",
+        "refuses(transport, new=True,",
+        "refuses(transport,",
         "tests/unit/certificates/test_chains.py",
     ),
     Mutation(

@@ -15,11 +15,12 @@ def of_host(name: str, module: str, old: str, new: str, test: str = HOST) -> Mut
 
 MUTATIONS = [
     of_host("the-ports-of-gateways-have-tls", "host", "self._encryption if tls else None", "None"),
-    of_host(
+    Mutation(
         "gateways-refuse-revoked-certificates",
-        "ports",
-        "port.encryption and port.encryption.refuses(transport, new=True)",
+        "coordinator/net/acceptor.py",
+        "encryption.refuses(transport, new=True, host=host)",
         "False",
+        HOST,
     ),
     of_host(
         "gateways-cut-off-revoked-certificates",

@@ -159,13 +159,17 @@ def test_a_reload_renews_the_certificate_and_ends_no_process(guest):
     wait_reloads(1)
     assert guest.run(processes) == before
 
+    # No file has been touched, so only the two signals can have made both ports reload twice.
+    guest.run(f"{N1} systemctl reload coordinator")
+    wait(guest, f"[ $({N1} journalctl -u coordinator | grep -c 'files are in use') = 4 ]")
+
     process = guest.run(PROCESS)
     guest.run(f"""
         coordinator certs renew alone
         for file in node-n1.pem node-n1.key; do {N1} "cat >/etc/coordinator/$file" <alone/n1/$file; done
         {N1} systemctl reload coordinator
     """)
-    wait_reloads(2)
+    wait_reloads(3)
     shown = guest.run(
         """python3 -c 'import ssl; print(ssl.get_server_certificate(("10.0.0.1", 2379)))'"""
     )

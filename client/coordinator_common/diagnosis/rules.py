@@ -644,6 +644,7 @@ def _backups(case: _Case) -> _Found:
 
 
 def _advice_on_unreachable(why: str) -> str:
+    """Chooses advice by the wording of `tls.explain`, as gRPC reports a failed handshake only as text."""
     if "its certificate" in why:
         return (
             "Check that its `tls_cert_file` is valid, names this host and has its intermediate authorities, and that "

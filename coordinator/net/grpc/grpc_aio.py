@@ -12,8 +12,9 @@ import structlog
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
+from coordinator.certificates.admission import Revoked
 from coordinator.errors import INTERNAL_MESSAGE, ConfigError, RequestError, Status
-from coordinator.net.encryption import REVOCATION_CHECK_S, Encryption
+from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.common import (
     KEEP_ALIVE_S,
     KEEP_ALIVE_TIMEOUT_S,
@@ -134,15 +135,13 @@ class _RevocationCheck:
         self._encryption = encryption
         self._calls: dict[asyncio.Task[Any], grpc.aio.ServicerContext[Any, Any]] = {}
         """The calls in progress that were not ended here."""
-        self._timer: asyncio.TimerHandle | None = None
-        if encryption is not None:
-            encryption.revoked.on_change(self._end_refused)
+        self._following: asyncio.Task[None] | None = None
 
     @contextmanager
     def of(self, context: grpc.aio.ServicerContext[Any, Any]) -> Iterator[None]:
         """Raises RequestError before the block or in it, if the certificate of a call is revoked."""
         if refusal := self._refusal(context):
-            raise _revoked() if refusal.endswith("is revoked") else _not_valid(refusal)
+            raise _revoked() if isinstance(refusal, Revoked) else _not_valid(refusal)
         task = asyncio.current_task()
         assert task is not None
         self._calls[task] = context
@@ -164,17 +163,10 @@ class _RevocationCheck:
         pem = b"".join([*known.get("x509_pem_cert", ()), *known.get("x509_pem_cert_chain", ())])
         return encryption.refusal_of_call(pem, context.peer(), resumed=resumed)
 
-    def watch(self, seen: int = -1) -> None:
-        """Ends calls after the files have changed; repeats itself. `seen`: see `Encryption.renewals`."""
-        if self._encryption is None:
-            return
-        self._encryption.renew()
-        renewals = self._encryption.renewals
-        self._timer = asyncio.get_running_loop().call_later(
-            REVOCATION_CHECK_S, self.watch, renewals
-        )
-        if renewals != seen:
-            self._end_refused()
+    def watch(self) -> None:
+        """From now on, ends the calls whose certificate is revoked while they run."""
+        if self._encryption is not None:
+            self._following = self._encryption.follow_changes(self._end_refused)
 
     def _end_refused(self) -> None:
         for task, context in list(self._calls.items()):
@@ -183,8 +175,8 @@ class _RevocationCheck:
                 task.cancel()
 
     def close(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
+        if self._following is not None:
+            self._following.cancel()
 
 
 class _Handlers:

@@ -9,10 +9,13 @@ import errno
 import socket
 import ssl
 import tempfile
+import threading
 import time
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import grpc
 import pytest
@@ -25,16 +28,19 @@ from grpc.experimental.session_cache import ssl_session_cache_lru  # type: ignor
 from coordinator import limit_log
 from coordinator.access.identity import user_in
 from coordinator.agent.nodes import Nodes
-from coordinator.certificates import contexts, revocation
+from coordinator.certificates import admission, contents, contexts, revocation
 from coordinator.certificates.validity import DAY_S, is_signed_by
 from coordinator.consensus.encryption import PeerTls
 from coordinator.net.encryption import Encryption
 from coordinator_client._transport.tls_probe import GREETING
 from coordinator_common import reloading
 from coordinator_common import tls as library_tls
+from coordinator_common.chains import LENGTH_MAX
 from coordinator_common.tls import CurrentContext, Tls, fault_of_own_certificate
+from coordinator_common.x509 import parse_pem
 from tests.support.company import ENDING, EXPIRED, FUTURE, Issued, install
 from tests.support.hosts import SERVERS
+from tests.support.waiting import until
 from tests.unit.net.grpc.echoing import put, serving
 
 ROOT = Issued("Root CA", days=(-1, 3650))
@@ -51,6 +57,11 @@ DEAD_ROOT = Issued("Root CA", days=EXPIRED, key_of=ROOT)
 RESPELLED = copy.copy(POLICY)
 RESPELLED.name = x509.Name.from_rfc4514_string("CN=POLICY  ca")
 BELOW_RESPELLED = Issued("Our CA", RESPELLED, key_of=OURS)
+FOREIGN = Issued("Foreign CA")
+PARTNER = Issued("Partner CA", FOREIGN)
+EXPIRED_PARTNER = Issued("Partner CA", FOREIGN, EXPIRED, key_of=PARTNER)
+PARTNER_FOR_SERVERS = Issued("Partner CA", FOREIGN, key_of=PARTNER, only="SERVER_AUTH")
+GUEST = Issued("guest", PARTNER)
 TLS_1_2, TLS_1_3 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
 
 
@@ -117,6 +128,11 @@ PEERS: dict[str, tuple[list[Issued | bytes], list[Issued], bool]] = {
     "intermediate alone": ([OURS], [ANN], True),
     "its sibling": ([OURS], [EVE, OTHER, ROOT], False),
     "sibling under the root": ([OURS, ROOT], [EVE, OTHER], True),
+    "beside a whole chain": ([ROOT, OTHER, PARTNER], [GUEST, PARTNER, FOREIGN], True),
+    "that whole chain": ([ROOT, OTHER, PARTNER], [EVE], True),
+    "expired, beside a whole chain": ([ROOT, OTHER, EXPIRED_PARTNER], [GUEST], False),
+    "for servers, beside a whole chain": ([ROOT, OTHER, PARTNER_FOR_SERVERS], [GUEST], False),
+    "no authority, beside a whole chain": ([ROOT, OTHER, GUEST], [Issued("root", GUEST)], False),
     "any order": ([ROOT], [ANN, POLICY, OTHER, OURS], True),
     "missing link": ([ROOT], [ANN, OURS], False),
     "expired anchor": ([OLD], [ANN], False),
@@ -157,10 +173,11 @@ def test_whoever_is_admitted_may_resume(tmp_path, case):
         [Issued("Root CA", key_of=ROOT, excludes=ANN), POLICY],
     ],
 )
-def test_only_the_client_port_verifies_a_complete_file_up_to_its_roots(tmp_path, above):
+@pytest.mark.parametrize("besides", [[], [PARTNER], [GUEST]])
+def test_only_the_client_port_verifies_up_to_the_roots_in_its_file(tmp_path, above, besides):
     context = client_of(tmp_path, [ANN])
     with pytest.raises(ssl.SSLCertVerificationError):
-        shake_hands(context, Encryption(*install(tmp_path, [NODE], OURS, *above)))
+        shake_hands(context, Encryption(*install(tmp_path, [NODE], OURS, *above, *besides)))
     assert admitted_by_member(
         context, PeerTls("n1", *install(tmp_path, [NODE], NODES, OURS, *above))
     )
@@ -216,6 +233,56 @@ def test_each_kind_of_signature_is_verified(new_key, digest, padded):
         for key in (new_key(), new_key())
     )
     assert is_signed_by(one, one) and not is_signed_by(one, other)
+
+
+@pytest.mark.parametrize("signed", [True, False])
+def test_the_signature_decides_if_key_identifiers_differ(signed):
+    (child,), (issuer,) = (
+        parse_pem(OTHER.pem),
+        parse_pem((ROOT if signed else Issued("Root CA")).pem),
+    )
+    child, issuer = replace(child, issuer_key_id=b"one"), replace(issuer, key_id=b"other")
+    assert contents._is_issued_by(frozenset([child, issuer]), child, issuer) is signed
+
+
+@pytest.mark.parametrize("lists", [[], [ROOT.revokes(POLICY)]], ids=["no lists", "lists"])
+def test_the_work_for_a_resumed_session_is_limited(tmp_path, monkeypatch, lists):
+    namesakes = [Issued("Namesake CA")]
+    while len(namesakes) < 3 * LENGTH_MAX:
+        namesakes.append(Issued("Namesake CA", namesakes[-1], (-1, 900 - len(namesakes))))
+    detour = Issued("Other CA", namesakes[-1], (-1, 2000), key_of=OTHER)
+    encryption = Encryption(*install(tmp_path, [NODE], ROOT, *lists))
+    context = client_of(tmp_path, [EVE, OTHER, detour, *namesakes[::-1]], version=TLS_1_2)
+    client, _kept = shake_hands(context, encryption)
+    client, resumed = shake_hands(context, encryption, client.session)
+    monkeypatch.setattr(admission, "_parse", parse := Mock(wraps=admission._parse))
+    monkeypatch.setattr(contents, "_is_signed_by", verify := Mock(wraps=contents._is_signed_by))
+    assert client.session_reused and encryption.refuses(resumed, new=True)
+    assert parse.call_count <= LENGTH_MAX + 1 and verify.call_count <= 2 * LENGTH_MAX
+
+
+async def test_a_revocation_just_after_the_handshake_ends_the_connection(tmp_path, monkeypatch):
+    encryption = Encryption(*install(tmp_path, [NODE], OURS))
+    refuses = encryption.refuses
+
+    def judge_then_revoke(*given, **named):
+        refused = refuses(*given, **named)
+        encryption.revoked.update([f"{ANN.serial:X}"])
+        return refused
+
+    monkeypatch.setattr(encryption, "refuses", judge_then_revoke)
+    async with serving(encryption=encryption) as (_, _, port):
+        assert not await is_served(port, install(tmp_path / "client", [ANN], NODES))
+
+
+@pytest.mark.parametrize("host", SERVERS)
+async def test_the_client_port_reloads_outside_the_event_loop(tmp_path, monkeypatch, host):
+    encryption, threads = Encryption(*install(tmp_path, [NODE], OURS)), []
+    monkeypatch.setattr("coordinator.net.encryption.REVOCATION_CHECK_S", 0.01)
+    monkeypatch.setattr(encryption, "renew", lambda: threads.append(threading.current_thread()))
+    async with serving(host, encryption=encryption):
+        await until(lambda: bool(threads))
+    assert threading.current_thread() not in threads
 
 
 def test_the_library_trusts_an_intermediate_alone(tmp_path):

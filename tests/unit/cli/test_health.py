@@ -24,7 +24,7 @@ from coordinator.api import cluster as cluster_api
 from coordinator.consensus.encryption import PeerTls
 from coordinator.consensus.interface import Condition, Incident
 from coordinator.features.doctor import addresses, gateway
-from coordinator.metrics.measures import BackupStatus, CertificateStatus, LargeRange, SkippedKey
+from coordinator.metrics.measures import BackupStatus, LargeRange, SkippedKey
 from coordinator.net.encryption import Encryption
 from coordinator.node.messages import ProgressQuestion, decode_message, encode_message
 from coordinator.server.server import certificates_of
@@ -41,6 +41,7 @@ from coordinator.state.digest import DIGEST_VERSION
 from coordinator.state.model import RaisedAlarm
 from coordinator_client import Client, connect
 from coordinator_common.diagnosis import rules
+from coordinator_common.diagnosis.facts import Certificate
 from tests.support.company import ENDING, FUTURE, Issued, install
 from tests.support.hosting import Hosted, listed
 from tests.support.waiting import soon, wait_until
@@ -378,7 +379,9 @@ def test_quotas_and_paths_are_shown_to_those_who_may_know_them(examined: Examine
     assert brief(examined.json("doctor", "--user", "ann:top", code=1)) == ["warning backups b"]
     assert len(examined.json("doctor", "--user", "root:top", code=1)["findings"]) == 2
     later_s = time.time() + DAY_S
-    failing = CertificateStatus("tls_cert_file", later_s, later_s, reload_error="/mnt/secret")
+    failing = Certificate(
+        setting="tls_cert_file", expires_s=later_s, warn_s=later_s, reload_error="/mnt/secret"
+    )
     examined.b.measures.certificates = lambda: [failing]
     assert "secret" not in examined.finds(1, "warning certificates b", "warning backups b")
     assert "password is wrong" in examined.run("doctor", "--user", "root:guess", code=3).stderr
@@ -440,9 +443,12 @@ def test_an_alarm_that_an_operator_raised(examined: ExaminedCluster, corrupt: bo
 
 
 def test_certificates(examined: ExaminedCluster) -> None:
-    def files(days: float, *settings: str) -> list[CertificateStatus]:
+    def files(days: float, *settings: str) -> list[Certificate]:
         expires_s = now_s + days * DAY_S
-        return [CertificateStatus(name, expires_s, expires_s - 30 * DAY_S) for name in settings]
+        return [
+            Certificate(setting=name, expires_s=expires_s, warn_s=expires_s - 30 * DAY_S)
+            for name in settings
+        ]
 
     now_s = time.time()
     examined.a.measures.certificates = lambda: files(300, "tls_cert_file")
@@ -521,8 +527,17 @@ def test_settings_and_authorities_that_differ(examined: ExaminedCluster) -> None
     def trust(node: Any, signer: str, *trusted: str, revoked: bool = False) -> None:
         later = time.time() + 100 * DAY_S
         node.measures.certificates = lambda: [
-            CertificateStatus("peer_tls_cert_file", later, later, "", (signer,), "1F", revoked),
-            CertificateStatus("peer_tls_ca_file", later, later, "", trusted),
+            Certificate(
+                setting="peer_tls_cert_file",
+                expires_s=later,
+                warn_s=later,
+                authorities=(signer,),
+                id="1F",
+                revoked=revoked,
+            ),
+            Certificate(
+                setting="peer_tls_ca_file", expires_s=later, warn_s=later, authorities=trusted
+            ),
         ]
 
     for node in examined.bus.nodes:

@@ -15,7 +15,6 @@ import structlog.testing
 
 from coordinator.errors import ConfigError
 from coordinator.net.encryption import Encryption
-from coordinator.net.grpc import grpc_aio
 from coordinator.settings.core import Timing
 from coordinator_client.pb import kv_pb2 as pb
 from tests.support.certificates import Authority, needs_openssl
@@ -266,7 +265,7 @@ def test_unusable_files_are_configuration_errors(authority: Authority, tmp_path:
 async def test_grpcio_refuses_and_ends_the_calls_of_a_revoked_certificate(
     tmp_path: Path, monkeypatch
 ) -> None:
-    monkeypatch.setattr(grpc_aio, "REVOCATION_CHECK_S", 0.02)
+    monkeypatch.setattr("coordinator.net.encryption.REVOCATION_CHECK_S", 0.02)
     authority = Authority(tmp_path)
     stolen, other = authority.issue("stolen"), authority.issue("other")
     encryption = Encryption(*authority.issue("localhost"), authority.file)

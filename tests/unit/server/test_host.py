@@ -19,7 +19,6 @@ import pytest
 from coordinator.access.logins import hash_password
 from coordinator.errors import ConfigError
 from coordinator.gateways.interface import Gateway
-from coordinator.server import host as host_module
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.garbage_collection import GcFreezer
 from coordinator.server.host import NodeHost
@@ -242,7 +241,7 @@ async def test_it_has_tls_and_the_users_of_certificates(tmp_path: Path) -> None:
 async def test_revoked_certificates_are_cut_off_and_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(host_module, "REVOCATION_CHECK_S", 0.02)
+    monkeypatch.setattr("coordinator.net.encryption.REVOCATION_CHECK_S", 0.02)
     authority = Authority(tmp_path)
     files = authority.issue("stolen")
     stolen = authority.client_context("http/1.1", shown=files)

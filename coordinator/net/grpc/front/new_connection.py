@@ -99,7 +99,7 @@ class NewConnection(asyncio.Protocol):
         # uvloop's transports are no subclasses of asyncio's.
         self._transport = transport = cast("asyncio.Transport", transport)
         self._connected_at = self._server.loop.time()
-        if self._server.closed or self._server.refuses(transport, new=True):
+        if self._server.closed:
             transport.abort()
             return
         self._server.users.connections.opened(self, address_of(transport))

@@ -63,7 +63,7 @@ class FrontServer:
         self._encryption = encryption
         self._http1 = http1
         self._users = users
-        self._renewals = 0 if encryption is None else encryption.renewals
+        self._following_files: asyncio.Task[None] | None = None
         self._health = health.Health()
         names = [*(s.name for s in services if s.described), health.NAME]
         self._all_services = (
@@ -110,7 +110,6 @@ class FrontServer:
             self._timing,
             self.statistics,
             self._http1,
-            self._encryption,
             self._users,
         )
         handshake_timeout_s = self._timing.client_greeting_ms / 1000
@@ -134,8 +133,10 @@ class FrontServer:
             for bound in self._sockets
         ]
         self._listening, self._sockets = self._sockets, []
-        if self._encryption is not None:
-            self._encryption.revoked.on_change(lambda: self._close_refused(state))
+        if (encryption := self._encryption) is not None:
+            self._following_files = encryption.follow_changes(
+                lambda: self._close_refused(state, encryption)
+            )
         self._check_connections()
         return state
 
@@ -150,10 +151,8 @@ class FrontServer:
         return handshakes + sum(map(waiting_connections, self._listening or self._sockets))
 
     def _check_connections(self) -> None:
-        """Checks all connections and the TLS certificate; repeats itself."""
+        """Checks all connections; repeats itself."""
         assert self._state is not None
-        if self._renewed():
-            self._close_refused(self._state)
         connections = list(self._state.connections)
         size = max(CHECKED_AT_ONCE, math.ceil(len(connections) / CHECK_STEPS_MAX))
         self._check_some(self._state, connections, size, CHECK_INTERVAL_S)
@@ -175,18 +174,10 @@ class FrontServer:
         else:
             self._checking = loop.call_later(max(left_s, step_s), self._check_connections)
 
-    def _renewed(self) -> bool:
-        """Returns whether changed certificate files were taken into use since the last call."""
-        if self._encryption is None:
-            return False
-        self._encryption.renew()
-        before, self._renewals = self._renewals, self._encryption.renewals
-        return before != self._renewals
-
-    def _close_refused(self, state: ServerState) -> None:
+    def _close_refused(self, state: ServerState, encryption: Encryption) -> None:
         """Closes connections whose certificate was revoked."""
         for transport in [connection.transport for connection in state.connections]:
-            if transport is not None and state.refuses(transport):
+            if transport is not None and encryption.refuses(transport):
                 transport.abort()
 
     async def set_serving(self, serving: bool) -> None:
@@ -233,4 +224,6 @@ class FrontServer:
             connection.abort()
         if self._checking is not None:
             self._checking.cancel()
+        if self._following_files is not None:
+            self._following_files.cancel()
         state.deadlines.close()

@@ -10,7 +10,6 @@ from typing import Any, Protocol
 
 import structlog
 
-from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.common import (
     METADATA_SIZE_BYTES_MAX,
     receive_size_bytes_max,
@@ -138,11 +137,9 @@ class ServerState:
         timing: Timing,
         statistics: Statistics,
         http1: Http1Factory | None = None,
-        encryption: Encryption | None = None,
         users: Users | None = None,
     ) -> None:
         """`http1`: serves requests that are not gRPC; None: they are refused."""
-        self.encryption = encryption
         self.users = users or Users(limits)
         self.loop = loop
         self.scheduler = current_scheduler()
@@ -168,15 +165,6 @@ class ServerState:
         """Whether the server has stopped. A connection that was still being accepted is then closed at once."""
         self._cancelled: set[asyncio.Future[Any]] = set()
         self._to_cancel: deque[asyncio.Future[Any]] = deque()
-
-    def refuses(self, transport: asyncio.Transport | None, *, new: bool = False) -> bool:
-        """Returns whether a client may not use its connection; see `Encryption.refuses`."""
-        encryption = self.encryption
-        return (
-            transport is not None
-            and encryption is not None
-            and encryption.refuses(transport, new=new)
-        )
 
     def begin_stopping(self) -> None:
         """Refuses new streams of messages from now on, as they would have to end at once."""
