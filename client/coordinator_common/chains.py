@@ -89,8 +89,10 @@ class Authorities:
             if issuer is None:
                 break
             chain.append(issuer)
-            # Trying each presented certificate only once limits the number of signatures that a peer makes us verify.
-            intermediates = [each for each in intermediates if each.subject != issuer.subject]
+            # An authority that changes its key appears twice in a chain. Allowing no more than that limits the number
+            # of signatures that a peer can make us verify.
+            if sum(each.subject == issuer.subject for each in chain) > 1:
+                intermediates = [each for each in intermediates if each.subject != issuer.subject]
         return chain
 
     def extended(self, chain: Chain) -> list[Certificate]:
@@ -119,7 +121,7 @@ class Authorities:
 
     def _fault_of_trusted(self, trusted: Certificate, purposes: Sequence[Purpose]) -> str:
         chain = self.chain_of_peer([trusted])
-        faults = (_fault(each, purposes, issues=each.is_authority) for each in chain)
+        faults = (fault_of_link(each, purposes, issues=each.is_authority) for each in chain)
         return next(filter(None, faults), "")
 
     def fault(self, purposes: Sequence[Purpose]) -> str:
@@ -170,11 +172,12 @@ def fault_of(chain: Chain, purposes: Sequence[Purpose] = ()) -> str:
 
 
 def _faults(chain: Chain, purposes: Sequence[Purpose]) -> list[str]:
-    faults = (_fault(each, purposes, issues=index > 0) for index, each in enumerate(chain))
+    faults = (fault_of_link(each, purposes, issues=index > 0) for index, each in enumerate(chain))
     return list(filter(None, faults))
 
 
-def _fault(certificate: Certificate, purposes: Sequence[Purpose], *, issues: bool) -> str:
+def fault_of_link(certificate: Certificate, purposes: Sequence[Purpose], *, issues: bool) -> str:
+    """Returns why one certificate can't be used now, or an empty string. `issues` is whether it acts as an issuer."""
     named = f"the {'authority' if issues else 'certificate'} {certificate.name[:64]!r}"
     now_s = time.time()
     if now_s >= certificate.expires_s:

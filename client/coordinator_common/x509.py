@@ -41,6 +41,7 @@ class Certificate:
     """The fields of one certificate. Times are in seconds since 1970."""
 
     der: bytes
+    """The certificate, followed by OpenSSL's trust settings if its PEM block has any."""
     serial: int
     id: str
     """Its serial number and a hash of its issuer, as in the keys of revoked certificates."""
@@ -96,7 +97,7 @@ def parse(der: bytes) -> Certificate:
         common_names = [text for oid, text in attributes if oid == _COMMON_NAME]
         alternatives = _inner(extensions.get(_ALTERNATIVE_NAMES, _EMPTY))
         hosts = [text.decode("latin-1") for tag, text in alternatives if tag == _DNS_NAME]
-        mark = hashlib.sha256(_signed_part(der)).hexdigest()[:8]
+        mark = hashlib.sha256(first_value(_items(der)[0][1])).hexdigest()[:8]
         return Certificate(
             der,
             int.from_bytes(number[1], signed=True),
@@ -136,9 +137,8 @@ def parse_name(der: bytes) -> Name:
     return _comparable(_attributes(_items(der)[0][1]))
 
 
-def _signed_part(der: bytes) -> bytes:
-    """Returns the first item of a certificate, including its tag and length."""
-    content = _items(der)[0][1]
+def first_value(content: bytes) -> bytes:
+    """Returns the first of a run of DER values, including its tag and length. Raises IndexError."""
     header_size = 2 + max(content[1] - 0x80, 0)
     return content[: header_size + len(_items(content)[0][1])]
 

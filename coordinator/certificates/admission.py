@@ -19,7 +19,7 @@ from coordinator.certificates.contents import Contents
 from coordinator.certificates.revocation import Revocations
 from coordinator.certificates.revoked_by_cluster import CERTIFICATES_CACHED_MAX, RevokedByCluster
 from coordinator.certificates.validity import AUTHORITIES_MAX, DAY_S
-from coordinator_common.chains import LENGTH_MAX, Authorities, Chain, fault_of
+from coordinator_common.chains import LENGTH_MAX, Authorities, Chain, fault_of, fault_of_link
 from coordinator_common.x509 import Certificate, parse
 
 UNKNOWN = "the authority of its resumed session is not known"
@@ -114,8 +114,9 @@ class Admission:
                 return self.refusal_of_shown(shown, dates=new, connection=connection)
             chain = inner.get_verified_chain() or ()
             # OpenSSL does not check the dates of an anchor from `contexts._mark_as_anchors`.
-            if new and len(chain) > 1 and (fault := fault_of(_parsed(chain[-1:]))):
-                return fault
+            for anchor in _parsed(chain[1:][-1:]):
+                if new and (fault := fault_of_link(anchor, (), issues=True)):
+                    return fault
             issuers = _parsed(chain[1:])
             if self.has_revocations:
                 above = self._authorities.extended([*_parsed(chain[:1]), *issuers])
@@ -141,7 +142,10 @@ class Admission:
     def refusal_of_shown(
         self, shown: Chain, *, dates: bool, connection: Connection | None = None
     ) -> str:
-        """Judges the certificates that a peer has sent, if it is not known which chain OpenSSL made of them."""
+        """Judges the certificates that a peer has sent, if it is not known which chain OpenSSL made of them.
+
+        `dates` is for a new connection of a client: its dates and purposes are then checked besides the revocations.
+        """
         if not shown:
             return "its certificates can't be read"
         authorities = self._authorities
@@ -156,7 +160,10 @@ class Admission:
             chain = authorities.chain_of_peer(shown)
             if chain[-1] not in authorities.certificates:
                 return UNKNOWN
-            if fault := fault_of(chain):
+            # grpcio's TLS library checks neither the purposes of an anchor, nor that it is an authority.
+            if not all(each.is_authority or each.is_root for each in chain[1:]):
+                return "the issuer of its certificate is not an authority"
+            if fault := fault_of(chain, ("client",)):
                 return fault
             self._note_use(chain[1:], connection)
         return ""

@@ -15,7 +15,7 @@ from coordinator.certificates.validity import is_signed_by
 from coordinator.errors import ConfigError
 from coordinator_common.chains import Authorities
 from coordinator_common.reloading import Certificates
-from coordinator_common.x509 import Certificate, Purpose, parse_pem
+from coordinator_common.x509 import Certificate, Purpose, first_value, parse_pem
 
 SIGNATURES_CACHED_MAX = 256
 
@@ -77,7 +77,8 @@ def _is_signed_by(certificate: Certificate, issuer: Certificate) -> bool:
     from cryptography import x509
 
     with contextlib.suppress(ValueError, x509.InvalidVersion):
-        return is_signed_by(*map(x509.load_der_x509_certificate, (certificate.der, issuer.der)))
+        both = (first_value(each.der) for each in (certificate, issuer))
+        return is_signed_by(*map(x509.load_der_x509_certificate, both))
     return False
 
 

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import ssl
 import tempfile
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-
-import structlog
 
 from coordinator.certificates.contents import Contents
 from coordinator.certificates.mistakes import explain_authorities, explain_pair
@@ -19,8 +18,7 @@ from coordinator_common.x509 import Certificate
 _ALERTS = ("SSLV3_ALERT_", "TLSV1_ALERT_", "TLSV13_ALERT_")
 _TRUSTED_FOR_CLIENTS = bytes.fromhex("300c300a06082b06010505070302")
 """OpenSSL's trust settings of a certificate (`X509_CERT_AUX`) in DER, with client authentication as the one use."""
-
-log = structlog.get_logger()
+_DESCRIPTORS = Path("/proc/self/fd")
 
 
 def make_context(contents: Contents, *, server: bool = True) -> ssl.SSLContext:
@@ -49,7 +47,7 @@ def check_pair(contents: Contents) -> None:
 
 def _prepare_chain(context: ssl.SSLContext, chain: bytes, contents: Contents) -> None:
     """Saves OpenSSL from building and verifying the chain of a single certificate in every handshake."""
-    # Without a temporary folder, handshakes are merely slower.
+    # Without a temporary file, handshakes are merely slower.
     with contextlib.suppress(OSError), _as_file(chain) as file:
         _load_certificate(context, file, contents)
 
@@ -74,9 +72,9 @@ def _load_authorities(context: ssl.SSLContext, authorities: Path, contents: Cont
     )
     # With VERIFY_X509_PARTIAL_CHAIN, OpenSSL stops at the first authority that is in the file, and ignores its root.
     verifies_roots = trusted.up_to_roots and (has_whole_chains or not trusted.rootless)
-    if verifies_roots and trusted.rootless:
-        _mark_as_anchors(context, trusted.rootless)
     try:
+        if verifies_roots:
+            _mark_as_anchors(context, trusted.rootless)
         trust(context, authorities)
     except ssl.SSLError:
         raise ConfigError(explain_authorities(contents, authorities)) from None
@@ -98,25 +96,24 @@ def _mark_as_anchors(context: ssl.SSLContext, intermediates: Iterable[Certificat
         for each in intermediates
         if each.is_authority and "client" in each.purposes_as_issuer
     ).replace(" CERTIFICATE-", " TRUSTED CERTIFICATE-")
-    try:
-        if marked:
-            with _as_file(marked.encode()) as file:
-                context.load_verify_locations(file)
-    except OSError as error:
-        log.warning(
-            "the intermediates in tls_client_ca_file whose root is missing let no client in: "
-            "the node can't load them from a temporary file",
-            error=str(error),
-        )
+    if marked:
+        with _as_file(marked.encode()) as file:
+            context.load_verify_locations(file)
 
 
 @contextlib.contextmanager
 def _as_file(content: bytes) -> Iterator[Path]:
     """Yields a temporary file, as Python loads chains and trust settings only from files. Raises OSError."""
-    with tempfile.NamedTemporaryFile(suffix=".pem") as file:
-        file.write(content)
-        file.flush()
-        yield Path(file.name)
+    with contextlib.ExitStack() as stack:
+        # Containers often have no writable folder, so the file is in memory where that is possible.
+        if hasattr(os, "memfd_create") and _DESCRIPTORS.is_dir():
+            descriptor = os.memfd_create("certificates")
+            stack.callback(os.close, descriptor)
+            file = _DESCRIPTORS / str(descriptor)
+        else:
+            file = Path(stack.enter_context(tempfile.TemporaryDirectory()), "certificates.pem")
+        file.write_bytes(content)
+        yield file
 
 
 def explain(error: ssl.SSLError) -> str:

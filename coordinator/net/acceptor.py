@@ -192,17 +192,10 @@ class Acceptor:
             self._socket.listen(self._backlog)
 
     async def _establish(self, accepted: socket.socket, connection: Accepted, host: str) -> None:
-        protocol, encryption = cast("asyncio.Protocol", connection), self._encryption
+        encryption = self._encryption
         try:
-            if encryption is None:
-                await self._loop.connect_accepted_socket(lambda: protocol, accepted)
-                return
-            version = encryption.version
-            tls = await self._secure(accepted, protocol, encryption, host)
-            await self._loop.connect_accepted_socket(lambda: tls or protocol, accepted)
-            # After a revocation, the servers check only the connections that are established at that time.
-            if tls is not None and encryption.version != version and encryption.refuses(tls):
-                tls.abort()
+            protocol = await self._secure(accepted, cast("asyncio.Protocol", connection), host)
+            await self._loop.connect_accepted_socket(lambda: protocol, accepted)
         except OSError as error:
             # The client does not speak TLS, has no valid certificate, is too slow, or has disconnected.
             if encryption is not None:
@@ -212,21 +205,25 @@ class Acceptor:
                 connection.connection_lost(None)
 
     async def _secure(
-        self, accepted: socket.socket, protocol: asyncio.Protocol, encryption: Encryption, host: str
-    ) -> TlsTransport | None:
-        """Does the TLS handshake, and judges the client's certificates. Closes the socket if it raises.
-
-        Returns None if the client does not use TLS, and need not.
-        """
+        self, accepted: socket.socket, protocol: asyncio.Protocol, host: str
+    ) -> asyncio.Protocol:
+        """Does the TLS handshake, if any, and returns the socket's protocol. Closes the socket if it raises."""
+        if (encryption := self._encryption) is None:
+            return protocol
         try:
             async with asyncio.timeout(self._timeout_s):
                 if not (await self._begins_tls(accepted) or encryption.required):
-                    return None
+                    return protocol
             # The time starts again: cutting off a slow client would waste the work that both sides have done.
             async with asyncio.timeout(self._timeout_s):
                 context = encryption.context if self._http2 else encryption.context_without_http2
                 transport = TlsTransport(context, protocol)
                 await transport.shake_hands(accepted, partial(self._await_turn, accepted))
+            # After a revocation, the servers check only established connections, and this one is not established yet.
+            version = encryption.version
+            transport.is_refused = lambda tls: (
+                encryption.version != version and encryption.refuses(tls)
+            )
             # This runs in the turn of the handshake's last step, so its time counts towards the scheduler's budget.
             if encryption.refuses(transport, new=True, host=host):
                 raise ConnectionRefusedError

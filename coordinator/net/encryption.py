@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from coordinator.certificates.admission import UNKNOWN
+from coordinator.certificates.admission import UNKNOWN, Revoked
 from coordinator.certificates.contents import Contents
 from coordinator.certificates.contexts import explain, make_context
 from coordinator.certificates.files import Renewable
@@ -203,6 +203,11 @@ class Encryption:
             [(contents.key_pem, contents.completed_chain() or contents.certificate_pem)],
             contents.authorities_pem or None,
         )
+
+
+def is_revocation(refusal: str) -> bool:
+    """Returns whether a result of `Encryption.refusal_of_call` is due to a revocation."""
+    return isinstance(refusal, Revoked)
 
 
 def _make_contexts(contents: Contents) -> _Contexts:

@@ -53,6 +53,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         "_protocol",
         "_tcp",
         "_tls",
+        "is_refused",
     )
 
     def __init__(self, context: ssl.SSLContext, protocol: asyncio.Protocol) -> None:
@@ -60,6 +61,8 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._protocol = protocol
         self._tcp: asyncio.Transport
+        self.is_refused: Callable[[TlsTransport], bool] | None = None
+        """A last check when the socket is connected. The protocol gets no input from a client that it refuses."""
         self._certificate: object = None
         self._paused = False
         self._ended = False
@@ -112,7 +115,10 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports are no subclasses of asyncio's.
         self._tcp = cast("asyncio.Transport", transport)
+        is_refused, self.is_refused = self.is_refused, None
         self._protocol.connection_made(self)
+        if is_refused is not None and is_refused(self):
+            self.abort()
         self._deliver_soon()
 
     def data_received(self, data: bytes) -> None:

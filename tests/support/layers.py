@@ -213,7 +213,7 @@ PACKAGES = {
     "server.server": allow(
         "errors settings.core metrics.measures access api audit catalog certificates.revoked_by_cluster consensus "
         "gateways.interface net node schemas server state work",
-        "structlog",
+        "structlog coordinator_common.diagnosis.facts",
     ),
     "server.revocations": allow(
         f"errors certificates.revoked_by_cluster state.view {NODE}",
@@ -235,7 +235,7 @@ PACKAGES = {
     "limit_log": allow("", "structlog"),
     "signals": allow("", ""),
     "metrics": allow("", "prometheus_client"),
-    "metrics.measures": allow("thresholds", ""),
+    "metrics.measures": allow("thresholds", "coordinator_common.diagnosis.facts"),
     "thresholds": allow("", "coordinator_common.diagnosis.troubles"),
     "settings.core": allow("errors net.naming settings.fields", "coordinator_common.schemes"),
     "settings": allow("settings.core errors net.naming", "coordinator_common.configuration.text"),

@@ -12,9 +12,8 @@ import structlog
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
-from coordinator.certificates.admission import Revoked
 from coordinator.errors import INTERNAL_MESSAGE, ConfigError, RequestError, Status
-from coordinator.net.encryption import Encryption
+from coordinator.net.encryption import Encryption, is_revocation
 from coordinator.net.grpc.common import (
     KEEP_ALIVE_S,
     KEEP_ALIVE_TIMEOUT_S,
@@ -141,7 +140,7 @@ class _RevocationCheck:
     def of(self, context: grpc.aio.ServicerContext[Any, Any]) -> Iterator[None]:
         """Raises RequestError before the block or in it, if the certificate of a call is revoked."""
         if refusal := self._refusal(context):
-            raise _revoked() if isinstance(refusal, Revoked) else _not_valid(refusal)
+            raise _revoked() if is_revocation(refusal) else _not_valid(refusal)
         task = asyncio.current_task()
         assert task is not None
         self._calls[task] = context

@@ -183,6 +183,25 @@ def test_only_the_client_port_verifies_up_to_the_roots_in_its_file(tmp_path, abo
     )
 
 
+def test_a_root_with_trust_settings_keeps_its_constraints(tmp_path):
+    (root,) = parse_pem(Issued("Root CA", key_of=ROOT, excludes=EVE).pem)
+    pem = ssl.DER_cert_to_PEM_cert(root.der + contexts._TRUSTED_FOR_CLIENTS)
+    pem = pem.replace(" CERTIFICATE", " TRUSTED CERTIFICATE")
+    encryption = Encryption(*install(tmp_path, [NODE], OTHER, pem.encode()))
+    with pytest.raises(ssl.SSLCertVerificationError, match="excluded subtree"):
+        shake_hands(client_of(tmp_path, [EVE]), encryption)
+
+
+def test_a_reload_fails_until_anchors_can_be_marked(tmp_path, monkeypatch):
+    encryption = Encryption(*install(tmp_path, [NODE], PARTNER))
+    install(tmp_path, [NODE], ROOT, OTHER, PARTNER)
+    monkeypatch.setattr(contexts, "_DESCRIPTORS", tmp_path / "missing")
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "later"))
+    assert not encryption.renew() and encryption.validities[0].reload_error
+    (tmp_path / "later").mkdir()
+    assert encryption.renew() and shake_hands(client_of(tmp_path, [GUEST]), encryption)[0].version()
+
+
 def test_an_expired_root_resumes_no_session_and_is_reported(tmp_path, monkeypatch):
     encryption = Encryption(
         *install(tmp_path, [NODE], OTHER, Issued("Root CA", days=ENDING, key_of=ROOT))
@@ -258,7 +277,7 @@ def test_the_work_for_a_resumed_session_is_limited(tmp_path, monkeypatch, lists)
     monkeypatch.setattr(admission, "_parse", parse := Mock(wraps=admission._parse))
     monkeypatch.setattr(contents, "_is_signed_by", verify := Mock(wraps=contents._is_signed_by))
     assert client.session_reused and encryption.refuses(resumed, new=True)
-    assert parse.call_count <= LENGTH_MAX + 1 and verify.call_count <= 2 * LENGTH_MAX
+    assert parse.call_count <= LENGTH_MAX + 1 and verify.call_count <= 3 * LENGTH_MAX
 
 
 async def test_a_revocation_just_after_the_handshake_ends_the_connection(tmp_path, monkeypatch):
@@ -285,6 +304,13 @@ async def test_the_client_port_reloads_outside_the_event_loop(tmp_path, monkeypa
     assert threading.current_thread() not in threads
 
 
+def test_a_chain_may_have_the_old_and_the_new_key_of_an_authority(tmp_path):
+    rekeyed = Issued("Other CA", OTHER)
+    pem = Issued("ann", rekeyed).pem + rekeyed.pem + OTHER.pem
+    encryption = Encryption(*install(tmp_path, [NODE], ROOT))
+    assert not encryption.refusal_of_call(pem, "host:1", resumed=True)
+
+
 def test_the_library_trusts_an_intermediate_alone(tmp_path):
     context = client_of(tmp_path, [ANN], OURS)
     assert shake_hands(context, Encryption(*install(tmp_path, [ANN])[:2]))[0].version()
@@ -296,6 +322,7 @@ def test_the_library_trusts_an_intermediate_alone(tmp_path):
 def test_a_node_completes_its_chain_with_or_without_a_temporary_folder(
     tmp_path, monkeypatch, folder
 ):
+    monkeypatch.setattr(contexts, "_DESCRIPTORS", tmp_path / "missing")
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / folder))
     encryption = Encryption(*install(tmp_path, [ANN], OLD, POLICY, OURS))
     assert shake_hands(client_of(tmp_path, [ANN], ROOT), encryption)[0].version()
