@@ -190,8 +190,8 @@ MUTATIONS = [
     Mutation(
         "a-revoked-certificate-loses-its-connections",
         "coordinator/net/grpc/front/server.py",
-        "            self._close_refused(self._state)\n",
-        "            pass\n",
+        "self._close_refused(state, encryption)",
+        "None",
         "tests/unit/net/test_encryption.py",
     ),
     Mutation(

@@ -25,8 +25,8 @@ MUTATIONS = [
     of_host(
         "gateways-cut-off-revoked-certificates",
         "host",
-        "if encryption.renewals != seen:",
-        "if False:",
+        "self._close_revoked(encryption)",
+        "None",
     ),
     of_host(
         "connections-end-with-their-password",
