@@ -150,5 +150,5 @@ def root() -> None:
     """Works with a Coordinator cluster: keys, configuration, channels, flags, locks, services, users, members.
 
     Exit codes: 0 success, 1 failed, 2 invalid command line or request, 3 not found, 4 unavailable (nothing was
-    changed), 5 outcome unknown (the write may or may not have been applied).
+    changed), 5 outcome unknown (the write may or may not have been applied), 6 skipped by `lock --hold-at-least`.
     """

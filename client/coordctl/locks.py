@@ -2,13 +2,27 @@
 
 from __future__ import annotations
 
+import os
+import shutil
+import sys
 import time
 
 import click
 
 from coordctl import arguments
 from coordctl.child import KILL_AFTER_S, Child, require_unix
-from coordctl.options import EXIT_FAILED, options, print_error, shared_options, warn
+from coordctl.die_with_parent import EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND
+from coordctl.minimum_hold import MinimumHold
+from coordctl.options import (
+    EXIT_FAILED,
+    EXIT_OUTCOME_UNKNOWN,
+    EXIT_SKIPPED,
+    EXIT_UNAVAILABLE,
+    options,
+    print_error,
+    shared_options,
+    warn,
+)
 from coordctl.signals import dying_of_signal, raising_on_signal
 from coordinator_client import Lock, errors
 from coordinator_client._sync.lock import maybe_held, still_held
@@ -19,6 +33,8 @@ FENCE_VARIABLE = "COORDINATOR_LOCK_FENCE"
 KEY_VARIABLE = "COORDINATOR_LOCK_KEY"
 NOTICE_SHARE = 0.2
 """The part of the TTL that a command gets for ending. The time before it is left for renewing the lock."""
+NOT_RUN_CODES = (EXIT_UNAVAILABLE, EXIT_OUTCOME_UNKNOWN, EXIT_SKIPPED)
+"""With --hold-at-least, these exit codes always mean that the command was not run on this host."""
 
 
 @click.command()
@@ -29,6 +45,15 @@ NOTICE_SHARE = 0.2
     type=float,
     metavar="SECONDS",
     help="Give up with exit code 4 if the lock is not free in time; 0: don't wait.  [default: no limit]",
+)
+@click.option(
+    "--hold-at-least",
+    "hold_s",
+    type=click.FloatRange(min=0.001),
+    metavar="SECONDS",
+    help="Keep the lock taken for this long from the start of COMMAND, even after coordctl has exited, so that a job "
+    "that several hosts start runs on only one. If the lock is taken, don't wait, and exit with 6. "
+    "If COMMAND itself exits with 4, 5 or 6, exit with 1.",
 )
 @click.option(
     "--ttl",
@@ -56,6 +81,7 @@ NOTICE_SHARE = 0.2
 def lock(
     name: str,
     wait_s: float | None,
+    hold_s: float | None,
     ttl: float,
     kill_after: float,
     kill_daemons: bool,
@@ -73,11 +99,22 @@ def lock(
     validation.wait(kill_after, "--kill-after")
     if wait_s is not None:
         validation.wait(wait_s, "--timeout")
+    if hold_s is not None:
+        validation.wait(hold_s, "--hold-at-least")
+        if wait_s:
+            raise errors.InvalidArgument(
+                "--hold-at-least does not wait for the lock, as the job would then run twice: remove --timeout"
+            )
+        _require_program(command[0])
     with dying_of_signal(), options().connect() as client:
-        wanted = client.lock(name, ttl_s=ttl)
+        hold = None if hold_s is None else MinimumHold(client, name, ttl, hold_s)
+        wanted = hold.lock if hold else client.lock(name, ttl_s=ttl)
         try:
             with raising_on_signal():
-                _acquire(wanted, name, wait_s)
+                if hold:
+                    _acquire_or_skip(hold)
+                else:
+                    _acquire(wanted, name, wait_s)
             session = wanted.session
             assert session is not None
             child = Child(
@@ -101,7 +138,28 @@ def lock(
             print_error(f"lock {name} was lost while the command ran: {reason}")
             code = EXIT_FAILED
         child.raise_if_signalled()
+    if hold and code in NOT_RUN_CODES:
+        print_error(f"the command failed with exit code {code}")
+        code = EXIT_FAILED
     click.get_current_context().exit(code)
+
+
+def _require_program(program: str) -> None:
+    """Exits as a shell would if the program can't be run, so that this host leaves the job to the others."""
+    if shutil.which(program):
+        return
+    exists = os.path.exists(program) if os.sep in program else shutil.which(program, os.F_OK)
+    print_error(f"{program}: {'Permission denied' if exists else 'command not found'}")
+    sys.exit(EXIT_NOT_EXECUTABLE if exists else EXIT_NOT_FOUND)
+
+
+def _acquire_or_skip(hold: MinimumHold) -> None:
+    """Acquires the lock for its minimum time, or exits with EXIT_SKIPPED if it is taken."""
+    try:
+        hold.acquire()
+    except errors.LockTaken as error:
+        print_error(f"skipped: {error}")
+        sys.exit(EXIT_SKIPPED)
 
 
 def _acquire(wanted: Lock, name: str, wait_s: float | None) -> None:

@@ -51,6 +51,7 @@ EXIT_USAGE = 2
 EXIT_NOT_FOUND = 3
 EXIT_UNAVAILABLE = 4
 EXIT_OUTCOME_UNKNOWN = 5
+EXIT_SKIPPED = 6
 EXIT_INTERRUPTED = 130
 
 EXIT_CODES: tuple[tuple[type[errors.CoordinatorError], int], ...] = (
@@ -119,12 +120,17 @@ def name_address(message: str) -> str:
     return NOT_CONNECTED.sub(shorten, message)
 
 
+def ttl_limits(option: str, found: re.Match[str]) -> str:
+    """Returns the message for an option whose value is outside the limits in a match of `TTL_LIMITS`."""
+    least, most = (int(limit) / 1000 for limit in found.groups())
+    return f"{option} must be from {least:.10g} to {most:.10g} seconds"
+
+
 def error_message(error: errors.CoordinatorError, waited_for: str) -> str:
     """Returns the message of an error, with the command line's names of options. `waited_for`: the nodes called."""
     message = str(error)
     if found := TTL_LIMITS.search(message):
-        least, most = (int(limit) / 1000 for limit in found.groups())
-        return f"--ttl must be from {least:.10g} to {most:.10g} seconds"
+        return ttl_limits("--ttl", found)
     if GRACE_LIMITS in message:
         return "--grace must be from 0 to --ttl seconds"
     message = NOT_SECONDS.sub(lambda found: OPTION_NAMES[found[1]], message)

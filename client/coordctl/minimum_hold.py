@@ -1,0 +1,108 @@
+"""Keeps a lock taken for a minimum time, even after its holder has exited, for `coordctl lock --hold-at-least`.
+
+Before the holder starts its command, it adds a *hold* to the lock's queue: the key `/locks/<name>/write-until-<time>`.
+Other clients see an ordinary contender in it, and it needs no further permission. The key belongs to a session that
+nobody renews, and whose TTL is the minimum time.
+
+An election or an outage starts that TTL again, which could make the next scheduled run find the lock taken. So a run
+with a minimum time does not queue behind holds. It compares the time in their keys with the cluster's time instead.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
+
+from coordctl.options import TTL_LIMITS, ttl_limits
+from coordinator_client import Client, KeyValue, Lock, errors
+from coordinator_client._model import calls
+from coordinator_client._recipes import lock_rules
+from coordinator_client._sync.lock import maybe_held
+from coordinator_client._sync.session import open_request
+from coordinator_client._transport.failures import Backoff
+
+OPTION = "--hold-at-least"
+LABEL = b"write-until-"
+
+
+class _IgnoringHolds(lock_rules.Exclusive):
+    """The rule of an exclusive lock whose contender waits for all earlier keys except holds."""
+
+    def wait_for(self, prefix: bytes, ahead: Sequence[KeyValue]) -> lock_rules.Wait | None:
+        programs = [kv for kv in ahead if not kv.key.startswith(prefix + LABEL)]
+        return super().wait_for(prefix, programs)
+
+
+class MinimumHold:
+    """One attempt to acquire a lock and add a hold to it. The hold stays when the caller releases `lock`."""
+
+    def __init__(self, client: Client, name: str, ttl_s: float, hold_s: float) -> None:
+        self._client = client
+        self._hold_s = hold_s
+        self._queue = client._queue(lock_rules.LOCK, name, _IgnoringHolds(), ttl_s, None, None)
+        self._prefix = self._queue.prefix + LABEL
+        self.lock = Lock(self._queue, reentrant=False, on_lost=None)
+
+    def acquire(self) -> None:
+        """Acquires the lock and adds the hold. Raises LockTaken if another program or an earlier hold has the lock."""
+        if not self.lock.try_acquire():
+            raise errors.LockTaken(f"{self._queue.name} is in use by another program")
+        now = self._acquired_at()
+        holds = self._client.range(self._prefix, prefix=True).kvs
+        for hold in holds:
+            if hold.key > self._key(now):
+                until = hold.key.removeprefix(self._prefix).decode(errors="replace")
+                owner = hold.value.decode(errors="replace")
+                raise errors.LockTaken(f"{self._queue.name} is held until {until} for {owner}")
+        session = self._open_session()
+        try:
+            self._replace(holds, self._key(now + timedelta(seconds=self._hold_s)), session)
+        except errors.SessionNotFound:
+            # The minimum time has passed already, so the command needs no hold.
+            pass
+        except BaseException:
+            # The command will not run here, so a hold must not keep other hosts from running it.
+            with contextlib.suppress(errors.CoordinatorError):
+                self._client.close_session(session)
+            raise
+
+    def _key(self, until: datetime) -> bytes:
+        """Returns the key of a hold that ends at the given time. These keys sort in the order of their times."""
+        return self._prefix + f"{until.astimezone(UTC):%Y-%m-%dT%H:%M:%S.%fZ}".encode()
+
+    def _acquired_at(self) -> datetime:
+        """Returns the cluster's time at which the holder's key was written."""
+        versions = self._client.history(self.lock.key, limit=1)
+        if not versions or versions[0].time is None:
+            raise errors.CoordinatorError(
+                f"{OPTION} needs a cluster that records the times of writes: finish its upgrade"
+            )
+        return versions[0].time
+
+    def _open_session(self) -> int:
+        """Opens the session of the hold without keeping it alive, and returns its id."""
+        request = open_request(self._hold_s, None, {"purpose": f"hold of {self._queue.name}"})
+        try:
+            return self._client._connection.call(calls.SESSION_OPEN, request, safe=True).id
+        except errors.InvalidArgument as error:
+            if found := TTL_LIMITS.search(str(error)):
+                raise errors.InvalidArgument(ttl_limits(OPTION, found)) from None
+            raise
+
+    def _replace(self, overdue: Sequence[KeyValue], key: bytes, session: int) -> None:
+        """Deletes the overdue holds and writes the new one. Both are safe to repeat if a reply is lost."""
+        pauses = Backoff(1)
+        while maybe_held(self.lock):
+            try:
+                for hold in overdue:
+                    self._client.delete(hold.key)
+                self.lock.guarded_put(key, self._queue.describe_owner(), session=session)
+                return
+            except (errors.OutcomeUnknown, errors.Unavailable, errors.DeadlineExceeded):
+                time.sleep(pauses.next_s())
+        raise errors.OutcomeUnknown(
+            f"the command was not run, because no node confirmed the hold {key.decode()}; "
+            "if that key exists, delete it before you try again"
+        )
