@@ -20,6 +20,7 @@ from coordinator.catalog.instances import InstanceState
 from coordinator.checks.http_probe import Warned
 from coordinator.checks.probes import NotRun, Prober
 from coordinator.checks.scheduled_check import ResultCounter
+from coordinator.checks.startup import StartupProbes
 from coordinator.gateways.consul.services.declared_checks import reported
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 
@@ -168,17 +169,22 @@ class Checks:
             None,
             plan.failures_before_warning,
         )
+        # A script may be expensive or have side effects, so it never runs more often than it would under Consul.
+        probed = running.check.service_id != HOST and running.type != SCRIPT
+        startup = StartupProbes(self._loop.time()) if probed else StartupProbes()
         await asyncio.sleep(random.uniform(0, FIRST_RUN_S))
         while True:
+            began = self._loop.time()
             with contextlib.suppress(NotRun):
                 status, output = await self._run(running)
                 passed = status != "critical"
-                counted = counter.observe(passed)
+                counted = counter.observe(passed) if startup.observe(passed) else None
                 if counted == ("passing" if passed else "critical"):
                     self._set(running, reported(status, output))
                 elif counted == "warning" and not passed:
                     self._set(running, reported(counted, output))
-            await asyncio.sleep(plan.interval_s)
+            now = self._loop.time()
+            await asyncio.sleep(startup.plan(began, now, now + plan.interval_s) - now)
 
     async def _run(self, running: Running) -> tuple[str, str]:
         if running.type != SCRIPT:

@@ -26,6 +26,7 @@ from coordinator.checks.probes import NotRun, Prober
 from coordinator.checks.scheduled_check import ScheduledCheck, result_to_write
 from coordinator.checks.scheduling import ConcurrencyLimit, Schedule
 from coordinator.checks.settings import CheckSettings
+from coordinator.checks.startup import StartupProbes
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Background, Host
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
@@ -45,6 +46,9 @@ TOLERANCE_S = 0.005
 
 FIRST_RUNS_PER_S = 200.0
 """How fast the first runs of checks without a result begin, so that many new checks do not all run at once."""
+
+STARTUP_PROBES_PER_S = 100.0
+"""The highest rate of startup probes, so that many new instances that fail do not overload the node."""
 
 RETRY_S = 1.0
 WARNING_PERIOD_S = 10.0
@@ -89,6 +93,7 @@ class CheckRunner:
         self._schedule: Schedule[ScheduledCheck] = Schedule()
         self._timer: asyncio.TimerHandle | None = None
         self._next_first_run = 0.0
+        self._next_startup_probe = 0.0
         self._next_warning = 0.0
         self._slots: list[dict[InstanceId, None]] = [{} for _ in range(SLOTS)]
         """The instances with checks in each slot, also in those of other nodes."""
@@ -237,7 +242,18 @@ class CheckRunner:
         scheduled.plan_first(now, self._next_first_run, scheduled.counter.status is not None)
         if scheduled.due == self._next_first_run:
             self._next_first_run += 1 / FIRST_RUNS_PER_S
+        probed = scheduled.check is not None and scheduled.alias is None
+        if probed and scheduled.counter.status != "passing":
+            scheduled.startup = StartupProbes(now - self._age_s(instance))
+            if scheduled.counter.status is not None:
+                self._plan_startup_probe(scheduled, now)
         return scheduled
+
+    def _age_s(self, instance: Instance) -> float:
+        """Returns the time since the instance was registered. Another node may have run its checks until now."""
+        state = self._node.state
+        kv = state.get(transactions.definition_key(instance))
+        return (state.time.time_ms - kv.stamp.time_ms) / 1000 if kv and kv.stamp else 0.0
 
     def _drop(self, pair: InstanceId) -> None:
         for scheduled in self._scheduled.pop(pair, {}).values():
@@ -294,8 +310,17 @@ class CheckRunner:
     def _plan_next(self, scheduled: ScheduledCheck, began: float) -> None:
         scheduled.running = False
         scheduled.plan_next(began, self._loop.time())
+        self._plan_startup_probe(scheduled, began)
         self._plan(scheduled)
         self._set_timer()
+
+    def _plan_startup_probe(self, scheduled: ScheduledCheck, began: float) -> None:
+        """Puts a startup probe before the regular run that was just planned, if the instance is still starting."""
+        if scheduled.due is not None:
+            now, startup = self._loop.time(), scheduled.startup
+            scheduled.due = startup.plan(began, now, scheduled.due, self._next_startup_probe)
+            if startup.planned:
+                self._next_startup_probe = scheduled.due + 1 / STARTUP_PROBES_PER_S
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = self._loop.create_task(work)
@@ -353,7 +378,8 @@ class CheckRunner:
         revision = self._assignment.held.get(slot_of(*scheduled.pair))
         if instance is None or revision is None or not scheduled.matches(instance):
             return
-        status = scheduled.counter.observe(failure is None or isinstance(failure, Warned))
+        passed = failure is None or isinstance(failure, Warned)
+        status = scheduled.counter.observe(passed) if scheduled.startup.observe(passed) else None
         if status is None:
             return
         if status == "passing" and isinstance(failure, Warned):

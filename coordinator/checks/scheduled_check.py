@@ -8,6 +8,7 @@ from typing import Any
 
 from coordinator.catalog.health import TTL, CheckResult, is_current
 from coordinator.catalog.instances import Instance, InstanceState
+from coordinator.checks.startup import StartupProbes
 from coordinator.settings.core import Limits
 from coordinator_common.check_definitions import Alias, Check, InvalidCheck, parse_check
 
@@ -83,6 +84,7 @@ class ScheduledCheck:
         "running",
         "service",
         "settled",
+        "startup",
     )
 
     def __init__(
@@ -102,6 +104,7 @@ class ScheduledCheck:
         except InvalidCheck as error:
             self.error = str(error)
         self.counter = self._counter(instance, known)
+        self.startup = StartupProbes()
         self.due: float | None = None
         """When the next run begins; None: this check is not run."""
         self.running = False

@@ -19,6 +19,11 @@ def _key(instance: Instance, kind: str) -> bytes:
     return ROOT + f"{instance.service}/{kind}/{instance.id}".encode()
 
 
+def definition_key(instance: Instance) -> bytes:
+    """Returns the key of an instance's definition."""
+    return _key(instance, DEFINITIONS)
+
+
 def state_key(instance: Instance) -> bytes:
     """Returns the key of an instance's state."""
     return _key(instance, STATES)
@@ -29,7 +34,7 @@ def _result_key(instance: Instance, check: str) -> bytes:
 
 
 def _conditions(instance: Instance, slot: int, revision: int) -> tuple[Compare, Compare]:
-    definition = unchanged(_key(instance, DEFINITIONS), instance.mod_revision)
+    definition = unchanged(definition_key(instance), instance.mod_revision)
     return unchanged(slot_key(slot), revision), definition
 
 
@@ -67,7 +72,7 @@ def remove_instance(
     results = _key(instance, CHECKS)
     # "0" is the character after "/".
     selectors = (
-        Selector(_key(instance, DEFINITIONS)),
+        Selector(definition_key(instance)),
         Selector(state_key(instance)),
         Selector(results + b"/", results + b"0"),
     )

@@ -78,3 +78,24 @@ async def test_failures_before_warning(agent, consul, at):
             await api.put("agent/service/register", {"Name": "web", "Check": check})
             await until(lambda: has("passing"))
         await until(lambda: has("warning"))
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("at", ["agent", "node"])
+async def test_a_new_service_is_probed_until_it_passes(agent, consul, monkeypatch, at):
+    failures = ["refused"] * 3
+
+    async def probe(self, check):
+        return failures.pop() if failures else None
+
+    async def passes():
+        return (await consul.get("health/service/web?passing")).json
+
+    monkeypatch.setattr("coordinator.checks.probes.Prober.probe", probe)
+    monkeypatch.setattr("coordinator.checks.startup.PROBE_INTERVAL_S", 0.01)
+    check = {"TCP": f"127.0.0.1:{consul.port}", "Interval": "1h"}
+    async with agent.running():
+        api = agent if at == "agent" else consul
+        await api.put("agent/service/register", {"Name": "web", "Check": check})
+        await until(passes)
+    assert not failures
