@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import operator
+import sys
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar, cast
 
@@ -51,7 +52,9 @@ def _renaming(function: Function, renamed: Mapping[str, str]) -> Function:
         given = dict(zip(positional, arguments, strict=False)) | named
         for alias in renamed.keys() & given.keys():
             name, value = renamed[alias], given[alias]
-            if name in given:
+            # `dataclasses.replace` adds the old value of each field to the program's arguments. Only the calling module
+            # distinguishes that from a program that gives both names.
+            if name in given and sys._getframe(1).f_globals.get("__name__") != "dataclasses":
                 raise InvalidArgument(f"{alias} and {name} are the same argument: give only one")
             named.pop(alias, None)
             # The value is validated here too, so that the error message has the name that the program wrote.

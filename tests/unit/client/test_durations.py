@@ -98,3 +98,14 @@ def test_checks_remain_dataclasses_with_their_fields():
     check = aio.HttpCheck("/up", interval_s=3)
     assert dataclasses.replace(check, interval=4).to_json()["interval_ms"] == 4000
     assert aio.TtlCheck(3) == aio.TtlCheck(ttl_s=3)
+
+
+@pytest.mark.parametrize(
+    "check", [aio.HttpCheck("/up"), aio.TcpCheck(port=1), aio.GrpcCheck(), aio.TtlCheck(3)]
+)
+def test_replace_takes_the_names_with_the_unit(check):
+    for name in check.DURATIONS:
+        replaced = dataclasses.replace(check, **{f"{name}_s": 7})
+        assert replaced.to_json() == check.to_json() | {f"{name}_ms": 7000}
+        with pytest.raises(errors.InvalidArgument, match=f"^{name}_s is -1"):
+            dataclasses.replace(check, **{f"{name}_s": -1})
