@@ -8,11 +8,11 @@ from typing import Protocol, TypeVar
 
 from coordinator_common.logs import log as _log
 
-UNOPENED_S_MAX = 2.0
+UNOPENED_S_MAX = 600.0
 """How long an object may stay unopened before a timer logs the warning.
 
 The timer is needed for objects that a program keeps but never calls, such as registrations. For those objects, no call
-would trigger the warning.
+would trigger the warning. The time is long, because a program may warm up for minutes before it opens its registration.
 """
 
 
