@@ -73,6 +73,7 @@ class Child:
         command: Sequence[str],
         before_end: Callable[[], object] | None = None,
         *,
+        on_request_to_end: Callable[[], object] | None = None,
         variables: Mapping[str, str] = {},
         may_run: Callable[[], bool] = lambda: True,
         kill_after_s: float = KILL_AFTER_S,
@@ -82,6 +83,7 @@ class Child:
         daemon_warning: str = "these processes run on after the command",
     ) -> None:
         """`before_end` is called before the first SIGTERM is passed on. A second SIGTERM is passed on at once.
+        `on_request_to_end` is called before the first of REQUESTS_TO_END is passed on, and must return quickly.
 
         `variables`: added to the environment. All processes get SIGTERM when `may_run` returns False or the command has
         ended, and SIGKILL `kill_after_s` seconds later. After a SIGTERM from outside, its sender decides how long the
@@ -96,6 +98,7 @@ class Child:
         """
         self._command = list(command)
         self._before_end = before_end
+        self._on_request_to_end = on_request_to_end
         self._variables = variables
         self._may_run = may_run
         self._kill_after_s = kill_after_s
@@ -192,6 +195,9 @@ class Child:
             before_end, self._before_end = self._before_end, None
             threading.Thread(target=self._end_after, args=[before_end], daemon=True).start()
         elif number in REQUESTS_TO_END:
+            if self._on_request_to_end is not None:
+                self._on_request_to_end()
+                self._on_request_to_end = None
             self._terminated |= number == signal.SIGTERM
             job.interrupt(number, reached_our_group=reached_our_group)
         elif control and number == signal.SIGTSTP:

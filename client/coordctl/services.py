@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import threading
+import time
 from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
@@ -23,14 +25,17 @@ from coordctl.options import (
 from coordctl.service_names import ServiceNames, service_names
 from coordctl.signals import closing_on_interrupt, dying_of_signal, wait_for_signal
 from coordinator_client import (
+    Cause,
     Change,
     ChangeType,
     Check,
     Client,
+    Event,
     EventBatch,
     GrpcCheck,
     HttpCheck,
     Instance,
+    Registration,
     TcpCheck,
     errors,
 )
@@ -39,6 +44,7 @@ from coordinator_client._services.instances import ROOT, service_prefix, unliste
 from coordinator_client._services.service_table import ServiceTable
 from coordinator_client.pb import dead_services_pb2 as pb
 from coordinator_common import validation
+from coordinator_common.runs import FINAL_DRAIN
 from coordinator_common.service_reader import parse_object
 from coordinator_common.service_rules import (
     DEFINITIONS,
@@ -56,6 +62,18 @@ DISMISS = method_of(pb.DismissServiceRequest, pb.DismissServiceResponse)
 INSTANCE_COLUMNS = ("id", "endpoint", "state", "zone", "version", "metadata")
 START_WAIT_S = 1.0
 """How long `register` waits for the cluster before it starts COMMAND anyway."""
+STOP_WAIT_S = 0.25
+"""How long `register` waits for the cluster to list the instance as draining before it passes a signal on anyway."""
+HISTORY_S_MAX = 3.0
+"""How long `services` searches history for the last instance of a service."""
+HISTORY_POLL_S = 0.05
+REMOVALS = {
+    Cause.SESSION_CLOSED: "its program deregistered or ended",
+    Cause.CONNECTION_LOST: "its program died or lost its connection",
+    Cause.SESSION_EXPIRED: "no keep-alive arrived within its TTL",
+    Cause.CHECK_FAILED: "a health check failed for too long",
+    Cause.DEREGISTERED: "it was deregistered",
+}
 STYLES = {ChangeType.ADDED: "green", ChangeType.CHANGED: "yellow", ChangeType.REMOVED: "red"}
 
 
@@ -173,6 +191,8 @@ def register(
     descendants; with --drain, SIGTERM is passed on after draining. SIGHUP, SIGUSR1 and SIGUSR2 only go to COMMAND.
     Children that COMMAND leaves behind get SIGTERM, and SIGKILL 5 s later. If coordctl is killed, all are killed.
 
+    After SIGTERM, SIGINT or SIGQUIT, the instance is listed as draining until it is deregistered, even without --drain.
+
     Without COMMAND, the instance stays registered until coordctl is interrupted.
     """
     pace = {
@@ -209,7 +229,9 @@ def register(
         with registration:
             if command:
                 end = partial(registration.close, drain_s=drain) if drain else None
-                child = Child(command, before_end=end)
+                child = Child(
+                    command, before_end=end, on_request_to_end=partial(announce_stop, registration)
+                )
                 code = child.run()
                 if child.has_failed(code) and registration.registered:
                     # So that the cluster does not take this for an orderly stop.
@@ -221,6 +243,19 @@ def register(
         if command:
             child.raise_if_signalled()
     click.get_current_context().exit(code)
+
+
+def announce_stop(registration: Registration) -> None:
+    """Lists the instance as draining for the rest of its life. Its server may wait for its callers to leave."""
+
+    def write() -> None:
+        # After an error, the registration writes the state in the background.
+        with contextlib.suppress(errors.CoordinatorError):
+            registration.set_state(FINAL_DRAIN.status, FINAL_DRAIN.note)
+
+    writer = threading.Thread(target=write, name="coordctl-drain", daemon=True)
+    writer.start()
+    writer.join(STOP_WAIT_S)
 
 
 @contextlib.contextmanager
@@ -271,6 +306,7 @@ def services(name: str | None, watch: bool, count: int | None) -> None:
     """Lists all services, or the instances of service NAME. Exits with 3 if NAME has no instances.
 
     Dead services come first: those that lost all their instances through failures. Those that are down follow.
+    If NAME has no instances, the error says when and why the last one was removed, unless that history was compacted.
     """
     if count is not None and not watch:
         raise click.UsageError("--count needs --watch")
@@ -299,8 +335,8 @@ def failed_services(client: Client) -> pb.ListDeadServicesResponse:
 
 
 def death_json(dead: pb.DeadService) -> dict[str, Any]:
-    time, cause = output.time(time_of(dead.time_ms)), dead.cause.replace("_", "-")
-    return {"name": dead.name, "time": time, "cause": cause, "failed": dead.failed}
+    died, cause = output.time(time_of(dead.time_ms)), dead.cause.replace("_", "-")
+    return {"name": dead.name, "time": died, "cause": cause, "failed": dead.failed}
 
 
 def death_text(dead: pb.DeadService) -> str:
@@ -354,7 +390,41 @@ def list_instances(client: Client, name: str) -> None:
             each for each in failed_services(client).dead if each.name == portable_service(name)
         )
         why = "".join(f"; it is {death_text(each)}" for each in dead)
+        if (removal := last_removal(client, name)) is not None:
+            why += f"; {removal_text(removal)}"
         fail_not_found(f"service {name} has no instances{why}")
+
+
+def last_removal(client: Client, name: str) -> Event | None:
+    """Returns the last delete of one of a service's definitions, or None if history does not reveal it in time."""
+    prefix, ends_s = f"{service_prefix(name)}{DEFINITIONS}/", time.monotonic() + HISTORY_S_MAX
+    newest = client.range(prefix, prefix=True, limit=1).revision
+    # The first revision can't be a delete.
+    seen, last = 1, None
+    while seen < newest and time.monotonic() < ends_s:
+        try:
+            with client.watch(
+                prefix, prefix=True, start_revision=seen + 1, puts=False, progress=True
+            ) as watch:
+                while seen < newest and time.monotonic() < ends_s:
+                    try:
+                        batch = watch.next(HISTORY_POLL_S)
+                    except errors.DeadlineExceeded:
+                        watch.request_progress()
+                    else:
+                        seen, last = batch.revision, batch.events[-1] if batch.events else last
+        except errors.Compacted as error:
+            seen, last = error.compacted_revision, None
+        except errors.CoordinatorError:
+            return None
+    return last if seen >= newest else None
+
+
+def removal_text(removal: Event) -> str:
+    id = removal.kv.name.rpartition("/")[2]
+    when = f" at {output.time(removal.time)}" if removal.time else ""
+    reason = REMOVALS.get(removal.cause, "its key was deleted")
+    return f"the last one, {id}, was removed{when} because {reason} ({removal.cause.value})"
 
 
 def check_names(definition: bytes) -> Iterator[tuple[str, str]]:

@@ -33,6 +33,8 @@ PRESUMED_MS_MAX = 300_000
 """A program that does not name its run may count as the same run for this long after its session has ended."""
 STOPPING_STATUSES = ("draining", "critical")
 """Programs often stop with these statuses. A restarted program that inherited one would never get calls."""
+FINAL_DRAIN = InstanceState("draining", "its program is stopping")
+"""The state of a run that was told to stop. Requests to set another state leave it in place."""
 RESUMES = "resumes"
 """The name of a field in a guarded state. It has a healthy status that an operator has set meanwhile.
 
@@ -221,6 +223,11 @@ def state_kept(
     if state is None and present is not None and present.status in OPERATORS_STATUSES:
         state = InstanceState(present.status, present.note)
     return None if state and uncertain and state.status in STOPPING_STATUSES else state
+
+
+def is_final(state: InstanceState) -> bool:
+    """Returns whether a state is FINAL_DRAIN, with or without the guard's mark."""
+    return InstanceState(state.status, state.note) == FINAL_DRAIN
 
 
 def is_operators(state: InstanceState, programs: Collection[InstanceState]) -> bool:

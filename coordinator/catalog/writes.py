@@ -30,6 +30,7 @@ from coordinator.state.commands import (
 )
 from coordinator.state.model import Cause, KeyValue, signed_id
 from coordinator.state.results import Failure, RangeResult, TxnResult
+from coordinator_common.runs import is_final
 from coordinator_common.service_rules import OPERATORS_STATUSES
 
 ATTEMPTS_MAX = 10
@@ -123,7 +124,7 @@ def change_of_state(
 
     If the instance has lost its session and is kept by the cluster (self-preservation, `guard.py`), its state is marked
     `guarded`, and the new state keeps that mark. If `owner` is not 0, the write fails unless that session owns the
-    instance.
+    instance. An instance whose program is stopping keeps its state.
     """
 
     def make(found: Found) -> Txn:
@@ -135,6 +136,8 @@ def change_of_state(
         ends = former.status in OPERATORS_STATUSES and status not in OPERATORS_STATUSES
         by_program = owner != 0 and (ends or status == "maintenance")
         value = encode_state(status, note, guarded=former.guarded, by_program=by_program)
+        if before is not None and is_final(former):
+            value = before.value
         return Txn(
             (
                 _equal(definition, Target.EXISTS, 1),

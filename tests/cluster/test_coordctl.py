@@ -7,6 +7,7 @@ import json
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -435,6 +436,35 @@ def test_status_and_members(shell: Shell, shared_cluster: Cluster) -> None:
     assert shell.text("members").splitlines()[0].split()[0] == "NAME"
     rows = shell.text("status").splitlines()[:4]
     assert [row.split()[0] for row in rows] == ["NAME", "n1", "n2", "n3"]
+
+
+@pytest.mark.parametrize(
+    ("outer", "drain", "number"),
+    [
+        ("", "0", signal.SIGTERM),
+        ("", "600", signal.SIGINT),
+        ("lock", "0", signal.SIGTERM),
+        ("lock", "600", signal.SIGTERM),
+    ],
+)
+def test_an_instance_drains_while_its_command_stops(shell, client, tmp_path, outer, drain, number):
+    name = f"stopping-{outer}{drain}"
+    script = f"trap : TERM INT; echo runs; until [ -e {tmp_path}/end ]; do sleep 0.02; done"
+    where = ("--id", "i", "--address", "127.0.0.1", "--port", "80")
+    command = ("register", name, *where, "--drain", drain, "--", "sh", "-c", script)
+    if outer:
+        command = (outer, name, "--", sys.executable, "-m", "coordctl", *command)
+    with client.discover(name) as view:
+        changes = view.changes()
+        with shell.running(*command) as running:
+            assert "runs" in map(str.strip, lines_of(running))
+            assert changes.next(10).instance.state.status == "passing"
+            running.send_signal(number)
+            assert changes.next(10).instance.state.status == "draining"
+            client.set_instance_state(name, "i", "passing")
+            (tmp_path / "end").touch()
+            assert changes.next(10).type is ChangeType.REMOVED
+            assert running.wait(10) == 0
 
 
 def test_a_command_ends_after_its_instance_was_drained_and_deregistered(

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -186,6 +188,105 @@ def test_all_registrations_drain_together_until_a_second_signal(shared_cluster):
         program.terminate()
         assert program.end() == (0, "", "")
         assert {cause for _, cause in removals(program.watch, 5)} == {"session-closed"}
+
+
+STUBBORN = """
+async def main():
+    stopped = threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: stopped.set())
+    drain_on_sigterm(600)
+    options = {"id": "i", "checks": {"own": aio.TtlCheck(60)}}
+    async with aio.connect() as client, register(client, **options) as first:
+        ready()
+        while first.instance.state.status != "draining":
+            await asyncio.sleep(0.01)
+        await first.set_state("passing")
+        await first.report("own")
+        for status in ("maintenance", "passing"):
+            await client.set_instance_state(sys.argv[1], "i", status)
+        lost = first.session
+        lost.declare_lost("a test says so")
+        while first.session is lost or not first.registered:
+            await asyncio.sleep(0.01)
+        async with register(client, **options, tags=["new"]) as update, register(client):
+            print("tried everything")
+            while not stopped.is_set():
+                await update.set_state("warning")
+                await update.report("own")
+            await update.set_state("passing")
+            await update.report("own")
+        await client.put(f"/services/{sys.argv[1]}/state/end", "{}")
+        await client.delete(f"/services/{sys.argv[1]}/state/end")
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("blocking", [True, False], ids=["blocking", "asyncio"])
+def test_nothing_undoes_the_drain_and_no_call_fails(shared_cluster, blocking):
+    source = STUBBORN
+    if blocking:
+        source = re.sub(r"async |await |asyncio\.run|aio\.(?=connect)", "", source).replace(
+            "asyncio", "time"
+        )
+    with running(shared_cluster, source) as program:
+        program.terminate()
+        assert program.process.stdout.readline() == "tried everything\n", program.end()
+        program.terminate()
+        status, _, errors_text = program.end()
+        assert status == 0, errors_text
+        events = (event for batch in program.watch for event in batch.events)
+        states = (
+            json.loads(e.kv.value).get("state")
+            for e in events
+            if e.is_put and "/state/" in e.kv.name
+        )
+        first, *later = itertools.takewhile(bool, states)
+        assert (first, set(later)) == ("passing", {"draining"})
+
+
+@pytest.mark.ci
+def test_a_grpc_server_finishes_its_calls(shared_cluster):
+    source = """
+        import grpc
+
+        async def main():
+            async def slow(request, context):
+                ready()
+                await stopping.wait()
+                return b"answered"
+
+            aio.drain_on_sigterm(0)
+            handler = grpc.method_handlers_generic_handler("S", {"M": grpc.unary_unary_rpc_method_handler(slow)})
+            server, stopping = grpc.aio.server(handlers=[handler]), asyncio.Event()
+            port = server.add_insecure_port("127.0.0.1:0")
+            await server.start()
+            async with grpc.aio.insecure_channel(f"127.0.0.1:{port}", [("grpc.enable_http_proxy", 0)]) as channel:
+                call = channel.unary_unary("/S/M")(b"")
+                try:
+                    await server.wait_for_termination()
+                finally:
+                    stopping.set()
+                    await server.stop(20)
+                    print((await call).decode())
+
+        asyncio.run(main())
+    """
+    with running(shared_cluster, source) as program:
+        program.terminate()
+        assert program.end()[:2] == (0, "answered")
+
+
+@pytest.mark.ci
+def test_it_warns_when_uvicorn_replaces_the_handler(shared_cluster):
+    serve = 'uvicorn.run(lambda *_: None, host="127.0.0.1", port=0, lifespan="off", log_level="critical")'
+    source = BLOCKING.format(0).replace("idle()", serve)
+    with running(shared_cluster, source, first="import uvicorn") as program:
+        assert (
+            "(Server.handle_exit) has replaced drain_on_sigterm"
+            in program.process.stderr.readline()
+        )
 
 
 EARLIER = {

@@ -17,7 +17,7 @@ import enum
 import logging
 import math
 import weakref
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Self
 
 from coordinator_client import errors
@@ -60,6 +60,8 @@ REGISTER_ATTEMPTS_MAX = 5
 REPORTS_CLOSE_TIMEOUT_S = 1.0
 FIRST_TIMEOUT_S_MIN = 1.0
 """The shortest timeout of the first attempt to register. It applies even if the program's `wait_s` is shorter."""
+
+FINAL_DRAIN = InstanceState(runs.FINAL_DRAIN.status, runs.FINAL_DRAIN.note)
 
 REMOVALS = {
     Cause.DEREGISTERED: "an operator deregistered it",
@@ -156,6 +158,8 @@ class Registration(Opening):
         """Whether the program has set a state that might not have been written yet."""
         self._state_failed = False
         """Whether `set_state` has failed to write the state, so that the background worker must write it."""
+        self._final_state: InstanceState | None = None
+        """The state that the instance keeps until it is deregistered. It is None until the instance begins to stop."""
         self._programs_states = {_as_read(instance.state)}
         """The states from this program that the cluster might hold: the last one written, and all that were set later.
 
@@ -287,7 +291,10 @@ class Registration(Opening):
                     self._first_attempt_done.set()
                 if self._refusal is not None:
                     raise self._refusal
-        sigterm.track(self)
+            sigterm.track(self)
+            if sigterm.received() and self._final_state is None and self.registered:
+                # The signal arrived during the write, so the drain may have missed this registration.
+                await self._drain(0.0, FINAL_DRAIN)
         return self
 
     async def _undo_open(self) -> None:
@@ -308,7 +315,7 @@ class Registration(Opening):
         number of seconds.
         """
         drain_s = self._drain_s if drain_s is None else validation.wait(drain_s, "drain_s")
-        await self._close(drain_s, InstanceState("draining") if drain_s > 0 else None)
+        await self._close(drain_s, FINAL_DRAIN if drain_s > 0 else None)
 
     async def __aexit__(self, *exception: object) -> None:
         error = next((each for each in exception if isinstance(each, Exception)), None)
@@ -351,6 +358,8 @@ class Registration(Opening):
 
     async def _drain(self, drain_s: float, state: InstanceState) -> None:
         """Sets the instance's final state, then waits for `drain_s` seconds or until the session is lost."""
+        if self._final_state is None:
+            self._final_state = state
         try:
             await self.set_state(state.status, state.note)
         except errors.CoordinatorError as error:
@@ -366,14 +375,38 @@ class Registration(Opening):
         Raises SessionLost while the instance is not registered, and Unavailable or DeadlineExceeded if no node answers.
         After these errors, the state is written in the background as soon as possible, unless an operator has set the
         instance to `draining` or `maintenance`.
+
+        Once `close` or `drain_on_sigterm` has begun to drain the instance, this method no longer changes its state. It
+        does nothing after `drain_on_sigterm` has deregistered the instance.
         """
         state = InstanceState(status, note)
         state.to_json()
         self._check_process()
+        with self._tolerating_shutdown():
+            await self._write_state(self._choose_state(state))
+
+    @contextlib.contextmanager
+    def _tolerating_shutdown(self) -> Iterator[None]:
+        """Suppresses the errors of a closed registration after SIGTERM, because the program can't foresee the close."""
+        try:
+            yield
+        except errors.CoordinatorError:
+            if not (sigterm.received() and self._stop.is_set()):
+                raise
+
+    def _choose_state(self, state: InstanceState) -> InstanceState:
+        """Records and returns the state to write, which is `state` unless the instance is stopping."""
         with self._mutex:
+            if sigterm.received() or state == FINAL_DRAIN:
+                self._final_state = FINAL_DRAIN
+            if self._final_state is not None:
+                state = self._final_state
             self._instance = changed(self._instance, state=state)
             self._state_unwritten = True
             self._programs_states.add(_as_read(state))
+        return state
+
+    async def _write_state(self, state: InstanceState) -> None:
         session = self._session
         if session is not None:
             session.check_alive()
@@ -396,7 +429,9 @@ class Registration(Opening):
         except BaseException:
             self._write_state_later()
             raise
-        self._note_state_written(state)
+        if not self._note_state_written(state) and self._final_state is not None:
+            # This write may have reached the cluster after that of the final state.
+            await self._write_state(self._choose_state(state))
 
     def _write_state_later(self) -> None:
         """Leaves the write of the state to the background worker, and wakes the worker by cancelling its watch."""
@@ -418,7 +453,8 @@ class Registration(Opening):
         The result is valid for the TTL of the check, so report again before the TTL is over. Nothing is written in
         three cases: the result has not changed, another registration has the same id, or an operator or a health check
         has removed the instance. Raises InvalidArgument if there is no such check, Closed before `open` and after
-        `close`, and Unavailable or DeadlineExceeded if no node could be reached.
+        `close`, and Unavailable or DeadlineExceeded if no node could be reached. After `drain_on_sigterm` has
+        deregistered the instance, this method does nothing.
         """
         reporter = self._reporters.get(check) if isinstance(check, str) else None
         if reporter is None:
@@ -426,13 +462,14 @@ class Registration(Opening):
                 f"{self._name} has no TTL check named {validation.shown(check)}"
             )
         self._check_process()
-        if not self._opened or self._stop.is_set():
-            raise errors.Closed("the registration is not open")
-        result = CheckResult(status, note)
-        if self._status in (_Status.REPLACED, _Status.REMOVED):
-            result_json(result)
-        else:
-            await reporter.report(result)
+        with self._tolerating_shutdown():
+            if not self._opened or self._stop.is_set():
+                raise errors.Closed("the registration is not open")
+            result = CheckResult(status, note)
+            if self._status in (_Status.REPLACED, _Status.REMOVED):
+                result_json(result)
+            else:
+                await reporter.report(result)
 
     # --- staying registered ---------------------------------------------------------------------
 
@@ -619,7 +656,7 @@ class Registration(Opening):
             # The registration that is being updated will see that this session has taken over its instance. It must not
             # warn that another program has taken its id.
             self._predecessor._other = session.id
-        wanted = self._instance.state
+        wanted = self._choose_state(FINAL_DRAIN) if sigterm.received() else self._instance.state
         txn = self._new_txn().when(
             _unchanged(self._definition_key, definition), _unchanged(self._state_key, state)
         )
@@ -691,7 +728,7 @@ class Registration(Opening):
         `same_run` is the registration to which `last` belonged: this registration, or the one that it updates. None
         means that `last` belonged to another run.
         """
-        if last is None or same_run is None:
+        if last is None or same_run is None or wanted == self._final_state:
             return wanted
         if same_run is self:
             kept = not self._state_unwritten or runs.is_operators(last, self._programs_states)

@@ -36,6 +36,8 @@ _log = logging.getLogger("coordinator_client")
 ANSWER_TIMEOUT_S = 1.5
 """How long to wait for the cluster to confirm the drain. The same timeout applies to the deregistration."""
 POLL_S = 0.02
+HANDLER_POLL_S = 0.25
+"""How often to check whether another handler has replaced the drain. Python gives no notice of that."""
 
 Handler = Callable[[int, FrameType | None], object]
 
@@ -57,12 +59,21 @@ _registrations: weakref.WeakKeyDictionary[Drainable, asyncio.AbstractEventLoop |
     weakref.WeakKeyDictionary()
 )
 """The registrations that were opened. Each maps to its event loop, or to None if it belongs to the blocking client."""
+_shutdown: _Shutdown | None = None
+"""The handler that `drain_on_sigterm` has installed last, in this process or in its parent."""
+
+
+def received() -> bool:
+    """Returns whether `drain_on_sigterm` has begun to stop this process."""
+    return _shutdown is not None and _shutdown.begun and _shutdown.process_id == os.getpid()
 
 
 def track(registration: Drainable) -> None:
     """Records a registration that was just opened."""
     awaited = inspect.iscoroutinefunction(registration.set_state)
     _registrations[registration] = _running_loop() if awaited else None
+    if _shutdown is not None and _shutdown.process_id == os.getpid():
+        _shutdown.prepare()
 
 
 def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> None:
@@ -76,10 +87,15 @@ def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> N
     clauses and `with` blocks run. If SIGTERM already had a handler, that handler is called instead, and has to end the
     program. docs/guides/deploy-a-service.md is the guide.
 
+    After the signal, no instance of this process becomes healthy again, and new registrations begin as `draining`. A
+    warning is logged if another handler replaces this one, as `uvicorn.run` does. The method `wait_for_termination` of
+    grpc.aio's servers is shielded from cancellation, so that `await server.stop(grace)` works in the clean-up.
+
     `drain_s` is how many seconds to drain registrations that have no `drain_s` of their own. All registrations are
     deregistered together, after the longest of their drain times. `exit_timeout_s` is how many seconds the program then
     has to end, before it is ended by force with status 1. Raises NotUsableHere outside the main thread.
     """
+    global _shutdown
     validation.wait(drain_s, "drain_s")
     validation.wait(exit_timeout_s, "exit_timeout_s")
     if threading.current_thread() is not threading.main_thread():
@@ -87,12 +103,32 @@ def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> N
             "Python handles signals only in the main thread: call drain_on_sigterm there; it also drains the "
             "registrations of other threads"
         )
+    if received():
+        return
     of_loop = _take_handler_of_loop()
     earlier = signal.getsignal(signal.SIGTERM)
     if isinstance(earlier, _Shutdown):
         earlier = earlier.earlier
-    signal.signal(signal.SIGTERM, _Shutdown(drain_s, exit_timeout_s, of_loop or earlier))
+    _shutdown = _Shutdown(drain_s, exit_timeout_s, of_loop or earlier)
+    signal.signal(signal.SIGTERM, _shutdown)
     _block_during_forks()
+    _shutdown.prepare()
+
+
+@functools.cache
+def _shield_termination(server_class: Any) -> None:
+    """Makes it safe to cancel a task that waits in `wait_for_termination` of a grpc.aio server.
+
+    grpcio lets the cancellation reach a future that `stop` also awaits. `stop` would then raise CancelledError at once,
+    instead of letting the calls in progress finish.
+    """
+    wait = server_class.wait_for_termination
+
+    @functools.wraps(wait)
+    async def shielded(*arguments: Any, **named: Any) -> Any:
+        return await sys.modules["asyncio"].shield(wait(*arguments, **named))
+
+    server_class.wait_for_termination = shielded
 
 
 @functools.cache
@@ -146,9 +182,33 @@ class _Shutdown:
     ) -> None:
         self._drain_s, self._exit_timeout_s, self.earlier = drain_s, exit_timeout_s, earlier
         self._task = sys.modules["asyncio"].current_task() if _running_loop() else None
-        self._process_id = os.getpid()
-        self._begun = self._hurried = self._deregistered = self._ending = False
+        self.process_id = os.getpid()
+        self.begun = self._hurried = self._deregistered = self._ending = False
+        self._watching = threading.Lock()
         forks.register(self)
+
+    def prepare(self) -> None:
+        """Adapts to what the program has imported and registered so far."""
+        if server_class := getattr(sys.modules.get("grpc.aio._server"), "Server", None):
+            _shield_termination(server_class)
+        # No thread is started before the first registration, because the program may still want to fork.
+        if _registrations and self._watching.acquire(blocking=False):
+            handover.detach(self._warn_when_replaced)
+
+    def _warn_when_replaced(self) -> None:
+        while True:
+            time.sleep(HANDLER_POLL_S)
+            handler = signal.getsignal(signal.SIGTERM)
+            if self.begun or _shutdown is not self:
+                return
+            if handler is not self and _open_registrations():
+                _log.warning(
+                    "another handler for SIGTERM (%s) has replaced drain_on_sigterm, so this program may stop without "
+                    "a drain: call drain_on_sigterm after that handler is installed (with uvicorn, in the lifespan), "
+                    "or start the program with `coordctl register --drain`",
+                    getattr(handler, "__qualname__", repr(handler)),
+                )
+                return
 
     def restart_in_child(self) -> None:
         """Puts the earlier handler back in a forked child, which has not called `drain_on_sigterm`; see `forks`."""
@@ -159,11 +219,11 @@ class _Shutdown:
                 signal.signal(signal.SIGTERM, earlier)
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
-        if self._process_id != os.getpid():
+        if self.process_id != os.getpid():
             signal.signal(number, self.earlier or signal.SIG_DFL)
             signal.raise_signal(number)
-        elif not self._begun:
-            self._begun = True
+        elif not self.begun:
+            self.begun = True
             if not handover.detach(self._run):
                 self._deregistered = True
                 self(number, frame)
@@ -193,7 +253,7 @@ class _Shutdown:
             self._drain()
         finally:
             self._deregistered = True
-            os.kill(self._process_id, signal.SIGTERM)
+            os.kill(self.process_id, signal.SIGTERM)
         if not callable(self.earlier):
             time.sleep(self._exit_timeout_s)
             _log.error(

@@ -317,7 +317,7 @@ async def _change_standing(
         if instance is None:
             raise stored.missing()
         before = standing_of(instance.state)
-        if (after := change(instance, before)) == before:
+        if (after := change(instance, before)) == before or runs.is_final(instance.state):
             return ()
         value = encode_state(after.state.status, after.state.note, guarded=instance.state.guarded)
         return (Put(stored.keys[1], value, instance.session),)

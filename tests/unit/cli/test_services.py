@@ -67,6 +67,24 @@ def test_services_and_instances_on_an_older_node(coordctl: Coordctl, monkeypatch
     assert coordctl.json("services", "web", code=3)["instances"] == []
 
 
+def test_it_says_why_the_last_instance_went(live, monkeypatch) -> None:
+    def said() -> str:
+        return live.run("services", "Pay", code=3).stderr
+
+    monkeypatch.setattr(services, "ask", lambda *_: services.pb.ListDeadServicesResponse())
+    client = live.client
+    client.register("Pay", "127.0.0.1", 80, id="a").open().close()
+    assert "the last one, a, was removed" in (text := said()) and "(session-closed)" in text
+    client.compact(client.put("/other", "1").revision)
+    client.put("/other", "2")
+    assert said() == "coordctl: service Pay has no instances\n"
+    with client.register("Pay", "127.0.0.1", 80, id="b"):
+        client.register("Pay", "127.0.0.1", 80, id="c").open().close()
+        client.deregister("Pay", "b")
+    client.put("/other", "3")
+    assert "the last one, b, was removed" in (text := said()) and "(deregistered)" in text
+
+
 def test_checks_of_consuls_clients_have_their_own_names(coordctl: Coordctl) -> None:
     name = portable_id("service:web")
     own = {"checks": {name: {"id": "service:web"}, "disk": {"id": "another"}, "odd": 1}}

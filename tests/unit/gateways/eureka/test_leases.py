@@ -114,6 +114,14 @@ async def test_the_state_that_an_operator_sets_is_an_override(eureka: Eureka) ->
     assert await eureka.listed("status") == {"a": "UP"}
 
 
+async def test_no_override_brings_back_an_instance_that_is_stopping(eureka: Eureka) -> None:
+    await eureka.put("web/instances/a", address="127.0.0.1", port=80)
+    await eureka.put("web/state/a", state="draining", note="its program is stopping")
+    for method in ("PUT", "DELETE"):
+        assert await eureka.status_of(method, "apps/WEB/a/status?value=UP") == 200
+        assert await eureka.listed("status") == {"a": "OUT_OF_SERVICE"}
+
+
 async def test_instances_of_other_interfaces_can_be_taken_out_of_service(eureka: Eureka) -> None:
     await eureka.put("web/instances/a", address="127.0.0.1", port=80)
     assert await eureka.status_of("PUT", "apps/WEB/a/status?value=OUT_OF_SERVICE") == 200
