@@ -57,6 +57,8 @@ from coordinator_common.flags.rollouts import (
     with_percent,
 )
 from coordinator_common.flags.switch import (
+    gets_if_reduced,
+    reduced_notice,
     status_of,
     stays_off_notice,
     switched_off,
@@ -126,11 +128,21 @@ def show_edited(name: str, edited: Edited, *, stays_off: bool = False, gets: str
 
 
 def show_written(
-    name: str, revision: int, stopped: str = "", *, stays_off: bool = False, gets: str = ""
+    name: str,
+    revision: int,
+    stopped: str = "",
+    *,
+    stays_off: bool = False,
+    gets: str = "",
+    reduced: str = "",
 ) -> None:
-    """`stopped`: why the write has stopped the flag's schedule. `gets`: what users get now."""
+    """Prints the result of a write.
+
+    `stopped` says why the write has stopped the flag's schedule. `gets` is what users get after a switch, and `reduced`
+    is what they get after a definition that has taken the on variant away from some of them.
+    """
     printer = options().printer
-    details = {"stopped": stopped, "switched_off": stays_off, "gets": gets}
+    details = {"stopped": stopped, "switched_off": stays_off, "gets": gets or reduced}
     document = {"flag": name, "revision": revision} | {k: v for k, v in details.items() if v}
     printer.result(document, f"{name}  revision {revision}")
     if printer.as_json:
@@ -139,6 +151,8 @@ def show_written(
         printer.line(f"users get: {gets}")
     if stopped:
         printer.line(stop_notice(name, stopped))
+    elif reduced:
+        printer.line(reduced_notice(name, reduced))
     if stays_off:
         printer.line(stays_off_notice(name))
 
@@ -225,7 +239,8 @@ def put(name: str, definition: str | None) -> None:
     """Creates flag NAME, or replaces its definition, which is JSON; with -, it is read from standard input.
 
     Without DEFINITION, it is a new flag with the values on and off, which is off. A flag that is switched off stays
-    so, and a schedule that was stopped starts only if the definition changes it.
+    so, and a schedule that was stopped starts only if the definition changes it. But the definition replaces what
+    `flag on` and `flag rollout` have set, and the command tells you if users lose the on variant.
     """
     with options().connect() as client:
         if definition is None:
@@ -245,10 +260,10 @@ def put(name: str, definition: str | None) -> None:
                 document = read_json(decode(content))
             except InvalidDocument as error:
                 raise InvalidArgument(f"the definition is not JSON: {error}") from None
-            value, stays_off, stopped = replacement(client, name, document)
+            (value, stays_off, stopped), gets = replacement(client, name, document)
             revision = put_keeping_session(client, ROOT + name, value).revision
             stopped = stopped or why_stopped(client, name, value, revision)
-            show_written(name, revision, stopped, stays_off=stays_off)
+            show_written(name, revision, stopped, stays_off=stays_off, reduced=gets)
 
 
 @flag.command("on", short_help="Switches a flag on.")
@@ -402,7 +417,7 @@ def import_flags(file: BinaryIO) -> None:
         present = {}
         with contextlib.suppress(PermissionDenied):
             present = {kv.key: kv for kv in read_readable(client, ROOT)}
-        puts, kept_off, stopped = [], [], {}
+        puts, kept_off, stopped, reduced = [], [], {}, {}
         for name, definition in found.flags.items():
             kv = present.get((ROOT + name).encode())
             kept = checked(name, msgspec.to_builtins(definition), b"" if kv is None else kv.value)
@@ -411,6 +426,8 @@ def import_flags(file: BinaryIO) -> None:
                 kept_off.append(name)
             if kept.stopped:
                 stopped[name] = kept.stopped
+            elif kv is not None and (gets := gets_if_reduced(kv.value, kept.value)):
+                reduced[name] = gets
         try:
             client.txn().then(*puts).commit(bulk=True)
         except LimitExceeded as error:
@@ -420,7 +437,12 @@ def import_flags(file: BinaryIO) -> None:
     report_left_out(found.left_out)
     printer = options().printer
     if printer.as_json:
-        details = {"left_out": found.left_out, "switched_off": kept_off, "stopped": stopped}
+        details = {
+            "left_out": found.left_out,
+            "switched_off": kept_off,
+            "stopped": stopped,
+            "gets": reduced,
+        }
         printer.json({"written": len(puts)} | {k: v for k, v in details.items() if v})
     else:
         printer.line(f"wrote {len(puts)} flags")
@@ -428,6 +450,8 @@ def import_flags(file: BinaryIO) -> None:
             printer.line(stays_off_notice(name))
         for name, reason in stopped.items():
             printer.line(stop_notice(name, reason))
+        for name, gets in reduced.items():
+            printer.line(reduced_notice(name, gets))
 
 
 def write_in_parts(client: Client, puts: Sequence[Put]) -> None:

@@ -24,6 +24,8 @@ from coordinator_common.flags.evaluation import new_definition
 from coordinator_common.flags.faults import Fault
 from coordinator_common.flags.rollouts import Replacement, replacing, stop_notice
 from coordinator_common.flags.switch import (
+    gets_if_reduced,
+    reduced_notice,
     stays_off_notice,
     switch_off,
     switch_on,
@@ -62,8 +64,10 @@ def checked(name: str, document: Mapping[str, Any], before: bytes = b"") -> Repl
     return kept
 
 
-async def replacement(keys: KeySpace, name: str, document: Mapping[str, Any]) -> Replacement:
-    """Returns the value to write for a new definition of a flag.
+async def replacement(
+    keys: KeySpace, name: str, document: Mapping[str, Any]
+) -> tuple[Replacement, str]:
+    """Returns the value to write for a new definition of a flag, and the result of `gets_if_reduced` for it.
 
     The value can differ from the definition in two ways. A flag that was switched off stays off. A rollout schedule
     (the timed steps that raise the percentage of users) that was stopped stays stopped.
@@ -71,21 +75,26 @@ async def replacement(keys: KeySpace, name: str, document: Mapping[str, Any]) ->
     new, kv = checked(name, document), None
     with contextlib.suppress(errors.PermissionDenied):
         kv = await keys.get(ROOT + name)
-    return new if kv is None else checked(name, document, kv.value)
+    if kv is None:
+        return new, ""
+    kept = checked(name, document, kv.value)
+    return kept, gets_if_reduced(kv.value, kept.value)
 
 
 async def put_flag(keys: KeySpace, name: str, document: Mapping[str, Any]) -> PutResult:
     """Creates or replaces a flag.
 
     Logs a warning if the new definition does not take full effect: either the flag was switched off and stays off, or
-    the scheduled steps of its rollout will not be taken.
+    the scheduled steps of its rollout will not be taken. Otherwise it warns if users lose the on variant.
     """
-    value, stays_off, stopped = await replacement(keys, name, document)
+    (value, stays_off, stopped), gets = await replacement(keys, name, document)
     result = await keys.put(ROOT + name, value)
     if stays_off:
         _log.warning(stays_off_notice(name))
     if reason := stopped or await why_stopped(keys, name, value, result.revision):
         _log.warning(stop_notice(name, reason))
+    elif gets:
+        _log.warning(reduced_notice(name, gets))
     return result
 
 

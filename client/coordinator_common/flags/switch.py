@@ -17,6 +17,7 @@ from coordinator_common.flags.definitions import (
     ENABLED,
     SWITCHED_OFF,
     Definition,
+    read,
 )
 from coordinator_common.flags.faults import Fault
 from coordinator_common.validation import shown
@@ -125,6 +126,39 @@ def keep_off(before: Definition, definition: Definition) -> Definition:
 def stays_off_notice(name: str) -> str:
     """Returns the notice for a person who has changed a flag that is switched off."""
     return f"flag {name} stays switched off; the change applies after `coordctl flag on`"
+
+
+def gets_if_reduced(before: bytes, value: bytes) -> str:
+    """Returns what users get if writing `value` over `before` takes the on variant away from some of them.
+
+    That happens when a deployment undoes `flag on` or `flag rollout`. In all other cases, the result is empty.
+    """
+    if not before or before == value:
+        return ""
+    try:
+        old, new = read(before), read(value)
+    except Fault:
+        return ""
+    ended = status_of(old) == "mixed" and status_of(new) in ("off", "disabled")
+    return who_gets(new) if ended or _percent_on(new) < _percent_on(old) else ""
+
+
+def _percent_on(definition: Definition) -> float:
+    """Returns the percentage of users who get the on variant, among those to whom no rule applies."""
+    on, rollout = variant_for(definition, on=True), definition.rollout
+    if on is None or status_of(definition) in ("off", "disabled"):
+        return 0
+    if definition.default_variant == on:
+        return 100 - rollout.percent if rollout and rollout.variant != on else 100
+    return rollout.percent if rollout and rollout.variant == on else 0
+
+
+def reduced_notice(name: str, gets: str) -> str:
+    """Returns the notice for a person whose definition has taken the on variant away from users."""
+    return (
+        f"flag {name} was on for more users before this definition; users now get: {gets}. To keep it on, change "
+        "defaultVariant or the rollout in the definition"
+    )
 
 
 def variants_given(definition: Definition) -> set[str | None] | None:

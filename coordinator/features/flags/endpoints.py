@@ -75,6 +75,7 @@ from coordinator_common.flags.rollouts import (
     why_steps_ended,
     with_percent,
 )
+from coordinator_common.flags.table import Record
 from coordinator_common.flags.targeting import by_clock
 from coordinator_common.flags.use import read_time
 from coordinator_common.flags.values import user_id
@@ -251,6 +252,13 @@ class ImportedFlags(Struct, kw_only=True):
         Annotated[dict[str, str], Meta(description="The flags with stopped schedules, and why.")]
         | UnsetType
     ) = UNSET
+    gets: (
+        Annotated[
+            dict[str, str],
+            Meta(description="What users get from each flag that is now on for fewer of them."),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class Flags(Struct, kw_only=True):
@@ -377,14 +385,17 @@ class FlagApi:
         """Creates a feature flag, or replaces its definition.
 
         A flag that is switched off stays so, and a schedule that was stopped starts only if the definition changes it.
+        The reply has `gets` if the definition takes the on variant away from users.
         """
         value, key = await _checked(call, query.key, body), key_of(query.key)
         await call.read()
+        before = {query.key: self._node.state.get(key)}
         kept = await self._replacing(call, query.key, value)
         self._check_count(call, (key,))
         reply = await write_key(call, Replace(name=key), kept.value)
         written = WrittenFlag(**msgspec.structs.asdict(reply.document))
         written.switched_off = kept.stays_off or UNSET
+        written.gets = (await _reduced(call, before, {query.key: kept})).get(query.key, UNSET)
         written.stopped = (
             kept.stopped or await self._why_stopped(call, query, written.revision) or UNSET
         )
@@ -600,6 +611,7 @@ class FlagApi:
         if len(values) > (most := call.node.limits.import_keys_max):
             raise too_large("the number of keys", len(values), most)
         await call.read()
+        before = {name: self._node.state.get(key_of(name)) for name in values}
         kept = {name: await self._replacing(call, name, value) for name, value in values.items()}
         puts = [Put(key_of(name), each.value) for name, each in kept.items()]
         self._check_count(call, (put.key for put in puts))
@@ -612,6 +624,7 @@ class FlagApi:
             left_out=left_out or UNSET,
             switched_off=[name for name, each in kept.items() if each.stays_off] or UNSET,
             stopped={name: each.stopped for name, each in kept.items() if each.stopped} or UNSET,
+            gets=await _reduced(call, before, kept) or UNSET,
         )
 
     def _check_count(self, call: HttpCall, keys: Iterable[bytes]) -> None:
@@ -658,6 +671,21 @@ def _busy() -> RequestError:
     return RequestError(
         Status.ABORTED, "KEY_CHANGED", "others keep changing the flag; try again", {"applied": "no"}
     )
+
+
+async def _reduced(
+    call: HttpCall, before: Mapping[str, Record | None], written: dict[str, Replacement]
+) -> dict[str, str]:
+    """Returns what users get from each written flag that is now on for fewer of them, if the caller may read it."""
+    found, slicer = {}, TimeSlicer(call.node.user)
+    for name, kv in before.items():
+        if kv is None or call.node.rights.missing(Range(Selector(kv.key))) is not None:
+            continue
+        if gets := switch.gets_if_reduced(kv.value, written[name].value):
+            found[name] = gets
+        if slicer.due:
+            await slicer.pause()
+    return found
 
 
 async def _checked(call: HttpCall, key: str, document: Mapping[str, Any]) -> bytes:

@@ -277,3 +277,24 @@ def test_the_switch(coordctl: Coordctl) -> None:
     assert coordctl.json("on", "a")["gets"] == "on"
     assert "no variant 'x'" in coordctl.run("off", "a", "--variant", "x", code=2).output
     coordctl.run("off", "b", code=3)
+
+
+@pytest.mark.parametrize("change", [("on", "a"), ("rollout", "a", "30")])
+def test_a_deployment_that_takes_a_feature_away_says_so(coordctl, caplog, change):
+    file = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+
+    def library():
+        coordctl.client.put_flag("a", file)
+        return caplog.text
+
+    for deploy in (
+        lambda: coordctl.run("put", "a", json.dumps(file)).output,
+        lambda: coordctl.run("import", "-", stdin=json.dumps({"flags": {"a": file}})).output,
+        library,
+    ):
+        assert "users now get" not in deploy()
+        coordctl.run(*change)
+        assert "users now get: off" in deploy()
+        assert coordctl.json("evaluate", "a", "ann")["value"] is False
+    assert "gets" not in coordctl.json("put", "a", json.dumps(file | {"defaultVariant": "on"}))
+    assert coordctl.json("put", "a", json.dumps(file))["gets"] == "off"

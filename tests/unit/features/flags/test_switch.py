@@ -72,3 +72,14 @@ async def test_several_people_switch_off_in_a_full_cluster(tmp_path: Path) -> No
         assert [reply.status for reply in replies] == [200] * 4
         assert await values(stage) == [False, False]
         assert (await stage.ask("POST", f"{FLAG}/on")).json["reason"] == "SPACE_QUOTA"
+
+
+async def test_a_deployment_that_undoes_on_says_so(stage: Stage) -> None:
+    file = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+    for request, gets in (
+        (("PUT", FLAG, file), "off"),
+        (("POST", "/api/v1/flagd", {"flags": {"a": file}}), {"a": "off"}),
+    ):
+        assert "gets" not in (await stage.ask(*request)).json
+        await stage.ask("POST", f"{FLAG}/on")
+        assert (await stage.ask(*request)).json["gets"] == gets
