@@ -70,6 +70,12 @@ class FlagProvider(AbstractProvider):
         """Returns the name of the provider."""
         return Metadata("Coordinator")
 
+    def wait_for_revision(self, revision: int, timeout_s: float | None = None) -> bool:
+        """Waits like `Flags.wait_for_revision`. Raises Closed unless the provider has read the flags."""
+        if (flags := self._flags) is None:
+            raise errors.Closed("the provider has no flags: call set_provider_and_wait first")
+        return flags.wait_for_revision(revision, timeout_s)
+
     # --- life cycle -----------------------------------------------------------------------------
 
     def initialize(self, evaluation_context: EvaluationContext) -> None:

@@ -12,12 +12,14 @@ from coordinator_client._async.cleanup import OnFailure
 from coordinator_client._async.flag_use import UseReporter
 from coordinator_client._async.keys import KeySpace
 from coordinator_client._async.live_view import KEEP_WAIT_S, LiveView, OnError, Reader
+from coordinator_client._async.progress import Progress
 from coordinator_client._async.view_saver import ViewSaver
-from coordinator_client._async.watch import Watch
+from coordinator_client._async.watch import Watch, report_sparse_progress
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._services.stored_views import StoredView
-from coordinator_common.flags.evaluation import SCALARS, Evaluation, fit
+from coordinator_common.flags.evaluation import SCALARS, Evaluation, fit, for_invalid_user
 from coordinator_common.flags.table import PREFIX, FlagTable, encode_name, name_of
+from coordinator_common.flags.values import is_user_id, text
 from coordinator_common.logs import log as _log
 
 FILL_TIMEOUT_S = 10.0
@@ -28,6 +30,8 @@ STORED_AS = "feature flags"
 ValueT = TypeVar("ValueT")
 
 NO_ATTRIBUTES: Mapping[str, Any] = {}
+ID_TYPES = frozenset({str, int, UUID, type(None)})
+"""The usual types of a user's id, whose values need no check."""
 
 
 class FlagNames:
@@ -71,6 +75,8 @@ class Flags(LiveView[str]):
         on_error: OnError | None = None,
     ) -> None:
         super().__init__(watch, "the view of the feature flags", "coordinator-flags", on_error)
+        report_sparse_progress(watch)
+        self._progress = Progress(self._title, [watch])
         self._keys = keys
         self._table = FlagTable[KeyValue]()
         self._reporter = UseReporter(keys, self._table)
@@ -85,6 +91,8 @@ class Flags(LiveView[str]):
         """The value of `stale` that was last passed to `on_stale`, or else its value at `open`; None before `open`."""
         self._reported: dict[str, str] = {}
         """Maps the name of each flag with an invalid definition to the error that was last logged for it."""
+        self._warned: set[str] = set()
+        """The names of the flags for which a warning about a user's id was logged."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__}: {self._state}, {len(self._table.flags)} flags as of revision {self._revision}>"
@@ -103,9 +111,13 @@ class Flags(LiveView[str]):
         `default`: the value to return if the flag does not exist, is disabled, or has a different type than `default`.
         `user`: identifies the user, so that a rollout always gives that user the same value; a number or UUID counts as
         the same user as its text form. `attributes`: the attributes that the rules of the flag test.
+
+        A `user` that can't be an id, such as a dictionary or a context of OpenFeature, counts as a user without an id.
+        A warning is then logged, once for each flag.
         """
         self._warn_unless_opened()
-        value: Any = self._table.evaluate(key, user, attributes).value
+        evaluate = self._table.evaluate if user.__class__ in ID_TYPES else self._evaluate_checked
+        value: Any = evaluate(key, user, attributes).value
         if value.__class__ is not default.__class__ or value.__class__ not in SCALARS:
             value, _ = fit(value, default)
         return cast(ValueT, value)
@@ -119,7 +131,25 @@ class Flags(LiveView[str]):
     ) -> Evaluation:
         """Like `get`, but also returns the name of the value (its variant), and the reason why the user gets it."""
         self._warn_unless_opened()
-        return self._table.evaluate(key, user, attributes).for_default(key, default)
+        evaluate = self._table.evaluate if user.__class__ in ID_TYPES else self._evaluate_checked
+        return evaluate(key, user, attributes).for_default(key, default)
+
+    def _evaluate_checked(self, key: str, user: Any, attributes: Mapping[str, Any]) -> Evaluation:
+        """Evaluates a flag for a user of an unusual type, and warns if that value does not seem to be an id."""
+        valid = is_user_id(user)
+        found = self._table.evaluate(key, user if valid else None, attributes)
+        # A text in angle brackets may identify a user, as `<User 7>` does, or not, as in `<Request '/'>`. Such a value
+        # is used as the id, but with the warning.
+        if key not in self._table.flags or (valid and not text(user).startswith("<")):
+            return found
+        message = (
+            f"flag {key} got a value of type {type(user).__name__} instead of a user's id: pass text, a number or a "
+            "UUID as the id, and the user's attributes separately"
+        )
+        if key not in self._warned:
+            self._warned.add(key)
+            _log.warning("%s", message)
+        return found if valid else for_invalid_user(found, message)
 
     def __contains__(self, key: str) -> bool:
         self._warn_unless_opened()
@@ -174,10 +204,17 @@ class Flags(LiveView[str]):
             self._start()
         return self
 
+    async def wait_for_revision(self, revision: int, timeout_s: float | None = None) -> bool:
+        """Waits until evaluations reflect all changes up to `revision`, and then returns True.
+
+        Pass the revision that a write returned, such as `Client.switch_flag` or `Client.put_flag`. The time limit and
+        the errors are those of `Cache.wait_for_revision`.
+        """
+        return await self._progress.wait(revision, timeout_s, self.check_open)
+
     async def _fill_in_time(self, stored: StoredView) -> None:
         # Apply the file first, so that its definitions stay in use for flags whose current definition is invalid.
-        self._apply(stored.batch())
-        self._from_node = False
+        self._update(stored.batch())
         try:
             self._apply(await self._watch.next(self._keep_wait_s))
         except errors.DeadlineExceeded:
@@ -193,6 +230,13 @@ class Flags(LiveView[str]):
             self._table.restore(name, [each.kv for each in versions if not each.deleted])
 
     def _apply(self, batch: EventBatch) -> list[str]:
+        changed = [] if batch.progress else self._update(batch)
+        self._from_node = True
+        self._progress.note(batch.revision, self._watch.cluster_id if batch.snapshot else None)
+        return changed
+
+    def _update(self, batch: EventBatch) -> list[str]:
+        """Applies definitions from a node or from the file, and returns the names of the flags that have changed."""
         # Work on a copy: other threads evaluate flags meanwhile, and must see all changes of a transaction at once.
         table = copy.copy(self._table)
         if batch.snapshot or len(batch.events) > 1:
@@ -207,7 +251,6 @@ class Flags(LiveView[str]):
             changed = [name for name in names if name is not None]
         self._table.flags = table.flags
         self._revision = batch.revision
-        self._from_node = True
         touched = (
             {*table.faults, *self._reported}
             if batch.snapshot
@@ -246,6 +289,10 @@ class Flags(LiveView[str]):
         self._report_stale()
         if changes:
             self._notify("on_change", self._on_change, changes)
+
+    def _wake_all(self) -> None:
+        super()._wake_all()
+        self._progress.wake_all()
 
     def changes(self) -> FlagChanges:
         """Returns a new iterator over the names of flags, one for each flag that changes from now on."""

@@ -10,12 +10,9 @@ from coordinator_client import errors
 from coordinator_client._model.cached_keys import CacheChange, CacheChangeBuffer, SortedKeys
 from coordinator_client._model.values import EventBatch, KeyValue
 from coordinator_client._sync.cleanup import OnFailure
-from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.live_view import LiveView, OnError, Reader
-from coordinator_client._sync.single_flight import SingleFlight
+from coordinator_client._sync.progress import Progress
 from coordinator_client._sync.watch import Watch
-from coordinator_client._transport import io_sync as io
-from coordinator_client._transport.failures import Backoff
 from coordinator_common import validation
 
 FILL_TIMEOUT_S = 60.0
@@ -51,18 +48,10 @@ class Cache(LiveView[CacheChange]):
         super().__init__(watch, f"the cache of {shown_prefix}*", "coordinator-cache", on_error)
         self._keys = SortedKeys(prefix)
         self._on_change = on_change
-        self._waiting: dict[io.Flag, int] = {}
-        """The waiting calls of `wait_for_revision`. Maps the flag that wakes a call to the revision that it needs."""
-        self._origin = (0, 0)
-        """The id of the cluster that the keys are from, and the number of times that the revision went backwards.
-
-        A change of either number shows that the cluster was replaced, for example by a restore from a backup.
-        """
-        self._progress_request = SingleFlight()
+        self._progress = Progress("the cache", [watch])
 
     def restart_in_child(self) -> None:
         """Restarts the cache in a forked child; see `LiveView.restart_in_child`."""
-        self._waiting = {}
         self._keys.restart_in_child()
         super().restart_in_child()
 
@@ -169,59 +158,15 @@ class Cache(LiveView[CacheChange]):
         contains that write. Raises DeadlineExceeded after `timeout_s` seconds, ClusterMismatch if another cluster
         replaces the cluster that was written to, and Closed after `close`.
         """
-        validation.whole(revision, "revision")
-        deadline = Deadline(timeout_s)
-        reached = io.Flag()
-        pauses = Backoff(1)
-        with self._mutex:
-            self._waiting[reached] = revision
-            before, written_to = self._origin, self._watch.client_cluster_id
-        try:
-            while True:
-                reached.clear()
-                origin = self._origin
-                if origin != before and (origin[0] == before[0] or origin[0] != written_to):
-                    raise errors.ClusterMismatch(
-                        f"revision {revision} belongs to the cluster before this one",
-                        "CLUSTER_MISMATCH",
-                    )
-                # Revisions of different clusters can't be compared, so the cache must be watching the cluster that was
-                # written to. If the write went to a new cluster that has replaced the old one, keep waiting: the cache
-                # will switch to the new cluster soon.
-                if self.revision >= revision and written_to in (0, origin[0]):
-                    return True
-                self.check_open()
-                if deadline.passed:
-                    raise errors.DeadlineExceeded(
-                        f"the cache is at revision {self.revision} after {timeout_s} s, "
-                        f"not at {revision}"
-                    )
-                # If the revision changed only keys outside the prefix, the watch gets no event for it. So ask the node
-                # which revision the watch has reached. If the node has not applied the revision yet, the loop asks
-                # again after a pause.
-                self.request_progress()
-                reached.wait(deadline.limit_s(pauses.next_s()))
-        finally:
-            with self._mutex:
-                self._waiting.pop(reached, None)
+        return self._progress.wait(revision, timeout_s, self.check_open)
 
-    @io.shielded
     def request_progress(self) -> None:
         """Asks the node which revision it has reached. The property `revision` advances when the answer arrives."""
-        if self._progress_request.begin():
-            try:
-                self._watch.request_progress()
-            finally:
-                self._progress_request.finish()
+        self._progress.request()
 
     def _apply(self, batch: EventBatch) -> list[CacheChange]:
-        if batch.snapshot:
-            went_back = batch.revision < self._keys.revision
-            self._origin = (self._watch.cluster_id, self._origin[1] + went_back)
         changes = self._keys.apply(batch)
-        for reached, revision in self._waiting.items():
-            if batch.snapshot or revision <= self._keys.revision:
-                reached.set()
+        self._progress.note(self.revision, self._watch.cluster_id if batch.snapshot else None)
         return changes
 
     def _report(self, changes: list[CacheChange]) -> None:
@@ -230,6 +175,4 @@ class Cache(LiveView[CacheChange]):
 
     def _wake_all(self) -> None:
         super()._wake_all()
-        with self._mutex:
-            for reached in self._waiting:
-                reached.set()
+        self._progress.wake_all()

@@ -474,7 +474,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         A rollout gives a variant to a percentage of users, and scheduled steps can raise that percentage later. If the
         new definition lowers the percentage but still contains the steps that were scheduled before, the cluster
         removes those steps. A flag that was switched off with `switch_flag` stays off, whatever the new definition
-        says. In both cases, this call logs a warning.
+        says. In both cases, this call logs a warning. It also warns if the definition takes the on variant away from
+        users, for example because the flag was switched on and the definition says off.
         """
         with lazy.importing():
             from coordinator_client._sync.flag_edits import put_flag
@@ -489,6 +490,8 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
 
         `variant`: the variant that everybody gets while the flag is off. The default is the variant named `off`, or
         else the variant whose value is False.
+
+        Pass the `revision` of the result to `Flags.wait_for_revision` to wait until a program sees the switch.
         """
         with lazy.importing():
             from coordinator_client._sync.flag_edits import switch_flag

@@ -21,6 +21,7 @@ from coordinator_client._process import signals
 from coordinator_client._sync.cache import Cache
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.live_view import OnError
+from coordinator_client._sync.progress import Progress
 from coordinator_client._sync.watch import Watch
 from coordinator_client._transport import io_sync as io
 from coordinator_client._transport.failures import Backoff
@@ -55,7 +56,7 @@ class _Part(Cache):
     @property
     def cluster_id(self) -> int:
         """The cluster that the keys are from."""
-        return self._origin[0]
+        return self._progress.cluster_id
 
     @property
     def changed_at(self) -> int:
@@ -116,6 +117,10 @@ class JointKeys:
         self._reported: errors.CoordinatorError | None = None
         self._returned: list[Keys | None] = []
         """The keys that `next` returned last, with one entry for each prefix."""
+        self._returned_at = (0, 0)
+        """The newest revision at which the keys were still those of `_returned`, and the id of their cluster."""
+        self.progress = Progress("the configuration", list(watches.values()))
+        """How far the reader has come. The reader has processed the keys of one call of `next` when it calls again."""
         self._refills = 0
         """The sum of `refills` over the caches of all prefixes, at the time when the reader was last up to date.
 
@@ -162,6 +167,12 @@ class JointKeys:
         """Ends the updates: `next` raises Closed."""
         for part in self._parts:
             part.close()
+        self.progress.wake_all()
+
+    def check_open(self) -> None:
+        """Raises Closed if the updates have ended."""
+        for part in self._parts:
+            part.check_open()
 
     def next(self, timeout_s: float | None = None) -> list[KeyValue]:
         """Returns all keys as of one revision.
@@ -171,13 +182,14 @@ class JointKeys:
         """
         deadline = Deadline(timeout_s)
         pauses, ask_at_s = Backoff(1), 0.0
+        self.progress.note(*self._returned_at)
         while True:
             self._news.clear()
-            for part in self._parts:
-                part.check_open()
+            self.check_open()
             refills = sum(part.refills for part in self._parts)
             if (keys := self._take()) is not None:
                 return keys
+            self.progress.note(*self._returned_at)
             if deadline.passed:
                 raise errors.DeadlineExceeded(f"no node sent all keys within {timeout_s} s")
             newest = max(part.changed_at for part in self._parts)
@@ -203,7 +215,10 @@ class JointKeys:
         revision = min(part.revision for part in self._parts)
         states = [part.state_at(revision) for part in self._parts]
         clusters = {part.cluster_id for part in self._parts}
-        if len(clusters) > 1 or None in states or states == self._returned:
+        if len(clusters) > 1 or None in states:
+            return None
+        self._returned_at = (revision, clusters.pop())
+        if states == self._returned:
             return None
         self._returned = states
         return [kv for state in states for kv in state or ()]

@@ -41,7 +41,7 @@ In this order they mean: everybody gets this value; a rule applied; no rule appl
 user's hash; the flag is disabled; the evaluation failed.
 """
 FLAG_NOT_FOUND, TYPE_MISMATCH = "FLAG_NOT_FOUND", "TYPE_MISMATCH"
-PARSE_ERROR, GENERAL = "PARSE_ERROR", "GENERAL"
+PARSE_ERROR, INVALID_CONTEXT, GENERAL = "PARSE_ERROR", "INVALID_CONTEXT", "GENERAL"
 """The error codes. `PARSE_ERROR` means that the flag has no valid definition."""
 
 SCALARS = frozenset({bool, str, int, float})
@@ -170,6 +170,17 @@ def fit(value: Any, default: Any) -> tuple[Any, bool]:
 def failed(code: str, message: str) -> Evaluation:
     """Returns the result of an evaluation that failed."""
     return Evaluation(None, ERROR, error=code, message=message)
+
+
+def for_invalid_user(found: Evaluation, message: str) -> Evaluation:
+    """Returns the result for a value that can't be a user's id, given the result for a user without an id.
+
+    It is an error only if neither a rule nor a value for everybody has applied. An error makes OpenFeature use the
+    program's default, which must not override a flag that is switched off.
+    """
+    if found.reason != DEFAULT:
+        return found
+    return msgspec.structs.replace(found, reason=ERROR, error=INVALID_CONTEXT, message=message)
 
 
 def _build(key: str, definition: Definition) -> Evaluate:

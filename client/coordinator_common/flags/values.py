@@ -6,8 +6,9 @@ JSON that they would be sent as.
 
 from __future__ import annotations
 
+import inspect
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from datetime import date
 from decimal import Decimal
 from enum import Enum
@@ -71,6 +72,26 @@ def text(value: Any) -> str:
 def user_id(user: Any) -> str | None:
     """Returns the id of a user as text, which is what rules and rollouts see: 42 and "42" are the same user."""
     return None if user is None else text(user)
+
+
+def is_user_id(user: Any) -> bool:
+    """Returns whether a value can identify a user, which needs a text that is stable and differs between users."""
+    try:
+        if isinstance(user, str | bytes):
+            return True
+        if isinstance(user, list | tuple):
+            # A part of a composite id may be a boolean, because the other parts can tell the users apart.
+            return bool(user) and all(isinstance(each, bool) or is_user_id(each) for each in user)
+        # The attribute `targeting_key` marks an evaluation context of OpenFeature.
+        if isinstance(user, bool | Mapping | Set | type) or hasattr(user, "targeting_key"):
+            return False
+        if isinstance(user, float | Decimal):
+            return math.isfinite(user)
+        # The default text of an object contains its memory address, which the next user's object may get too.
+        return not inspect.isroutine(user) and " at 0x" not in str(user)
+    except Exception:
+        # The methods of a program's own classes can raise anything, but an evaluation must not raise an error.
+        return False
 
 
 def truth(value: Any) -> bool:

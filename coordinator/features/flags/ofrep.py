@@ -52,6 +52,7 @@ from coordinator.work.steps import TimeSlicer
 from coordinator_common.flags.evaluation import (
     FLAG_NOT_FOUND,
     GENERAL,
+    INVALID_CONTEXT,
     PARSE_ERROR,
     Document,
     Evaluation,
@@ -71,7 +72,6 @@ TICKET_S = 3600
 INACTIVITY_S = 120
 """After this time in the background, a page closes its stream."""
 
-INVALID_CONTEXT = "INVALID_CONTEXT"
 _STATUS_OF_ERROR = {FLAG_NOT_FOUND: 404}
 
 REQUEST_HEADERS = "Content-Type, Authorization, X-API-Key, If-None-Match"
@@ -258,7 +258,7 @@ class OfrepGateway:
             raise too_many_bytes("the size of the body", len(content), most)
         context = read_document(Request, content or b"{}").context
         user = context.pop(USER, None)
-        if isinstance(user, dict | list):
+        if isinstance(user, dict | list | bool):
             raise RequestError(
                 Status.INVALID_ARGUMENT,
                 INVALID_CONTEXT,

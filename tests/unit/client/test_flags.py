@@ -6,10 +6,14 @@ import asyncio
 import json
 import logging
 import time
+from decimal import Decimal
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
+from uuid import UUID
 
 import pytest
+from openfeature.evaluation_context import EvaluationContext
 
 from coordinator_client import Client, InvalidArgument, Put, Unavailable, aio
 from coordinator_common.flags import use
@@ -242,3 +246,40 @@ async def test_flags_from_a_file_are_reported_current_only_with_those_of_a_node(
     async with flags:
         await stage.start_front(0)
         assert await asyncio.wait_for(told.get(), WAIT_S) == (False, False, ("new",))
+
+
+HALF = {"rollout": {"variant": "on", "percent": 50}}
+
+
+async def test_values_that_are_no_ids_are_reported(client: aio.Client, caplog) -> None:
+    split = {"fractional": [["on", 50], ["off", 50]]}
+    await client.put("/flags/half", definition(False, **HALF))
+    await client.put("/flags/split", definition(False, targeting=split))
+    await client.put("/flags/killed", definition(False, **HALF))
+    await client.switch_flag("killed", False)
+    contexts = ({"targetingKey": "ann"}, [{"id": 1}], EvaluationContext("ann"))
+    for wrong in (*contexts, object(), id, int, True, float("nan"), {"ann"}):
+        caplog.clear()
+        async with client.flags() as flags:
+            for name in ("half", "split"):
+                assert flags.get(name, True, wrong) is False
+                assert flags.evaluate(name, True, wrong).error == "INVALID_CONTEXT"
+            assert caplog.text.count("instead of a user's id") == 2
+            assert flags.evaluate("killed", True, wrong) == flags.evaluate("killed", True, "ann")
+
+
+async def test_ids_of_other_types_count_as_their_text(client: aio.Client, caplog) -> None:
+    class User:
+        def __repr__(self):
+            return "<User 7>"
+
+    await client.put("/flags/half", definition(False, **HALF))
+    async with client.flags() as flags:
+        for n in range(20):
+            for user in (n, n + 0.5, UUID(int=n), Decimal(n), ip_address(n), ("shop", n), bytes(n)):
+                assert flags.evaluate("half", False, user) == flags.evaluate(
+                    "half", False, str(user)
+                )
+        assert "instead of a user's id" not in caplog.text
+        assert flags.evaluate("half", False, User()) == flags.evaluate("half", False, "<User 7>")
+        assert "type User instead of a user's id" in caplog.text

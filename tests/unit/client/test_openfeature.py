@@ -232,3 +232,12 @@ def test_a_mistake_in_the_program_is_final(events: Events, tmp_path: Path) -> No
     with pytest.raises(Exception, match="keep_in"):
         api.set_provider_and_wait(FlagProvider(NOWHERE, keep_in=tmp_path / "missing" / "file"))
     assert api.get_client().get_provider_status() is ProviderStatus.FATAL
+
+
+def test_a_wrong_id_is_an_error_until_the_flag_is_switched_off(blocking, events) -> None:
+    blocking.put("/flags/a", definition(rollout={"variant": "off", "percent": 50}))
+    api.set_provider_and_wait(provider := FlagProvider(blocking))
+    client, wrong = api.get_client(), EvaluationContext({"id": "ann"})
+    assert client.get_boolean_details("a", True, wrong).error_code is ErrorCode.INVALID_CONTEXT
+    provider.wait_for_revision(blocking.switch_flag("a", False).revision, WAIT_S)
+    assert client.get_boolean_value("a", True, wrong) is False

@@ -282,6 +282,8 @@ HOLD_NOTHING = {
     "Counter": "add get",
     "Election": "guarded_put leader proclaim",
     "FlagChanges": "__anext__ close next",
+    "Flags": "wait_for_revision",
+    "LiveConfig": "wait_for_revision",
     "PriorityQueue": "peek put size",
     "Queue": "peek put size",
     "Registration": "set_state wait_registered",

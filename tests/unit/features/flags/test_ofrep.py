@@ -106,6 +106,7 @@ async def test_failures(stage: Stage) -> None:
         ("/a", b"{", 400, "PARSE_ERROR"),
         ("/a", {"context": 1}, 400, "PARSE_ERROR"),
         ("/a", {"context": {"targetingKey": ["u"]}}, 400, "INVALID_CONTEXT"),
+        ("/a", {"context": {"targetingKey": True}}, 400, "INVALID_CONTEXT"),
         ("", {"context": {"targetingKey": {}}}, 400, "INVALID_CONTEXT"),
         ("/a", {"context": {"x": "x" * 70_000}}, 413, "GENERAL"),
     ):
