@@ -43,6 +43,8 @@ def http_transport(
     that case. `retry_s`: the number of seconds after which a request is no longer sent again. `verify`, `http1`,
     `http2` and `limits` are passed to the `httpx.AsyncHTTPTransport` of each instance.
 
+    Requests carry the host of the URL in the header `Host`. Django answers 400 unless it is in `ALLOWED_HOSTS`.
+
     Raises InvalidArgument, and ImportError if httpx is not installed. Close the httpx client before the view.
     """
     needed = ("httpx", "h2") if http2 else ("httpx",)

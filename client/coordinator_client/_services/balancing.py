@@ -12,16 +12,20 @@ import random
 import threading
 import time
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Callable, Sequence
+from numbers import Number
 from types import TracebackType
 from typing import Protocol, Self
+from uuid import UUID
 
 from coordinator_client._process import forks
 from coordinator_client._services.ejection import Ejection
 from coordinator_client._services.instances import Instance
 from coordinator_client._services.service_table import accepting, usable
-from coordinator_client.errors import NoInstance
+from coordinator_client.errors import InvalidArgument, NoInstance
 from coordinator_common import validation
+from coordinator_common.flags.values import is_user_id, text
 from coordinator_common.service_rules import WEIGHT_DEFAULT
 
 __all__ = [
@@ -150,8 +154,9 @@ class ConsistentHash:
     Adding or removing an instance moves few keys (Karger 1997).
 
     An instance's id determines which keys it gets. If it was registered without an id, its address and port are used
-    instead, so it gets the same keys after a restart. Calls without a key, or with an empty one, go to random
-    instances, and the first such call logs a warning.
+    instead, so it gets the same keys after a restart. While several such instances share an address and a port, their
+    named ports tell them apart. Calls without a key, or with an empty one, go to random instances, and the first such
+    call logs a warning.
     """
 
     def __init__(self) -> None:
@@ -181,8 +186,8 @@ class ConsistentHash:
         placed = [instance for instance in among if _weight(instance)] or among
         ring = sorted(
             (
-                (_hash(f"{_name_on_ring(instance)}#{number}".encode()), instance)
-                for instance in placed
+                (_hash(f"{name}#{number}".encode()), instance)
+                for instance, name in zip(placed, _names_on_ring(placed), strict=True)
                 for number in range(max(1, round(RING_POINTS * scale * _weight(instance))))
             ),
             # If an instance has restarted at the same address and its old registration is still listed, both
@@ -236,6 +241,9 @@ class Call:
     """One call to an instance. As a context manager, it reports the result: an exception is a failure of the instance.
 
     A cancellation or Ctrl-C, which don't derive from `Exception`, counts as neither a success nor a failure.
+
+    Raise errors that are not the instance's fault, such as one for HTTP status 404, after the block. Otherwise they
+    eject a healthy instance. If a library raises them within the block, call `done` before they leave it.
     """
 
     def __init__(self, balancer: Balancer, instance: Instance) -> None:
@@ -248,7 +256,7 @@ class Call:
         return self.instance.endpoint
 
     def done(self, ok: bool | None = True) -> None:
-        """Reports the result of a call that is not used in a `with` block. Only the first report counts.
+        """Reports the result of the call. Only the first report counts, so the end of a `with` block then adds none.
 
         `ok` is True for a success, False for a failure, and None if the result is unknown.
         """
@@ -316,13 +324,23 @@ class Balancer(forks.Checked):
         self._seen = None
 
     def pick(
-        self, key: str | bytes = b"", *, avoid: Callable[[Instance], bool] | None = None
+        self,
+        key: str | bytes | int | UUID = b"",
+        *,
+        avoid: Callable[[Instance], bool] | None = None,
     ) -> Call:
         """Chooses an instance, and returns a `Call` to it. Raises NoInstance if no instance is healthy or spare.
 
-        `key` is the value that ConsistentHash hashes, such as the id of a user. An instance for which `avoid` returns
-        True only gets the call if there is no other instance.
+        `key` is the value that ConsistentHash hashes, such as the id of a user. A number or a UUID counts as its text,
+        as it does for feature flags. An instance for which `avoid` returns True only gets the call if there is no other
+        instance.
         """
+        if not isinstance(key, (str, bytes, bytearray, memoryview)):
+            if not (isinstance(key, Number | UUID) and is_user_id(key)):
+                raise InvalidArgument(
+                    f"key is str or bytes, a finite number or a UUID, not {type(key).__name__}"
+                )
+            key = text(key)
         wanted = validation.to_bytes(key, "key")
         with self._lock:
             candidates = self._refresh()
@@ -431,9 +449,24 @@ def _identity(instance: Instance) -> tuple[object, ...]:
     return instance.id, instance.create_revision, instance.address, ports, instance.version
 
 
-def _name_on_ring(instance: Instance) -> str:
-    """Returns a name that the instance keeps when it restarts."""
-    return instance.endpoint if instance.generated_id else instance.id
+def _names_on_ring(instances: Sequence[Instance]) -> list[str]:
+    """Returns for each instance a name that the instance keeps when it restarts.
+
+    Named ports are part of a name only where they tell instances apart. So an instance that is alone at its endpoint
+    keeps its keys when one of its named ports changes.
+    """
+    workers = {(each.endpoint, _named_ports(each)) for each in instances if each.generated_id}
+    counts = Counter(endpoint for endpoint, _ in workers)
+
+    def name(instance: Instance) -> str:
+        ports = _named_ports(instance) if counts[instance.endpoint] > 1 else ""
+        return instance.endpoint + ports if instance.generated_id else instance.id
+
+    return [name(each) for each in instances]
+
+
+def _named_ports(instance: Instance) -> str:
+    return "".join(f" {name}={port}" for name, port in sorted(instance.ports.items()))
 
 
 def _weight(instance: Instance) -> int:

@@ -5,6 +5,7 @@ import collections
 import threading
 from collections.abc import Sequence
 from dataclasses import replace
+from uuid import UUID
 
 import pytest
 
@@ -149,6 +150,44 @@ def test_a_restart_without_an_id_moves_no_key() -> None:
     assert before == after and {*before} == {1, 2, 3}
     # While both are listed, the newer run has all keys of its address.
     assert places(*old, *new) == places(*new, *old) == places(*new)
+
+
+def test_workers_that_differ_in_a_named_port_share_the_keys() -> None:
+    old, new = (
+        [run_at(1, start + n, ports={"shard": n}) for n in range(1, 5)] for start in (10, 20)
+    )
+    before = places(*old)
+    assert all(before.count(each) > 25 for each in old)
+    assert [each.ports for each in places(*new)] == [each.ports for each in before]
+    assert places(*old, *new) == places(*new)
+    assert all(was in (now, old[0]) for was, now in zip(before, places(*old[1:]), strict=True))
+
+
+def test_named_ports_do_not_move_an_instance_that_is_alone_at_its_endpoint() -> None:
+    workers = [run_at(1, n, ports={"shard": n}) for n in (1, 2)]
+    alone = run_at(2, 3, ports={"admin": 9})
+    by_endpoint = replace(alone, id=alone.endpoint, generated_id=False)
+    assert [each.ports for each in places(*workers, alone)] == [
+        each.ports for each in places(*workers, by_endpoint)
+    ]
+
+
+def test_numbers_and_uuids_are_keys_like_their_text() -> None:
+    balancer = World(*map(make, range(9))).balancer(ConsistentHash())
+    for key in (*range(20), 1.5, UUID(int=7)):
+        assert balancer.pick(key).instance == balancer.pick(str(key)).instance
+    for wrong in (None, True, float("nan"), {"id": 1}, object()):
+        with pytest.raises(InvalidArgument, match="a finite number or a UUID"):
+            balancer.pick(wrong)
+
+
+def test_an_error_after_a_reported_success_ejects_nothing() -> None:
+    balancer = World(make(1), make(2)).balancer()
+    for _ in range(12):
+        with pytest.raises(KeyError), balancer.pick() as call:
+            call.done()
+            raise KeyError("no such page")
+    assert len(balancer.instances()) == 2
 
 
 def test_a_chosen_id_keeps_its_keys_at_any_address() -> None:
