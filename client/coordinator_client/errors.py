@@ -211,7 +211,10 @@ class NoInstance(CoordinatorError):
 
 
 class NotUsableHere(CoordinatorError, RuntimeError):
-    """The object belongs to another process or event loop, or gRPC can't work in this process. Nothing was changed."""
+    """The object belongs to another process or event loop, or gRPC can't work in this process. Nothing was changed.
+
+    It is also raised if a test that uses a fixture of Coordinator calls the developer's own cluster.
+    """
 
 
 class Closed(CoordinatorError):

@@ -30,7 +30,7 @@ from coordinator_client._async.watchdog import Watchdog
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._model.reminders import Reminders
-from coordinator_client._process import forks
+from coordinator_client._process import forks, isolation
 from coordinator_client._process.clock import Liveness
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.choice import choose
@@ -111,6 +111,8 @@ class Connection:
     ) -> None:
         self._transport = choose(transport)
         self.endpoints, needs_tls = calls.parse_urls(endpoints)
+        if isolation.collecting:
+            isolation.used_at_import.update(self.endpoints)
         self._tls_hint = ignored_variables() if tls is None else ""
         if needs_tls and tls is None:
             tls = Tls()
@@ -473,6 +475,8 @@ class Connection:
         safe: bool = False,
     ) -> Reply:
         """Makes a unary call on one endpoint; logs in if necessary, and again if the token is not valid any more."""
+        if isolation.protected and (refusal := isolation.refusal((endpoint, *self.endpoints))):
+            raise errors.NotUsableHere(refusal)
         link, login = self._link(endpoint), self.login
         repeated = False
         while True:

@@ -1,7 +1,8 @@
 """Real nodes for tests of programs that use Coordinator.
 
-nodes    starts, kills and stops nodes on free ports of this machine
-plugin   the fixtures `coordinator_node` and `coordinator_cluster` for pytest
+nodes         starts, kills and stops nodes on free ports of this machine
+environment   finds the developer's own clusters, and points the environment at the nodes of a test instead
+plugin        the fixtures `coordinator_node` and `coordinator_cluster` for pytest
 """
 
 import importlib

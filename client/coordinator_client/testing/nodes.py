@@ -19,6 +19,7 @@ from types import TracebackType
 from typing import Self
 
 from coordctl import die_with_parent
+from coordinator_client._process import isolation
 from coordinator_client._sync.client import Client, connect
 from coordinator_client.errors import CoordinatorError, SessionNotFound
 
@@ -296,6 +297,7 @@ class Nodes(Sequence[Node]):
             Node(f"n{i + 1}", folder / f"n{i + 1}", f"{HOST}:{ports[2 * i]}", f"{HOST}:{port}")
             for i, port in enumerate(ports[1::2])
         ]
+        isolation.test_nodes.update(self.endpoints)
         cluster = ",".join(f"{node.name}={node.peer}" for node in self._nodes)
         token = secrets.token_hex(8)
         for node in self._nodes:
