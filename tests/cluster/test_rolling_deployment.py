@@ -3,14 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import signal
-import subprocess
-import sys
-import threading
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from urllib.request import urlopen
 
 import httpx
@@ -18,17 +12,12 @@ import pytest
 
 from coordinator_client import connect, http_transport
 from coordinator_client._services.instances import service_prefix
-from scripts.environment import ROOT
 from tests.cluster.test_sigterm import ORDERLY, removals
-from tests.support.doc_blocks import read_blocks
+from tests.support.guides import files_of, repeating, save, started
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
 
-FILES = {
-    block.words["file"]: block.text
-    for block in read_blocks(ROOT / "docs/guides/deploy-a-service.md")
-    if "file" in block.words
-} | {
+FILES = files_of("deploy-a-service.md") | {
     "payments_wsgi.py": """
 def app(request, start_response):
     request["wsgi.input"].read()
@@ -53,52 +42,32 @@ SERVERS = {
 WAIT_S_MAX = 60
 
 
-@contextlib.contextmanager
-def running(command, folder, cluster):
-    port = str(find_free_ports(1)[0])
+def running(command, folder, cluster, files=FILES, port=None):
+    """Runs a server in a new folder, at a free port instead of the guide's."""
+    port = str(port or find_free_ports(1)[0])
     folder.mkdir()
-    for name, text in FILES.items():
-        (folder / name).write_text(text.replace("8000", port))
-    variables = os.environ | {
-        "COORDINATOR_ENDPOINTS": ",".join(cluster.endpoints),
-        "HOME": str(folder),
-        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
-    }
-    words = command.replace("8000", port).split()
-    with subprocess.Popen(
-        words, cwd=folder, env=variables, stdout=subprocess.DEVNULL, start_new_session=True
-    ) as server:
-        try:
-            yield server
-        finally:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(server.pid, signal.SIGKILL)
+    save({name: text.replace("8000", port) for name, text in files.items()}, folder)
+    return started(command.replace("8000", port), folder, cluster)
 
 
 @contextlib.contextmanager
 def load(view):
     """Sends POSTs without retries, and over kept connections. Yields how many each server has answered."""
-    answered, stop, balancer = Counter(), threading.Event(), view.balancer()
+    answered, balancer = Counter(), view.balancer()
 
     def call_plainly():
-        while not stop.wait(0.005):
-            with balancer.pick() as call:
-                urlopen(f"http://{call.endpoint}/pay", b"9.99", WAIT_S_MAX).close()
-            answered[call.endpoint] += 1
+        with balancer.pick() as call:
+            urlopen(f"http://{call.endpoint}/pay", b"9.99", WAIT_S_MAX).close()
+        answered[call.endpoint] += 1
 
     def call_with_httpx():
-        with httpx.Client(transport=http_transport(view), timeout=WAIT_S_MAX) as http:
-            while not stop.wait(0.005):
-                http.post("http://payments/pay", content=b"9.99").raise_for_status()
+        http.post("http://payments/pay", content=b"9.99").raise_for_status()
 
-    with ThreadPoolExecutor(4) as pool:
-        callers = [pool.submit(call) for call in (call_plainly, call_with_httpx) * 2]
-        try:
-            yield answered
-        finally:
-            stop.set()
-            for caller in callers:
-                caller.result()
+    with (
+        httpx.Client(transport=http_transport(view), timeout=WAIT_S_MAX) as http,
+        repeating(*(call_plainly, call_with_httpx) * 2),
+    ):
+        yield answered
 
 
 @pytest.mark.parametrize(

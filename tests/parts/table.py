@@ -88,6 +88,7 @@ BY_FOLDER = (
         slices=2,
     ),
     Part("docs", ("tests/test_docs.py",), slices=1, processes=1),
+    Part("guides", ("tests/guides",), slices=4, needs=("memcached", "patroni")),
     Part("dashboard", ("tests/dashboard",), slices=2, processes=1, needs=("browser",)),
     Part("cluster", ("tests/cluster",), slices=8),
     Part(
