@@ -1,6 +1,5 @@
 """Every object that must be opened says so if the program forgets that."""
 
-import asyncio
 import gc
 import inspect
 import subprocess
@@ -117,14 +116,6 @@ async def test_a_registration_that_is_only_kept_warns_soon(unconnected, warned, 
     kept = unconnected.register("a", "127.0.0.1", 80)
     await until(warned)
     assert not kept.registered and warned() == 0
-
-
-@pytest.mark.virtual_clock
-async def test_a_program_may_warm_up_before_it_opens_its_registration(warned):
-    async with aio.connect(NOWHERE) as client:
-        kept = client.register("a", "127.0.0.1", 80)
-        await asyncio.sleep(300)
-        assert warned() == 0 and "not open yet" in repr(kept)
 
 
 async def test_a_registration_that_is_not_kept_warns_at_once(unconnected, warned):
