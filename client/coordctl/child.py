@@ -83,7 +83,7 @@ class Child:
         daemon_warning: str = "these processes run on after the command",
     ) -> None:
         """`before_end` is called before the first SIGTERM is passed on. A second SIGTERM is passed on at once.
-        `on_request_to_end` is called before the first of REQUESTS_TO_END is passed on, and must return quickly.
+        `on_request_to_end` is called before the first SIGTERM or SIGINT is passed on, and must return quickly.
 
         `variables`: added to the environment. All processes get SIGTERM when `may_run` returns False or the command has
         ended, and SIGKILL `kill_after_s` seconds later. After a SIGTERM from outside, its sender decides how long the
@@ -195,7 +195,8 @@ class Child:
             before_end, self._before_end = self._before_end, None
             threading.Thread(target=self._end_after, args=[before_end], daemon=True).start()
         elif number in REQUESTS_TO_END:
-            if self._on_request_to_end is not None:
+            # Some programs survive SIGQUIT: Java only prints its threads.
+            if self._on_request_to_end is not None and number != signal.SIGQUIT:
                 self._on_request_to_end()
                 self._on_request_to_end = None
             self._terminated |= number == signal.SIGTERM

@@ -191,7 +191,7 @@ def register(
     descendants; with --drain, SIGTERM is passed on after draining. SIGHUP, SIGUSR1 and SIGUSR2 only go to COMMAND.
     Children that COMMAND leaves behind get SIGTERM, and SIGKILL 5 s later. If coordctl is killed, all are killed.
 
-    After SIGTERM, SIGINT or SIGQUIT, the instance is listed as draining until it is deregistered, even without --drain.
+    After SIGTERM or SIGINT, the instance is listed as draining until it is deregistered, even without --drain.
 
     Without COMMAND, the instance stays registered until coordctl is interrupted.
     """

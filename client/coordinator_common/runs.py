@@ -34,7 +34,7 @@ PRESUMED_MS_MAX = 300_000
 STOPPING_STATUSES = ("draining", "critical")
 """Programs often stop with these statuses. A restarted program that inherited one would never get calls."""
 FINAL_DRAIN = InstanceState("draining", "its program is stopping")
-"""The state of a run that was told to stop. Requests to set another state leave it in place."""
+"""The state of a run that was told to stop. Its note marks the instance as one that never gets calls again."""
 RESUMES = "resumes"
 """The name of a field in a guarded state. It has a healthy status that an operator has set meanwhile.
 
@@ -214,9 +214,12 @@ def state_kept(
     has no state, a guarded or restored value is kept only if it is a drain or maintenance.
 
     `uncertain` means that the program may have restarted, because it sends the same request when it starts. It then
-    does not get one of the STOPPING_STATUSES back from history, or from a guarded or restored value.
+    does not get one of the STOPPING_STATUSES back from history, or from a guarded or restored value. Nor does it
+    keep the state of a stopping run, which nobody could end.
     """
     present = None if found is None else _state_set(found)
+    if uncertain and any(each and is_final(each) for each in (present, run.state if run else None)):
+        return None
     if found is not None and not (restored or parse_state(found).guarded):
         return present
     state = run.state if run else None
@@ -226,8 +229,8 @@ def state_kept(
 
 
 def is_final(state: InstanceState) -> bool:
-    """Returns whether a state is FINAL_DRAIN, with or without the guard's mark."""
-    return InstanceState(state.status, state.note) == FINAL_DRAIN
+    """Returns whether a state is FINAL_DRAIN, or a maintenance that has replaced it and kept its note."""
+    return state.status in OPERATORS_STATUSES and state.note == FINAL_DRAIN.note
 
 
 def is_operators(state: InstanceState, programs: Collection[InstanceState]) -> bool:

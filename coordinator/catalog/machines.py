@@ -37,6 +37,7 @@ from coordinator.node.interface import Node
 from coordinator.state.commands import Txn
 from coordinator.work.steps import TimeSlicer
 from coordinator_common import service_rules as rules
+from coordinator_common.runs import is_final
 
 INSTANCES_MAX = 10_000
 """The largest number of instances on one machine. A request to show or drain a machine with more is refused."""
@@ -281,7 +282,7 @@ async def _change(
             if new is None or place_of(new) != place_of(instance):
                 raise _NoWrite(gone)
         state = PASSING if stored is None else parse_state(stored.value)
-        if (wanted := change(instance, state)) is state:
+        if (wanted := change(instance, state)) is state or is_final(state):
             raise _NoWrite(Result(instance, "unchanged", state.status))
         return writes.change_of_state(*keys, wanted.status, wanted.note).make(found)
 

@@ -124,7 +124,7 @@ def change_of_state(
 
     If the instance has lost its session and is kept by the cluster (self-preservation, `guard.py`), its state is marked
     `guarded`, and the new state keeps that mark. If `owner` is not 0, the write fails unless that session owns the
-    instance. An instance whose program is stopping keeps its state.
+    instance. An instance whose program is stopping stays out of service.
     """
 
     def make(found: Found) -> Txn:
@@ -136,8 +136,12 @@ def change_of_state(
         ends = former.status in OPERATORS_STATUSES and status not in OPERATORS_STATUSES
         by_program = owner != 0 and (ends or status == "maintenance")
         value = encode_state(status, note, guarded=former.guarded, by_program=by_program)
-        if before is not None and is_final(former):
-            value = before.value
+        if is_final(former):
+            if status not in OPERATORS_STATUSES and not owner:
+                raise instance_stopping()
+            # The program's own request is not refused, as it may have been on its way when the drain began.
+            kept = status if status in OPERATORS_STATUSES else former.status
+            value = encode_state(kept, former.note, guarded=former.guarded)
         return Txn(
             (
                 _equal(definition, Target.EXISTS, 1),
@@ -149,6 +153,16 @@ def change_of_state(
         )
 
     return OptimisticWrite((definition, state), make, needed=True, exact=owner != 0)
+
+
+def instance_stopping() -> RequestError:
+    """Returns the error for a request that would put a stopping instance back into service."""
+    return RequestError(
+        Status.FAILED_PRECONDITION,
+        "INSTANCE_STOPPING",
+        "the instance can't get calls again, because its program is stopping: restart the program",
+        {"applied": "no"},
+    )
 
 
 def session_mismatch(found: int, wanted: int) -> RequestError:

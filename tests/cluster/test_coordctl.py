@@ -18,7 +18,7 @@ from click.testing import CliRunner, Result
 
 from coordctl.commands import root
 from coordinator.tools.localcluster.launch import identity
-from coordinator_client import ChangeType, Client, Put, connect
+from coordinator_client import ChangeType, Client, Put, RequestRefused, connect
 from tests.cluster.harness import Cluster, wait_until
 from tests.support.commands import Commands
 from tests.support.hosts import HOST
@@ -461,7 +461,11 @@ def test_an_instance_drains_while_its_command_stops(shell, client, tmp_path, out
             assert changes.next(10).instance.state.status == "passing"
             running.send_signal(number)
             assert changes.next(10).instance.state.status == "draining"
-            client.set_instance_state(name, "i", "passing")
+            for status in ("draining", "maintenance"):
+                client.set_instance_state(name, "i", status)
+                with pytest.raises(RequestRefused, match="its program is stopping"):
+                    client.set_instance_state(name, "i", "passing")
+            assert changes.next(10).instance.state.status == "maintenance"
             (tmp_path / "end").touch()
             assert changes.next(10).type is ChangeType.REMOVED
             assert running.wait(10) == 0

@@ -202,8 +202,10 @@ async def main():
             await asyncio.sleep(0.01)
         await first.set_state("passing")
         await first.report("own")
-        for status in ("maintenance", "passing"):
-            await client.set_instance_state(sys.argv[1], "i", status)
+        try:
+            await client.set_instance_state(sys.argv[1], "i", "passing")
+        except aio.RequestRefused:
+            pass
         lost = first.session
         lost.declare_lost("a test says so")
         while first.session is lost or not first.registered:
@@ -244,6 +246,27 @@ def test_nothing_undoes_the_drain_and_no_call_fails(shared_cluster, blocking):
         )
         first, *later = itertools.takewhile(bool, states)
         assert (first, set(later)) == ("passing", {"draining"})
+
+
+@pytest.mark.ci
+def test_a_program_that_outlives_its_drain_can_start_again(shared_cluster):
+    source = """
+        ready()
+        for _ in range(2):
+            stopped = []
+            signal.signal(signal.SIGTERM, lambda *_: stopped.append(True))
+            with connect() as client, register(client) as registration:
+                drain_on_sigterm(0)
+                before = registration.instance.state.status
+                signal.raise_signal(signal.SIGTERM)
+                while not stopped:
+                    time.sleep(0.01)
+                signal.signal(signal.SIGTERM, signal.SIG_DFL)
+                registration.set_state("passing")
+                print(before, registration.registered)
+    """
+    with running(shared_cluster, source) as program:
+        assert program.end()[:2] == (0, "passing False\npassing False")
 
 
 @pytest.mark.ci

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import operator
-import sys
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar, cast
 
@@ -35,16 +34,25 @@ def with_unit_names(cls: Class) -> Class:
     """Decorates a dataclass, so that each field named in its `DURATIONS` can also be passed and read with `_s` added.
 
     The fields keep their names without the unit, because programs use those names with `dataclasses.replace` and
-    `dataclasses.asdict`.
+    `dataclasses.asdict`. If both names are passed, the one with the unit takes precedence: `dataclasses.replace` passes
+    the old value of every field along with the program's arguments.
     """
     for name in cls.DURATIONS:
         setattr(cls, f"{name}_s", property(operator.attrgetter(name), doc=f"`{name}` in seconds."))
-    cls.__init__ = _renaming(cls.__init__, {f"{name}_s": name for name in cls.DURATIONS})
+    cls.__init__ = _renaming(
+        cls.__init__, {f"{name}_s": name for name in cls.DURATIONS}, allow_both=True
+    )
     return cls
 
 
-def _renaming(function: Function, renamed: Mapping[str, str]) -> Function:
-    """Wraps `function` so that arguments are renamed as in `renamed`. Passing both names raises InvalidArgument."""
+def _renaming(
+    function: Function, renamed: Mapping[str, str], *, allow_both: bool = False
+) -> Function:
+    """Wraps `function` so that arguments are renamed as in `renamed`.
+
+    Passing both names raises InvalidArgument. With `allow_both`, the renamed argument replaces the other instead,
+    unless the other is positional.
+    """
     positional = function.__code__.co_varnames[: function.__code__.co_argcount]
 
     @functools.wraps(function)
@@ -52,9 +60,7 @@ def _renaming(function: Function, renamed: Mapping[str, str]) -> Function:
         given = dict(zip(positional, arguments, strict=False)) | named
         for alias in renamed.keys() & given.keys():
             name, value = renamed[alias], given[alias]
-            # `dataclasses.replace` adds the old value of each field to the program's arguments. Only the calling module
-            # distinguishes that from a program that gives both names.
-            if name in given and sys._getframe(1).f_globals.get("__name__") != "dataclasses":
+            if name in given and not (allow_both and name in named):
                 raise InvalidArgument(f"{alias} and {name} are the same argument: give only one")
             named.pop(alias, None)
             # The value is validated here too, so that the error message has the name that the program wrote.

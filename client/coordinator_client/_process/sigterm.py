@@ -64,8 +64,13 @@ _shutdown: _Shutdown | None = None
 
 
 def received() -> bool:
-    """Returns whether `drain_on_sigterm` has begun to stop this process."""
-    return _shutdown is not None and _shutdown.begun and _shutdown.process_id == os.getpid()
+    """Returns whether `drain_on_sigterm` is stopping this process.
+
+    A program can outlive its drain, as a test of its shutdown does. Installing another handler then ends the stop.
+    """
+    if _shutdown is None or _shutdown.process_id != os.getpid() or not _shutdown.begun:
+        return False
+    return not _shutdown.deregistered or signal.getsignal(signal.SIGTERM) is _shutdown
 
 
 def track(registration: Drainable) -> None:
@@ -103,7 +108,7 @@ def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> N
             "Python handles signals only in the main thread: call drain_on_sigterm there; it also drains the "
             "registrations of other threads"
         )
-    if received():
+    if _shutdown is not None and received() and not _shutdown.deregistered:
         return
     of_loop = _take_handler_of_loop()
     earlier = signal.getsignal(signal.SIGTERM)
@@ -183,7 +188,7 @@ class _Shutdown:
         self._drain_s, self._exit_timeout_s, self.earlier = drain_s, exit_timeout_s, earlier
         self._task = sys.modules["asyncio"].current_task() if _running_loop() else None
         self.process_id = os.getpid()
-        self.begun = self._hurried = self._deregistered = self._ending = False
+        self.begun = self._hurried = self.deregistered = self._ending = False
         self._watching = threading.Lock()
         forks.register(self)
 
@@ -225,9 +230,9 @@ class _Shutdown:
         elif not self.begun:
             self.begun = True
             if not handover.detach(self._run):
-                self._deregistered = True
+                self.deregistered = True
                 self(number, frame)
-        elif not self._deregistered:
+        elif not self.deregistered:
             self._hurried = True
         elif callable(self.earlier):
             self.earlier(number, frame)
@@ -252,7 +257,7 @@ class _Shutdown:
         try:
             self._drain()
         finally:
-            self._deregistered = True
+            self.deregistered = True
             os.kill(self.process_id, signal.SIGTERM)
         if not callable(self.earlier):
             time.sleep(self._exit_timeout_s)

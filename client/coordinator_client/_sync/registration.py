@@ -159,6 +159,8 @@ class Registration(Opening):
         """Whether the program has set a state that might not have been written yet."""
         self._state_failed = False
         """Whether `set_state` has failed to write the state, so that the background worker must write it."""
+        self._terminated = False
+        """Whether `drain_on_sigterm` has drained this registration."""
         self._final_state: InstanceState | None = None
         """The state that the instance keeps until it is deregistered. It is None until the instance begins to stop."""
         self._programs_states = {_as_read(instance.state)}
@@ -394,13 +396,14 @@ class Registration(Opening):
             yield
         except errors.CoordinatorError:
             signals.pass_on()
-            if not (sigterm.received() and self._stop.is_set()):
+            if not (self._terminated and self._stop.is_set()):
                 raise
 
     def _choose_state(self, state: InstanceState) -> InstanceState:
         """Records and returns the state to write, which is `state` unless the instance is stopping."""
         with self._mutex:
-            if sigterm.received() or state == FINAL_DRAIN:
+            self._terminated |= sigterm.received()
+            if self._terminated or state == FINAL_DRAIN:
                 self._final_state = FINAL_DRAIN
             if self._final_state is not None:
                 state = self._final_state

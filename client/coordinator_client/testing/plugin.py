@@ -68,27 +68,26 @@ def _coordinator_several(tmp_path_factory: pytest.TempPathFactory) -> Iterator[N
 
 
 @pytest.fixture
-def coordinator_node(_coordinator_single: Nodes, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
+def coordinator_node(_coordinator_single: Nodes) -> Iterator[Node]:
     """One real node without keys and sessions: `coordinator_node.endpoint` is where to connect."""
-    with _in_use(_coordinator_single, monkeypatch):
+    with _in_use(_coordinator_single):
         yield _coordinator_single[0]
 
 
 @pytest.fixture
-def coordinator_cluster(
-    _coordinator_several: Nodes, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[Nodes]:
+def coordinator_cluster(_coordinator_several: Nodes) -> Iterator[Nodes]:
     """Three real nodes without keys and sessions, which the test may kill and pause."""
-    with _in_use(_coordinator_several, monkeypatch):
+    with _in_use(_coordinator_several):
         yield _coordinator_several
 
 
 @contextlib.contextmanager
-def _in_use(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+def _in_use(nodes: Nodes) -> Iterator[None]:
     with lazy.importing():
         from coordinator_client.testing import environment
     # The hook `pytest_runtest_protocol` misses a test that asks for a fixture with `getfixturevalue`.
-    with environment.protecting_own_clusters():
+    # The test's own `monkeypatch` is not used, because the test may undo that at any time.
+    with environment.protecting_own_clusters(), pytest.MonkeyPatch.context() as monkeypatch:
         environment.point_at(nodes.endpoints, monkeypatch)
         nodes.recover()
         nodes.clear()

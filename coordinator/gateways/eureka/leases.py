@@ -317,8 +317,12 @@ async def _change_standing(
         if instance is None:
             raise stored.missing()
         before = standing_of(instance.state)
-        if (after := change(instance, before)) == before or runs.is_final(instance.state):
+        if (after := change(instance, before)) == before:
             return ()
+        if runs.is_final(instance.state):
+            if after.state.status in rules.OPERATORS_STATUSES:
+                return ()
+            raise writes.instance_stopping()
         value = encode_state(after.state.status, after.state.note, guarded=instance.state.guarded)
         return (Put(stored.keys[1], value, instance.session),)
 

@@ -71,3 +71,10 @@ def test_states_survive_the_round_trip() -> None:
 )
 def test_a_state_set_by_an_operator_is_kept(found: bytes, kept: bytes) -> None:
     assert state_kept(found, b"own") == kept
+
+
+@pytest.mark.parametrize("status", ["draining", "maintenance"])
+def test_a_program_that_may_be_new_does_not_inherit_the_state_of_a_stopping_one(status):
+    final = encode_state(status, "its program is stopping")
+    assert state_kept(final, b"own") == final
+    assert state_kept(final, b"own", uncertain=True) == b"own"

@@ -70,9 +70,12 @@ async def test_a_duration_has_both_names_and_takes_one(module, owner, function, 
             made.append(call(*arguments, **others, **{given: 3}))
             with pytest.raises(errors.InvalidArgument, match=f"^{given} is -1"):
                 call(*arguments, **others, **{given: -1})
-        with pytest.raises(errors.InvalidArgument, match="give only one"):
-            call(*arguments, **others, **{name: 3, f"{name}_s": 3})
-        if owner is not module.Client:
+        both = others | {name: 4, f"{name}_s": 3}
+        if owner is module.Client:
+            with pytest.raises(errors.InvalidArgument, match="give only one"):
+                call(*arguments, **both)
+        else:
+            assert call(*arguments, **both) == made[0]
             assert (
                 made[0] == made[1] and getattr(made[0], f"{name}_s") == getattr(made[1], name) == 3
             )

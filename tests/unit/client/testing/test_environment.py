@@ -72,7 +72,8 @@ def test_a_fixture_on_request(client, request):
     with refused():
         client.put("/requested")
 
-def test_other_clusters_work(found, coordinator_node, tmp_path):
+def test_other_clusters_work(found, coordinator_node, tmp_path, monkeypatch):
+    monkeypatch.undo()
     child = "from coordinator_client import connect; connect().put('/child')"
     subprocess.run([sys.executable, "-c", child], check=True)
     assert found.get("/child")
