@@ -93,4 +93,5 @@ def run(
     with simulated() as loop, determined(seed, loop):
         scenario = Scenario(profile, loop, None)
         loop.run_until_complete(work(World(scenario)))
-        assert not scenario.hosts.violations and not loop.unhandled_errors
+        assert not scenario.hosts.violations, scenario.hosts.violations
+        assert not loop.unhandled_errors, loop.unhandled_errors
