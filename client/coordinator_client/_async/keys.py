@@ -419,15 +419,15 @@ class KeySpace(io.LoopBound):
         """
         spec = WatchSpec(
             selector(key, prefix=prefix, range_end=range_end),
-            start_revision,
-            snapshot,
-            prev,
-            puts,
-            deletes,
-            progress,
-            local,
-            min_revision,
-            cluster_id or (self._connection.cluster.id if start_revision else 0),
-            readable_only,
+            start_revision=start_revision,
+            snapshot=snapshot,
+            prev=prev,
+            puts=puts,
+            deletes=deletes,
+            progress=progress,
+            local=local,
+            min_revision=min_revision,
+            cluster_id=cluster_id or (self._connection.cluster.id if start_revision else 0),
+            readable_only=readable_only,
         )
         return Watch(self._connection, spec)

@@ -118,7 +118,7 @@ async def test_no_override_brings_back_an_instance_that_is_stopping(eureka: Eure
     await eureka.put("web/instances/a", address="127.0.0.1", port=80)
     await eureka.put("web/state/a", state="draining", note="its program is stopping")
     for method in ("PUT", "DELETE"):
-        assert await eureka.status_of(method, "apps/WEB/a/status?value=UP") == 409
+        assert await eureka.status_of(method, "apps/WEB/a/status?value=UP") == 400
         assert await eureka.listed("status") == {"a": "OUT_OF_SERVICE"}
 
 
