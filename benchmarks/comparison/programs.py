@@ -4,8 +4,7 @@ Each program has a client of its own, registers an instance, and follows three s
 its client library. Minimal programs do the same through etcd's API, with a lease, two keys and four watches (a
 registration watches its own key), on the library's HTTP/2 transport. Like the library's view of a service, they read
 the existing instances, decode each one, and wake a task for a change. They go to a random other member at once when
-their connection fails, or when a keep-alive has no answer within the TTL. Like etcd's own client by default, they send
-no HTTP/2 pings, so they don't leave a member that is merely busy.
+their connection fails, or when a keep-alive has no answer within the TTL.
 """
 
 from __future__ import annotations
@@ -32,7 +31,6 @@ from benchmarks.comparison.program_traces import Traces
 from coordinator.gateways.etcd.pb import kv_pb2, lease_pb2, watch_pb2
 from coordinator_client import aio
 from coordinator_client._model.calls import Method, Reply, Request
-from coordinator_client._transport import grpc_connection
 from coordinator_client._transport.failures import Backoff, CallFailed
 from coordinator_client._transport.link_async import Link
 from coordinator_common.tls import Tls, secured
@@ -41,7 +39,6 @@ TTL_S = 10
 CONNECT_S = 20.0
 """How long a program waits for a connection to etcd; gRPC's default."""
 CALL_S = 10.0
-NO_PINGS_S = 86_400.0
 ATTEMPT_PAUSE_S = 0.05
 STARTING_MAX = 16
 """Programs of one process that start at the same time."""
@@ -337,6 +334,4 @@ def serve(fleet: Fleet, study: Connection) -> None:
     os.setsid()  # For the same share of the processors as a node; see `Spawned`.
     logging.disable(logging.WARNING)
     gc.disable()  # Real programs don't share a heap, so they don't share its pauses.
-    if fleet.minimal:
-        grpc_connection.SILENCE_S = NO_PINGS_S
     uvloop.run(run())

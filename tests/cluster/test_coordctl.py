@@ -475,7 +475,7 @@ def test_a_command_ends_after_its_instance_was_drained_and_deregistered(
     shell: Shell, client: Client
 ) -> None:
     arguments = ("--address", "10.0.0.1", "--port", "80", "--drain", "0.2")
-    script = "trap 'echo ends; exit 5' TERM; echo runs; while :; do sleep 0.02 || :; done"
+    script = "trap 'echo ends; exit 5' TERM; echo runs; while :; do sleep 0.02; done"
     with client.discover("drained") as view:
         changes = view.changes()
         with shell.running("register", "drained", *arguments, "--", "sh", "-c", script) as running:
