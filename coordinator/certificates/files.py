@@ -144,9 +144,11 @@ class Renewable(Generic[T]):
         """Returns why clients that accept the certificate in use would refuse the new one, or an empty string."""
         if (wrong := wrong_intermediate(contents)) and not wrong_intermediate(self.contents):
             return wrong
-        new = contents.certificates
+        old, new = self.contents.certificates, contents.certificates
+        # Another authority may be unable to name the host: a public one can't name a private address.
+        same_issuer = old.own and new.own and old.own[0].issuer == new.own[0].issuer
         host = validity_of_chain(new.own, new.authorities, self._host).missing_host
-        if host and not self._of_own.missing_host:
+        if same_issuer and host and not self._of_own.missing_host:
             return f"the certificate in {contents.certificate_file} no longer names {host}, which this node advertises"
         return ""
 

@@ -75,7 +75,6 @@ def test_the_log_counts_revocations_and_misses_the_list_of_a_trusted_authority(
         ([NODE, OTHER], "none of the certificates after 'n1' has issued it"),
         ([NODE, Issued("Our CA", ROOT)], "none of the certificates after"),
         ([Issued("n1", OURS, names=NAMES[1:]), OURS], "no longer names 127.0.0.1"),
-        ([Issued("n1", OTHER, names=NAMES[1:]), OTHER], "no longer names 127.0.0.1"),
     ],
 )
 def test_a_renewal_that_locks_out_clients_takes_a_restart(tmp_path, shown, words):
@@ -83,6 +82,13 @@ def test_a_renewal_that_locks_out_clients_takes_a_restart(tmp_path, shown, words
     files = install(tmp_path, shown, OURS)
     assert words in reload_error(encryption)
     assert not reload_error(Encryption(*files, host="127.0.0.1"))
+
+
+def test_a_public_certificate_need_not_name_a_private_address(tmp_path):
+    encryption = Encryption(*install(tmp_path, [NODE, OURS], OURS), host="127.0.0.1")
+    public = Issued("Public CA", Issued("Public Root CA"))
+    install(tmp_path, [Issued("n1", public, names=NAMES[1:2]), public], OURS)
+    assert encryption.renew() and encryption.validities[0].missing_host
 
 
 def test_the_log_says_which_port_refuses_a_shared_file(tmp_path):
