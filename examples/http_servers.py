@@ -29,7 +29,7 @@ CALLERS = 2
 
 
 def serve(id: str) -> None:
-    """Runs one server. It drains and ends on SIGTERM, or when its standard input is closed."""
+    """Runs one server. It drains and ends on SIGTERM. It also ends when its standard input is closed."""
 
     class Who(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
@@ -41,14 +41,19 @@ def serve(id: str) -> None:
         def log_message(self, *args: object) -> None:
             pass
 
+    def stop_with_parent() -> None:
+        os.read(sys.stdin.fileno(), 1)
+        server.shutdown()
+
     coordinator_client.drain_on_sigterm()
     server = ThreadingHTTPServer(("127.0.0.1", 0), Who)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
+    threading.Thread(target=stop_with_parent, daemon=True).start()
     with coordinator_client.connect(ENDPOINTS) as client:
         port = server.server_port
         # `drain_s=1`: for a second after it starts to drain, it still answers callers that have not noticed this yet.
         with client.register(SERVICE, "127.0.0.1", port, id=id, drain_s=1, disconnect_grace_s=0.2):
-            sys.stdin.read()
+            # This loop wakes up twice a second. A main thread that waits without a time limit could miss SIGTERM.
+            server.serve_forever()
 
 
 class Callers:

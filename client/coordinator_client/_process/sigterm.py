@@ -92,6 +92,9 @@ def drain_on_sigterm(drain_s: float = 5.0, *, exit_timeout_s: float = 20.0) -> N
     clauses and `with` blocks run. If SIGTERM already had a handler, that handler is called instead, and has to end the
     program. docs/guides/deploy-a-service.md is the guide.
 
+    Python runs signal handlers only while the main thread is awake, so an idle main thread must wake up about once a
+    second. `threading.Event().wait()` without a timeout can miss the signal.
+
     After the signal, no instance of this process becomes healthy again, and new registrations begin as `draining`. A
     warning is logged if another handler replaces this one, as `uvicorn.run` does. The method `wait_for_termination` of
     grpc.aio's servers is shielded from cancellation, so that `await server.stop(grace)` works in the clean-up.
