@@ -228,6 +228,28 @@ def test_views_and_caches_continue_in_the_child(blocking: Client) -> None:
 
 
 @pytest.mark.ci
+def test_a_child_gets_the_settings_that_its_parent_was_reading(blocking, monkeypatch) -> None:
+    parent, reading, forked = os.getpid(), threading.Event(), threading.Event()
+    with blocking.config("app") as config:
+        refresh = type(config)._refresh
+
+        def refresh_after_the_fork(self, documents):
+            if os.getpid() == parent:
+                reading.set()
+                forked.wait(3 * WAIT_S)
+            refresh(self, documents)
+
+        monkeypatch.setattr(type(config), "_refresh", refresh_after_the_fork)
+        revision = blocking.put("/config/app/default.yaml", "size: 2").revision
+        assert reading.wait(WAIT_S)
+        try:
+            found = in_child(lambda: config.wait_for_revision(revision) and config.current["size"])
+        finally:
+            forked.set()
+    assert found == 2
+
+
+@pytest.mark.ci
 def test_a_watch_continues_in_both_processes(blocking: Client) -> None:
     with blocking.watch("/w") as watch:
         blocking.put("/w", "1")
