@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ipaddress
 import logging
 import socket
 from collections.abc import Sequence
@@ -22,6 +23,11 @@ PROBE_S = 2.0
 """How long a probe may take."""
 PAUSE_S = 3.0
 """How long the member waits after a probe that has failed."""
+STALE_NAME_S = 60.0
+"""How long a host name may lead elsewhere before that is reported.
+
+A restarted pod has a new IP address, while DNS caches still have the former one, by default for 30 s in Kubernetes.
+"""
 
 _log = logging.getLogger(__name__)
 
@@ -44,16 +50,18 @@ class OwnAddress:
         """
         self.astray = False
         listening = self._settings.bind_address or self._settings.this.address
+        loop = asyncio.get_running_loop()
+        report_at = loop.time() + (STALE_NAME_S if _may_be_stale(address, bound) else 0.0)
         while address != listening and not await self._leads_here(address, bound, alone):
-            if not self.astray:
+            if not self.astray and loop.time() >= report_at:
                 _log.warning(
                     "this member does not listen at its stored address: other members use %s, and it listens at %s",
                     address,
                     listening,
                 )
-            self.astray = True
-            if alone:
-                return
+                self.astray = True
+                if alone:
+                    return
             await asyncio.sleep(PAUSE_S)
         self.astray = False
 
@@ -79,6 +87,16 @@ class OwnAddress:
         except (OSError, UnicodeError):  # This includes TimeoutError.
             pass
         return unanswered
+
+
+def _may_be_stale(address: str, bound: Sequence[Any]) -> bool:
+    """Returns whether an outdated DNS answer could explain why an address does not lead to the listening sockets."""
+    host, port = split_address(address)
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return any(each[1] == port for each in bound)
+    return False
 
 
 def _is_bound(family: int, address: Any, bound: Sequence[Any]) -> bool:

@@ -51,6 +51,27 @@ async def test_a_member_that_has_moved_is_astray_until_its_address_is_updated(co
         await until(lambda: transport.own_address.astray)
 
 
+@pytest.mark.parametrize(("stale_name_s", "warns"), [(600, False), (0.01, True)])
+async def test_a_host_name_gets_time_to_lead_to_the_member(
+    monkeypatch, caplog, stale_name_s, warns
+):
+    own, other = free_peers(2)
+    answers = [None, None, None, split_address(own.address)]
+
+    async def resolve(*_, **__):
+        if (address := answers.pop(0)) is None:
+            raise socket.gaierror(socket.EAI_NONAME, "the name is not known yet")
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", address)]
+
+    monkeypatch.setattr(own_address, "STALE_NAME_S", stale_name_s)
+    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", resolve)
+    probe = own_address.OwnAddress(make_settings((own, other), 1))
+    named = own.address.replace("127.0.0.1", "localhost")
+    await probe.check(named, [split_address(own.address)], alone=False)
+    assert not answers and not probe.astray
+    assert ("does not listen at its stored address" in caplog.text) == warns
+
+
 async def test_a_forwarded_port_passes_and_another_listener_does_not():
     *peers, spare = free_peers(3)
     forwarding = False
