@@ -16,11 +16,12 @@ from tests.parts.commands import Command, Result, make, module, pytest, run
 from tests.parts.table import CI, GRPCIO, PARTS, Part
 
 MUTATIONS = 50
-MUTATIONS_S_MAX = 120
 SLICE_S_MAX = 180
-"""After these times no further test begins, so that a slow machine stays within its time."""
-RUN_S_MAX = 35 * 60
-"""Nor does one of these two parts begin a test after this time of the whole run."""
+"""After this time, the slice begins no further test."""
+RUN_S_MAX = 34 * 60
+"""Nor does the slice begin a test after this time of the whole run, so that a slow machine stays within its time."""
+NEWCOMER_SLICES = 4
+"""The part `newcomer` repeats one of this many slices of `make test`. The commit decides which."""
 LONG_LEFT_S_MIN = 5 * 60
 """A slice includes the longest tests only if this much of that time is left."""
 SIMULATED_SEEDS = 40
@@ -55,12 +56,13 @@ def slice_of(parts: Sequence[Part], commit: str, left_s: int = RUN_S_MAX) -> Com
     slices = [(part, f"{n + 1}/{part.slices}") for part in parts for n in range(part.slices)]
     part, which = slices[zlib.crc32(commit.encode()) % len(slices)]
     short = ["--no-long"] if left_s < LONG_LEFT_S_MIN else []
-    return limited(part, seed_of(commit), min(SLICE_S_MAX, left_s), f"--slice={which}", *short)
+    command = selected(part, seed_of(commit), f"--slice={which}", *short)
+    return replace(command, words=(*command.words, f"--time-limit={min(SLICE_S_MAX, left_s)}"))
 
 
-def limited(part: Part, seed: int, time_s: int, *selection: str) -> Command:
+def selected(part: Part, seed: int, *selection: str) -> Command:
     """Returns some tests of a part, as `make test-all` runs them."""
-    command = part.command(*selection, f"--time-limit={max(time_s, 1)}")
+    command = part.command(*selection)
     variables = {**command.variables, "THOROUGH": "1", "SEED": str(seed)}
     note = f"To repeat this: SEED={seed} {part.again(*selection)}"
     return replace(command, variables=variables, note=note)
@@ -70,6 +72,7 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
     """Returns the parts. Those that mostly wait for other processes come first."""
     seed = seed_of(commit)
     seeds = f"{seed}..{seed + SIMULATED_SEEDS - 1}"
+    repeated = f"--slice={seed % NEWCOMER_SLICES + 1}/{NEWCOMER_SLICES}"
     two = ("-n2", "--dist=loadfile")
     return {
         "upgrade": [
@@ -135,7 +138,9 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
         "simulation": [module("tests.simulation", "--seeds", seeds, "--jobs", "2")],
         "test": [make("test")],
         "ci": [CI.command()],
-        "newcomer": [module(newcomer.__name__, newcomer.NEWEST, "SEED=1", "ARGS=--quiet")],
+        "newcomer": [
+            module(newcomer.__name__, newcomer.NEWEST, "SEED=1", f"ARGS=--quiet {repeated}")
+        ],
         "lowest": [
             module(
                 newcomer.__name__,
@@ -145,10 +150,8 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
                 f"ARGS=--quiet -m 'not full' {' '.join(WITH_LOWEST)}",
             )
         ],
+        "mutations": [selected(PARTS["mutations"], 1, f"--recent={MUTATIONS}")],
         "slice": [slice_of([*PARTS.values()], commit, left_s)],
-        "mutations": [
-            limited(PARTS["mutations"], 1, min(MUTATIONS_S_MAX, left_s), f"--recent={MUTATIONS}")
-        ],
     }
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import time
@@ -13,6 +14,9 @@ from typing import BinaryIO
 
 ROOT = Path(__file__).resolve().parents[2]
 MAKE = ("make", "--no-print-directory")
+PYTEST_SUMMARY = re.compile(r"(\d+ (?:passed|failed|skipped|deselected|error).*) in [\d.]+s")
+NOT_RUN = "Not run:"
+"""A command begins its last line with these words if it had to leave out all of its work."""
 
 
 @dataclass(frozen=True)
@@ -51,7 +55,15 @@ class Result:
 
     def __str__(self) -> str:
         minutes, seconds = divmod(round(self.took_s), 60)
-        return f"{self.name:12}{minutes:3}:{seconds:02}  {'FAILED' if self.status else 'passed'}"
+        summary = PYTEST_SUMMARY.search(self.last_line)
+        counts = summary[1] if summary else ""
+        if self.status:
+            verdict = "FAILED"
+        elif self.last_line.startswith(NOT_RUN) or (counts and " passed" not in counts):
+            verdict = "NOT RUN"
+        else:
+            verdict = "passed"
+        return f"{self.name:12}{minutes:3}:{seconds:02}  {verdict:9}{counts}".rstrip()
 
 
 def run(name: str, commands: Sequence[Command], file: BinaryIO | None = None) -> Result:

@@ -14,7 +14,7 @@ import tempfile
 from pathlib import Path
 
 from tests.parts import history
-from tests.parts.commands import MAKE, ROOT
+from tests.parts.commands import MAKE, NOT_RUN, ROOT
 
 OLDEST, NEWEST = "3.11", "3.15"
 """The versions of Python that we support."""
@@ -48,7 +48,7 @@ def main(version: str, *arguments: str) -> int:
         os.chmod(name, 0o755)
         home = Path(name, "home")
         if not (python := install_python(version, Path(name, "python"))):
-            print(f"Not run: install micromamba or python{version}.")
+            print(f"{NOT_RUN} install micromamba or python{version}.")
             return int(os.environ.get("CI") == "true")
         copy_source(home / "coordinator")
         options = {"cwd": home / "coordinator"}

@@ -50,8 +50,8 @@ class Part:
         return " ".join(("make test-all", f"PARTS={self.name}", *more))
 
 
-QUICK = Part("quick", ("tests",), "not full and not ci", slices=3, processes=MANY)
-CI = Part("ci", ("tests",), "ci and not full", slices=5, processes=4, needs=("browser",))
+QUICK = Part("quick", ("tests",), "not full and not ci", processes=MANY)
+CI = Part("ci", ("tests",), "ci and not full", processes=4, needs=("browser",))
 ON_GRPCIO = Part(
     "grpcio",
     (
@@ -87,7 +87,7 @@ BY_FOLDER = (
         ),
         slices=2,
     ),
-    Part("docs", ("tests/test_docs.py",), slices=1, processes=1),
+    Part("docs", ("tests/test_docs.py",), processes=1),
     Part("guides", ("tests/guides",), slices=4, needs=("memcached", "patroni")),
     Part("dashboard", ("tests/dashboard",), slices=2, processes=1, needs=("browser",)),
     Part("cluster", ("tests/cluster",), slices=8),

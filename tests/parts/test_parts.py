@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.parts import ci, history
-from tests.parts.commands import ROOT, Command
+from tests.parts.commands import ROOT, Command, Result
 from tests.parts.selection import LONG
 from tests.parts.table import BY_FOLDER, PARTS, within
 
@@ -46,7 +46,9 @@ def test_the_parts_name_tests_that_exist():
 
 @pytest.mark.ci
 def test_commits_choose_every_slice():
-    parts = [*PARTS.values()]
+    run_whole = ("quick", "ci", "docs")
+    assert not any(PARTS[name].slices for name in run_whole)
+    parts = [part for part in PARTS.values() if part.name not in run_whole]
     assert {part.name for part in parts if not part.slices} == {"containers", "systemd"}
     slices = [ci.slice_of(parts, str(commit)) for commit in range(1000)]
     assert len({each.words for each in slices}) == sum(part.slices for part in parts)
@@ -72,6 +74,20 @@ def test_a_run_stops_at_the_first_failure(monkeypatch, capfd, in_background):
     assert "reached" not in output and output.endswith(".ci/run bad\n")
     assert ci.main(["test", "last"]) == 0
     assert re.search(r"\nlast +\d+:\d\d  passed\n3 passed\n$", capfd.readouterr().out)
+
+
+@pytest.mark.parametrize(
+    ("status", "last_line", "shown"),
+    [
+        (0, "===== 7 passed in 199.11s (0:03:19) =====", "passed   7 passed"),
+        (0, "41 passed, 11 skipped in 1.59s", "passed   41 passed, 11 skipped"),
+        (0, "52 skipped in 1.00s", "NOT RUN  52 skipped"),
+        (0, "Not run: install micromamba.", "NOT RUN"),
+        (1, "1 failed, 9 passed in 90.80s (0:01:30)", "FAILED   1 failed, 9 passed"),
+    ],
+)
+def test_a_result_says_how_many_tests_ran(status, last_line, shown):
+    assert str(Result("part", status, 61, last_line)).endswith(f" 1:01  {shown}")
 
 
 def outcomes(folder: Path, *options: str, **variables: str) -> dict[str, str]:
