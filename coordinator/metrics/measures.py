@@ -180,6 +180,8 @@ class Measures:
         """Returns the revision up to which revoked certificates are refused."""
         self.listens_elsewhere: Callable[[], str] = str
         """Returns where this node listens for members, if its stored address does not lead there."""
+        self.memory_limit_bytes: Callable[[], int] = int
+        """Returns the memory limit of this node's container or systemd unit, or 0 if no limit is known."""
         self.large_ranges: Callable[[], Sequence[LargeRange]] = tuple
         """Returns those that are close to their limits."""
         self.skipped_keys: Callable[[], Sequence[SkippedKey]] = tuple

@@ -34,6 +34,7 @@ from coordinator.consensus.settings import EngineSettings
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.interface import Gateway
 from coordinator.metrics.measures import Measures
+from coordinator.metrics.memory import memory_limit_bytes
 from coordinator.net.encryption import Encryption
 from coordinator.net.grpc.front.metrics import FrontCollector
 from coordinator.net.grpc.front.server import FrontServer
@@ -66,6 +67,7 @@ from coordinator.version import BUILD
 from coordinator.work.freed_memory import return_freed_memory
 from coordinator.work.stalls import StallMonitor
 from coordinator.work.workers import Workers
+from coordinator_common.diagnosis import memory
 from coordinator_common.diagnosis.facts import Certificate
 
 if TYPE_CHECKING:
@@ -230,6 +232,7 @@ class Server:
         self._measures.listens_elsewhere = lambda: (
             settings.peer_address if self._engine.astray else ""
         )
+        self._measures.memory_limit_bytes = memory_limit_bytes
         self._measures.settings = agreed_settings(settings)
         self._access = AccessControl(
             self.node,
@@ -575,6 +578,10 @@ async def serve(settings: Settings) -> None:
         return
     settings = fit_open_files(settings)
     report_capped(settings)
+    # This warning precedes the loading of the state, which a node with too little memory does not survive.
+    quota_bytes = settings.limits.state_size_bytes_max
+    if shortage := memory.shortage(settings.name, memory_limit_bytes(), quota_bytes):
+        log.warning("the memory limit is too low for the quota", **shortage._asdict())
     server = Server(settings, finding.result())
     reloads = asyncio.create_task(reload_on_sighup(server.reload))
     try:

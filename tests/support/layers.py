@@ -188,7 +188,8 @@ PACKAGES = {
     ),
     "features.doctor": allow(f"net.outbound.resolver {GATEWAY}", "coordinator_common.diagnosis"),
     "features.backups": allow(
-        f"consensus.disk consensus.snapshots metrics.measures state.machine {GATEWAY}", "structlog"
+        f"consensus.disk consensus.snapshots metrics.measures metrics.memory state.machine {GATEWAY}",
+        "structlog",
     ),
     "features.quotas": allow(
         f"metrics.families shares.quotas {GATEWAY}",
@@ -212,8 +213,8 @@ PACKAGES = {
     ),
     "server.server": allow(
         "errors settings.core metrics.measures access api audit catalog certificates.revoked_by_cluster consensus "
-        "gateways.interface net node schemas server state work",
-        "structlog coordinator_common.diagnosis.facts",
+        "gateways.interface metrics.memory net node schemas server state work",
+        "structlog coordinator_common.diagnosis.facts coordinator_common.diagnosis.memory",
     ),
     "server.revocations": allow(
         f"errors certificates.revoked_by_cluster state.view {NODE}",

@@ -12,7 +12,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
-from coordinator_common.diagnosis import authorities
+from coordinator_common.diagnosis import authorities, memory
 from coordinator_common.diagnosis.facts import Certificate, Examination, ExaminedMember, Vitals
 from coordinator_common.diagnosis.recovery import compare_copies
 from coordinator_common.diagnosis.troubles import SYNC_S_MAX, TROUBLES
@@ -337,6 +337,13 @@ def _disk_space(case: _Case) -> _Found:
                 f"The disk of {each.name} has only {size_text(free)} left.",
                 "Free space there or enlarge the disk: below `disk_free_bytes_min`, the member drops out.",
             )
+
+
+def _memory(case: _Case) -> _Found:
+    quota_bytes = case.cluster.state_size_bytes_max
+    for each, vitals in case.running:
+        if shortage := memory.shortage(each.name, vitals.memory_limit_bytes, quota_bytes):
+            yield "warning", each.name, shortage.problem, shortage.advice
 
 
 def _quotas(case: _Case) -> _Found:
@@ -763,6 +770,7 @@ CHECKS: Mapping[str, Callable[[_Case], _Found]] = {
     "clocks": _clocks,
     "disk-latency": _disk_latency,
     "disk-space": _disk_space,
+    "memory": _memory,
     "quotas": _quotas,
     "large-ranges": _large_ranges,
     "foreign-keys": _foreign_keys,

@@ -16,6 +16,7 @@ from pathlib import Path
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.snapshots import SnapshotStore
 from coordinator.errors import DamageError
+from coordinator.metrics.memory import free_memory_bytes
 from coordinator.signals import shielding_children
 from coordinator.state.machine import StateMachine
 from coordinator_common.sizes import size_text
@@ -73,25 +74,6 @@ class Trial:
         self._closed = True
         if self._process is not None:
             self._process.kill()
-
-
-def free_memory_bytes(root: Path = Path("/")) -> int | None:
-    """Returns how much memory a new process may take on this machine and in its control groups; None: not known."""
-    free = []
-    with contextlib.suppress(OSError, KeyError, ValueError):
-        free.append(_figures(root / "proc/meminfo")["MemAvailable:"] * 1024)
-    with contextlib.suppress(OSError):
-        own = Path((root / "proc/self/cgroup").read_text().rpartition("0::/")[2].strip())
-        for group in (root / "sys/fs/cgroup" / each for each in (own, *own.parents)):
-            # Without a limit, the file is missing or says "max". Cached files make room by themselves.
-            with contextlib.suppress(OSError, KeyError, ValueError):
-                limit = int((group / "memory.max").read_text())
-                free.append(limit - _figures(group / "memory.stat")["anon"])
-    return min(free, default=None)
-
-
-def _figures(file: Path) -> dict[str, int]:
-    return {words[0]: int(words[1]) for words in map(str.split, file.read_text().splitlines())}
 
 
 def load(file: Path) -> None:

@@ -57,6 +57,7 @@ def vitals_of(node: Node, measures: Measures, waiting_share: float, *, hold_form
         settings=measures.settings,
         revocations_revision=measures.revocations_revision(),
         listens_elsewhere=measures.listens_elsewhere(),
+        memory_limit_bytes=measures.memory_limit_bytes(),
     )
 
 

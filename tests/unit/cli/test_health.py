@@ -139,7 +139,7 @@ def examined(monkeypatch: pytest.MonkeyPatch) -> Iterator[ExaminedCluster]:
 
 def test_a_healthy_cluster(examined: ExaminedCluster) -> None:
     examined.finds(0)
-    assert examined.run("doctor").stdout == "OK: 19 of 19 checks passed\n"
+    assert examined.run("doctor").stdout == "OK: 20 of 20 checks passed\n"
     header, first, *others = map(str.split, examined.run("status", "--digest").stdout.splitlines())
     released = "NAME ENDPOINT ROLE TERM REVISION APPLIED KEYS SESSIONS DIGEST"
     assert " ".join(header) == f"{released} VERSION FORMAT" and len(others) == 2
@@ -168,7 +168,7 @@ def test_dead_members_and_a_lost_majority(examined: ExaminedCluster) -> None:
     assert shown["majority"] is False
     assert shown["members"][1].keys() == {"endpoint", "name", "error"}
     first_line = examined.run("doctor", code=2).stdout.splitlines()[0]
-    assert first_line == "CRITICAL: 17 of 19 checks passed; see majority, members"
+    assert first_line == "CRITICAL: 18 of 20 checks passed; see majority, members"
 
 
 def test_a_member_whose_address_is_not_known_has_a_row(examined: ExaminedCluster) -> None:
@@ -323,6 +323,12 @@ def test_a_clock_that_is_no_number_is_refused(examined: ExaminedCluster) -> None
     vitals = msgspec.structs.replace(reply.vitals, time_s=float("nan"))
     with pytest.raises(ValueError, match="float"):
         decode_message(encode_message(msgspec.structs.replace(reply, vitals=vitals)))
+
+
+def test_memory(examined: ExaminedCluster) -> None:
+    examined.a.measures.memory_limit_bytes = lambda: 8 << 30
+    examined.b.measures.memory_limit_bytes = lambda: 256 << 20
+    assert "b may use only 256 MiB of memory" in examined.finds(1, "warning memory b")
 
 
 def test_disk_space(examined: ExaminedCluster) -> None:

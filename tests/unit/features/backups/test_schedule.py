@@ -210,20 +210,6 @@ def test_a_file_that_vanishes_before_it_is_loaded_is_an_error_of_the_disk(tmp_pa
     assert not capfd.readouterr().err
 
 
-def test_free_memory_is_the_least_that_the_machine_and_the_control_groups_leave(tmp_path):
-    assert trial.free_memory_bytes(tmp_path) is None
-    for name, content, free_bytes in (
-        ("proc/meminfo", "MemFree: 1 kB\nMemAvailable: 9 kB\n", 9216),
-        ("proc/self/cgroup", "0::/a/b\n", 9216),
-        ("sys/fs/cgroup/a/b/memory.max", "max\n", 9216),
-        ("sys/fs/cgroup/a/memory.stat", "anon 1000\nfile 3000\n", 9216),
-        ("sys/fs/cgroup/a/memory.max", "5000\n", 4000),
-    ):
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(content)
-        assert trial.free_memory_bytes(tmp_path) == free_bytes
-
-
 @pytest.mark.ci
 async def test_a_missing_folder_is_not_created(stage):
     """It may be on a disk that is not mounted."""

@@ -1,0 +1,36 @@
+"""Judges whether a node's memory limit fits the quota of its state, for the node's log and for `coordctl doctor`."""
+
+from __future__ import annotations
+
+import math
+from typing import NamedTuple
+
+from coordinator_common.sizes import size_text
+
+BASE_BYTES = 256 << 20
+"""The memory that a node needs besides its state: for the interpreter, connections, buffers and worker processes."""
+STATE_COPIES = 2
+"""A node may hold its state twice while it starts or receives a snapshot."""
+
+
+class Shortage(NamedTuple):
+    """The description of a memory limit that is too low, and what to do about it."""
+
+    problem: str
+    advice: str
+
+
+def shortage(name: str, limit_bytes: int, quota_bytes: int) -> Shortage | None:
+    """Returns None if the node `name` can hold a state that fills its quota. A limit of 0 means that there is none."""
+    needed_bytes = BASE_BYTES + STATE_COPIES * quota_bytes
+    if not 0 < limit_bytes < needed_bytes:
+        return None
+    problem = (
+        f"{name} may use only {size_text(limit_bytes)} of memory, so it can be killed before the state reaches its "
+        f"quota of {size_text(quota_bytes)}."
+    )
+    # The figure is rounded up, so that a limit of this size ends the warning.
+    advice = f"Raise its memory limit to {math.ceil(needed_bytes / 2**20)} MiB"
+    if (fitting_bytes := (limit_bytes - BASE_BYTES) // STATE_COPIES) > 0:
+        advice += f", or lower `state_size_bytes_max` to {fitting_bytes} on all nodes"
+    return Shortage(problem, f"{advice}.")
