@@ -35,7 +35,7 @@ $(error This folder was moved or copied. Run `rm -rf $(VENV) $(GEN_VENV) build .
 endif
 
 .DEFAULT_GOAL := help
-.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-systemd memcached patroni podman-tools qemu programs cfssl etcd zookeeper browser fuzzers gen pins docs check fix wheel try-install bench peers clean python
+.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-systemd memcached patroni podman-tools qemu programs cfssl etcd zookeeper browser fuzzers helm gen manifests pins docs check fix wheel try-install bench peers clean python
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -81,6 +81,14 @@ browser: $(BROWSER_INSTALLED) ## Install Debian's Chromium, for the tests of the
 	@scripts/install-debian chromium
 
 fuzzers: $(FUZZ_INSTALLED)
+
+helm: ## Install Helm from conda-forge into build/helm; without micromamba, the Helm on the PATH is used
+	@test -x build/helm/bin/helm || if command -v micromamba >/dev/null; then \
+	    micromamba create --yes --quiet --channel conda-forge --prefix '$(abspath build/helm)' kubernetes-helm=4.2.0; \
+	else command -v helm >/dev/null || { echo "Install Helm or micromamba." >&2; exit 1; }; fi
+
+manifests: $(INSTALLED) helm ## Generate the Helm chart's schema and alert rules, and the plain manifests for Kubernetes
+	@$(BIN)/python -m scripts.manifests
 
 gen: $(INSTALLED) $(GEN_INSTALLED) ## Generate the protobuf code, the blocking client and the reference pages
 	@$(GEN_VENV)/bin/python scripts/gen $(ARGS)

@@ -1,11 +1,13 @@
-# An agent on each machine, in the machine's network. It needs nodes with consul_address in the namespace coordinator,
-# your image in place of registry.example/coordinator, and the machine's own certificate in /etc/coordinator/agent on
-# each machine: ca.pem, agent.pem and agent.key, readable for the user 10001. See docs/clients/consul-agent.md.
+# Generated from deploy/helm/coordinator by `make manifests`.
+# This runs an agent on each machine, in the machine's network. It needs nodes with consul_address in the namespace
+# coordinator, your image in place of registry.example/coordinator, and the machine's own certificate in
+# /etc/coordinator/agent on each machine: ca.pem, agent.pem and agent.key, readable for the user 10001.
+# See docs/clients/consul-agent.md.
 apiVersion: v1
 kind: Namespace
 metadata:
   name: coordinator-agent
-  # No other level allows the machine's network and folders, so the agents can't share the nodes' namespace.
+  # No other level allows the machine's network and folders, so the agents don't share the nodes' namespace.
   labels: {pod-security.kubernetes.io/enforce: privileged}
 ---
 apiVersion: v1
@@ -13,10 +15,11 @@ kind: ConfigMap
 metadata:
   name: coordinator-agent
   namespace: coordinator-agent
-  labels: {app.kubernetes.io/name: coordinator-agent}
+  labels:
+    app.kubernetes.io/name: coordinator-agent
 data:
   agent.hcl: |
-    # The names in the nodes' certificates. The word before .svc is their namespace.
+    # These names are in the nodes' certificates. The word before .svc is their namespace.
     retry_join = [
       "coordinator-0.coordinator-nodes.coordinator.svc",
       "coordinator-1.coordinator-nodes.coordinator.svc",
@@ -33,20 +36,24 @@ kind: DaemonSet
 metadata:
   name: coordinator-agent
   namespace: coordinator-agent
-  labels: {app.kubernetes.io/name: coordinator-agent}
+  labels:
+    app.kubernetes.io/name: coordinator-agent
 spec:
   selector:
     matchLabels: {app.kubernetes.io/name: coordinator-agent}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: coordinator-agent}
+      labels:
+        app.kubernetes.io/name: coordinator-agent
+      annotations:
+        checksum/settings: "0270cbb54b74975b0dcbc30d713c2b53a78b0c24647486e1dde2efbdcf69d0dc"
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
       tolerations:
-        - operator: Exists
+      - operator: Exists
       securityContext:
         seccompProfile: {type: RuntimeDefault}
       # Kubernetes creates a folder of the machine for root.
@@ -80,7 +87,9 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: 8500}
           resources:
-            requests: {cpu: 10m, memory: 64Mi}
+            requests:
+              cpu: 10m
+              memory: 64Mi
           securityContext:
             runAsNonRoot: true
             runAsUser: 10001
@@ -96,7 +105,7 @@ spec:
         - name: config
           configMap: {name: coordinator-agent}
         - name: certificate
-          hostPath: {path: /etc/coordinator/agent, type: Directory}
+          hostPath: {path: "/etc/coordinator/agent", type: Directory}
         # The id of the host and its registrations outlast the pod.
         - name: data
           hostPath: {path: /var/lib/coordinator-agent, type: DirectoryOrCreate}

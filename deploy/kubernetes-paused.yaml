@@ -1,5 +1,5 @@
-# A patch for the StatefulSet of kubernetes.yaml: its pods keep their volumes and settings, but run no node. See
-# "Restore a backup" in docs/operate/containers.md.
+# A patch for the nodes' StatefulSet: its pods keep their volumes and settings, but run no node. See
+# "Restore a backup" in docs/operate/kubernetes.md.
 spec:
   template:
     spec:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import subprocess
 import tomllib
 
 import pytest
@@ -13,6 +14,7 @@ from packaging.utils import canonicalize_name
 from coordinator.server.gateways import SECTIONS
 from coordinator.settings.load import load
 from scripts.environment import ROOT
+from tests.support.doc_blocks import read_blocks
 
 MANIFESTS = (ROOT / "deploy/kubernetes.yaml").read_text()
 
@@ -42,8 +44,10 @@ def test_an_update_waits_for_dns_caches_without_min_ready_seconds():
 
 def test_the_agents_fit_the_nodes_of_the_manual():
     text = (ROOT / "deploy/kubernetes-agent.yaml").read_text()
-    manual = (ROOT / "docs/operate/containers.md").read_text()
-    certified = re.search(r"certs node certs \$node (\S+)", manual)[1]
+    manual = (ROOT / "docs/operate/kubernetes.md").read_text()
+    hosts = re.search(r"certs node certs \$node (.*?)\ndone", manual, re.S)[1]
+    expanded = subprocess.check_output(["bash", "-c", f"node='$node'; echo {hosts}"], text=True)
+    (certified,) = re.findall(r"\$node\S+\.svc(?= )", expanded)
     space, config, agents = (
         manifest(kind, text) for kind in ("Namespace", "ConfigMap", "DaemonSet")
     )
@@ -88,3 +92,20 @@ def test_no_key_is_given_twice(path) -> None:
             nodes += (value for _, value in node.value)
         elif isinstance(node, yaml.SequenceNode):
             nodes += node.value
+
+
+def test_blocks_that_delete_data_stop_at_the_first_error(tmp_path):
+    """Each program fails in turn, in a shell without `set -e` like that of a terminal."""
+    blocks = [block.text for block in read_blocks(ROOT / "docs/operate/kubernetes.md")]
+    deleting = [text for text in blocks if re.search(r"delete .*pvc|\b(mv|rm) ", text)]
+    assert len(deleting) >= 6
+    programs = ("kubectl", "helm", "coordctl", "coordinator")
+    fakes = "".join(f"{name}() {{ echo {name} >&2; }}\n" for name in (*programs, "mv"))
+    for text in deleting:
+        for name in set(programs) & set(re.findall(r"(?m)(?:^ *|do |\{ )(\w+) ", text)):
+            script = f"{fakes}{name}() {{ echo failed >&2; return 2; }}\n{text}"
+            done = subprocess.run(
+                ["bash", "-c", script], cwd=tmp_path, capture_output=True, text=True, timeout=30
+            )
+            after = done.stderr[done.stderr.index("failed") :]
+            assert done.returncode and set(after.split()) == {"failed"}, (name, text)

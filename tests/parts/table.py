@@ -51,7 +51,7 @@ class Part:
 
 
 QUICK = Part("quick", ("tests",), "not full and not ci", processes=MANY)
-CI = Part("ci", ("tests",), "ci and not full", processes=4, needs=("browser",))
+CI = Part("ci", ("tests",), "ci and not full", processes=4, needs=("browser", "helm"))
 ON_GRPCIO = Part(
     "grpcio",
     (

@@ -1,0 +1,233 @@
+# Generated from examples/monitoring/alerts.yml by `make manifests`.
+# Alerts for Coordinator; docs/reference/metrics.md explains the figures. All members of a cluster belong to one job of Prometheus,
+# whose name begins with "coordinator".
+groups:
+  - name: coordinator
+    rules:
+      - alert: CoordinatorServiceDead
+        expr: max by (job, service) (coordinator_service_dead) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "the service {{ $labels.service }} has lost all its instances: `coordctl services` says how"
+
+      - alert: CoordinatorServiceDown
+        expr: max by (job, service) (coordinator_service_down) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "the service {{ $labels.service }} has no healthy instance"
+
+      - alert: CoordinatorMemberDown
+        expr: up{job=~"coordinator.*"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+
+      - alert: CoordinatorNoLeader
+        expr: coordinator_has_leader == 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader: writes and linearizable reads fail there"
+
+      - alert: CoordinatorMemberSick
+        expr: coordinator_trouble == 1
+        for: 5s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has the trouble {{ $labels.cause }}: `coordctl doctor` says what to do"
+
+      - alert: CoordinatorAlarm
+        expr: coordinator_alarms > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "alarm {{ $labels.kind }}: `coordctl status` says what to do"
+
+      - alert: CoordinatorLeaderChanges
+        expr: increase(coordinator_leader_changes_total[15m]) > 4
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} saw {{ $value | humanize }} changes of leader in 15 minutes"
+
+      - alert: CoordinatorMemberBehind
+        expr: >-
+          coordinator_applied_index
+          < on (job) group_left () max by (job) (coordinator_applied_index offset 1m)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is more than a minute behind the others"
+
+      - alert: CoordinatorMembersDisconnected
+        expr: coordinator_peer_connected == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has no connection to {{ $labels.peer }}"
+
+      - alert: CoordinatorSlowDisk
+        expr: >-
+          histogram_quantile(0.99, rate(coordinator_journal_sync_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "the disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for an fsync"
+
+      - alert: CoordinatorSlowWrites
+        expr: histogram_quantile(0.99, rate(coordinator_proposal_duration_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "writes through {{ $labels.instance }} take {{ $value | humanizeDuration }}"
+
+      - alert: CoordinatorWritesFail
+        expr: rate(coordinator_proposals_failed_total{reason!="STOPPING"}[5m]) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize }} writes per second fail on {{ $labels.instance }}: {{ $labels.reason }}"
+
+      - alert: CoordinatorBusy
+        expr: histogram_quantile(0.99, rate(coordinator_event_loop_delay_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is overloaded: its work is delayed by {{ $value | humanizeDuration }}"
+
+      - alert: CoordinatorStalls
+        expr: increase(coordinator_event_loop_stalls_total[10m]) > 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the event loop of {{ $labels.instance }} stalls repeatedly; its log names the cause"
+
+      - alert: CoordinatorStateNearlyFull
+        expr: coordinator_state_size_bytes / coordinator_state_size_max_bytes > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "the state takes {{ $value | humanizePercentage }} of its quota; at 100 % writes are refused"
+
+      - alert: CoordinatorDiskNearlyFull
+        expr: coordinator_disk_free_bytes < 1e9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize1024 }}B left on the disk of {{ $labels.instance }}"
+
+      - alert: CoordinatorBackupOld
+        expr: time() - coordinator_backup_timestamp_seconds > 2 * coordinator_backup_interval_seconds
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has no recent backup: `coordctl doctor` says why"
+
+      - alert: CoordinatorBackupFails
+        expr: coordinator_backup_failing == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} can't take backups: `coordctl doctor` says why"
+
+      - alert: CoordinatorCertificateExpires
+        expr: coordinator_certificate_expiry_timestamp_seconds - time() and coordinator_certificate_renewal_due == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.setting }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}: renew it"
+
+      - alert: CoordinatorCertificateExpiresToday
+        expr: >-
+          coordinator_certificate_expiry_timestamp_seconds - time() < 86400
+          and coordinator_certificate_renewal_due == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.setting }} of {{ $labels.instance }} has less than a day left: then new connections fail"
+
+      - alert: CoordinatorCertificateReloadFails
+        expr: coordinator_certificate_reload_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} can't use its changed certificate files: `coordctl doctor` says why"
+
+      - alert: CoordinatorSessionsExpire
+        expr: >-
+          sum by (job) (increase(coordinator_sessions_expired_total[5m]))
+          > 10 + 0.2 * max by (job) (coordinator_sessions)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize }} sessions expired in 5 minutes: clients crash or can't reach the cluster"
+
+      - alert: CoordinatorSlowWatchers
+        expr: rate(coordinator_watches_overflowed_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "clients of {{ $labels.instance }} read their watches too slowly"
+
+      - alert: CoordinatorClockDiffers
+        expr: abs(coordinator_clock_offset_seconds) > 2
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the clock of {{ $labels.instance }} differs from those of the other members: run NTP"
+
+      - alert: CoordinatorWriteTimeAhead
+        expr: max by (job) (coordinator_write_time_ahead_seconds) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "writes get a time in the future: `coordctl doctor` says what to do"
+
+      - alert: CoordinatorSlowSubscribers
+        expr: rate(coordinator_channel_subscribers_cut_off_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "subscribers of channels on {{ $labels.instance }} read too slowly, and miss messages"
+
+      - alert: CoordinatorConnectionsRefused
+        expr: rate(coordinator_front_connections_total{fate="refused"}[5m]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has reached its limit of connections"
+
+      - alert: CoordinatorShareExceeded
+        expr: rate(coordinator_share_refusals_total[5m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a caller holds its fair share of the {{ $labels.resource }}: `coordctl top` shows who"
+
+      - alert: CoordinatorQuotaNearlyUsed
+        expr: max by (job, kind, name, resource) (coordinator_quota_used / (coordinator_quota_limit > 0)) > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "the {{ $labels.kind }} {{ $labels.name }} uses {{ $value | humanizePercentage }} of its {{ $labels.resource }}"
+
+      - alert: CoordinatorWebhooksFail
+        expr: sum by (job) (coordinator_webhooks{state="failing"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} webhooks can't be delivered: `coordctl webhook list` says why"
+
+      - alert: CoordinatorWebhooksGone
+        expr: max by (job) (coordinator_webhooks_gone) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} webhooks are paused, as their targets answered 410: resume or remove them"
+
+      - alert: CoordinatorOpenFiles
+        expr: process_open_fds{job=~"coordinator.*"} / process_max_fds > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its open files"

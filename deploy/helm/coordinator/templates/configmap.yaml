@@ -1,0 +1,5 @@
+apiVersion: v1
+kind: ConfigMap
+{{ include "coordinator.metadata" (dict "root" .) }}
+# A node reads these settings when its container starts.
+data: {{- include "coordinator.settings" . | nindent 2 }}

@@ -1,0 +1,141 @@
+# docs/operate/kubernetes.md explains how to install and operate the cluster.
+
+image:
+  # This value is required. Build the image from deploy/Containerfile, and push it to your registry.
+  repository: ""
+  # The default tag is the chart's appVersion. A digest takes precedence over the tag.
+  tag: ""
+  digest: ""
+  pullPolicy: ""
+# Each entry has the form {name: SECRET}.
+imagePullSecrets: []
+
+# Objects are named after the release, with "-coordinator" appended unless it contains that word. Don't change the name
+# after the installation: another name is another cluster.
+fullnameOverride: ""
+commonLabels: {}
+
+# A cluster has 3 or 5 nodes. To change the number later, follow "Grow or shrink" in the manual.
+replicaCount: 3
+
+# The quota for data follows from the memory limit, which must be at least 512Mi. Kubernetes also requests that much
+# memory. Set no CPU limit, because a throttled leader misses heartbeats.
+resources:
+  requests: {cpu: 500m}
+  limits: {memory: 2Gi}
+
+# Kubernetes refuses to change these after the installation. Without a class, it takes the default one. The class "-"
+# selects volumes that have no class.
+storage:
+  data: {size: 5Gi, storageClass: ""}
+  backups: {size: 10Gi, storageClass: ""}
+
+# These are the settings of docs/reference/settings.md, nested as in a node's file, such as
+# {log_level: debug, limits: {watches_max: 500000}}. The chart itself sets names, addresses, folders and TLS.
+settings:
+  # A new image can be undone until `coordctl upgrade finalize`.
+  hold_format: true
+  log_format: json
+
+# By default, the installation creates an authority and all certificates.
+tls:
+  # The nodes' certificates also get these DNS names and IP addresses, such as that of a load balancer.
+  extraHosts: []
+  existingSecret: ""
+  # With perNode, the existing Secret has ca.pem, and node-POD.pem and node-POD.key for each pod. With shared, it has
+  # ca.crt, tls.crt and tls.key.
+  existingSecretLayout: perNode
+  certManager:
+    enabled: false
+    # Without an issuer, such as {name: mine, kind: Issuer}, the chart adds an authority for this cluster.
+    issuerRef: {}
+    duration: 2160h
+
+clusterDomain: cluster.local
+# A new pod is not ready before this time, so that its old address has left the caches of the cluster's DNS.
+dnsCacheSeconds: 30
+# If this is true, the nodes listen at [::] instead of 0.0.0.0.
+ipv6: false
+
+# This Service has the client port and the gateways' ports.
+service:
+  type: ClusterIP
+  annotations: {}
+  loadBalancerSourceRanges: []
+
+# The APIs of etcd and Eureka are always served on the client port. All gateways but DNS require a client certificate.
+gateways:
+  consul: {enabled: false, port: 8500}
+  zookeeper: {enabled: false, port: 2181}
+  eureka: {enabled: false, port: 8761}
+  redis: {enabled: false, port: 6379}
+  # DNS has neither encryption nor a login. It shows the services that the user `dns` may discover.
+  dns: {enabled: false, port: 8600}
+
+# With DoNotSchedule, a pod waits rather than make the spread uneven. ScheduleAnyway only prefers an even spread.
+spread:
+  machines: DoNotSchedule
+  zones: ScheduleAnyway
+# These constraints replace those of `spread`.
+topologySpreadConstraints: []
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""
+podDisruptionBudget: {enabled: true}
+
+podLabels: {}
+podAnnotations: {}
+serviceAccountName: ""
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# OpenShift assigns the ids itself, so runAsUser, runAsGroup and fsGroup are left out there. Give true, false or auto.
+openshift: auto
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  # Otherwise each start makes data and backups readable for the group.
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+containerSecurityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+
+# This Job runs before each installation, upgrade and rollback. It must reach the API server of Kubernetes.
+prepareJob:
+  podLabels: {}
+  podAnnotations: {}
+  resources:
+    requests: {cpu: 10m, memory: 128Mi}
+    limits: {memory: 256Mi}
+
+# The policy lets only the nodes reach the peer port. Both lists have the form of a NetworkPolicy's `from`, and an empty
+# list admits everybody. Agents connect from the machines' addresses, so they need an ipBlock.
+networkPolicy:
+  enabled: false
+  clients: []
+  monitoring: []
+
+# These two need the Prometheus Operator. The rules cover all clusters that a Prometheus reads, so enable them only once.
+podMonitor: {enabled: false, interval: 15s, labels: {}}
+prometheusRule: {enabled: false, labels: {}}
+
+# This runs an agent for Consul's clients on each machine, and needs gateways.consul. See docs/clients/consul-agent.md.
+agent:
+  enabled: false
+  # The namespace needs the Pod Security level `privileged`, and the image's pull secrets. The default is NAME-agent.
+  namespace: ""
+  createNamespace: true
+  # On each machine, this folder must have ca.pem, agent.pem and agent.key, readable for the user 10001.
+  certificatePath: /etc/coordinator/agent
+  extraArgs: []
+  nodeSelector: {}
+  tolerations:
+    - operator: Exists
+  resources:
+    requests: {cpu: 10m, memory: 64Mi}

@@ -1,0 +1,109 @@
+"""Builds the JSON schema of the Helm chart's values from their defaults and from the settings of a node."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any, cast
+
+from coordinator.server.gateways import SECTIONS
+from coordinator.settings.load import all_settings
+
+Schema = dict[str, Any]
+
+TYPES = {bool: "boolean", int: "integer", str: "string"}
+SET_BY_CHART = frozenset(
+    {
+        *("name", "cluster", "cluster_token", "join", "join_secret", "rejoin"),
+        *("data_dir", "backup_dir", "auth_from_start", "dns_allow_remote"),
+        *("tls_cert_file", "tls_key_file", "tls_client_ca_file"),
+        *("peer_tls_cert_file", "peer_tls_key_file", "peer_tls_ca_file"),
+    }
+)
+"""The value `settings` refuses these names, and those of all addresses."""
+
+
+def closed(properties: Schema, *required: str) -> Schema:
+    """Returns the schema of an object that has no other properties."""
+    schema = {"type": "object", "additionalProperties": False, "properties": properties}
+    return schema | ({"required": required} if required else {})
+
+
+def text(pattern: str) -> Schema:
+    return {"type": "string", "pattern": f"^({pattern})$"}
+
+
+def array(items: Schema) -> Schema:
+    return {"type": "array", "items": items}
+
+
+OBJECT, STRING = {"type": "object"}, {"type": "string"}
+STRINGS_BY_NAME = {"type": "object", "additionalProperties": STRING}
+DNS_NAME = "[a-z0-9]([-a-z0-9.]*[a-z0-9])?"
+BYTES = text(r"[0-9]+(\.[0-9]+)?([kMGT]|[KMGT]i)?") | {"type": ["string", "integer"]}
+AMOUNTS = {"type": "object", "properties": {"memory": BYTES}}
+SPREAD = {"enum": ["DoNotSchedule", "ScheduleAnyway"]}
+BY_KEY: dict[str, Schema] = {
+    **dict.fromkeys(("labels", "commonLabels", "podLabels", "nodeSelector"), STRINGS_BY_NAME),
+    **dict.fromkeys(("annotations", "podAnnotations"), STRINGS_BY_NAME),
+    **dict.fromkeys(("affinity", "podSecurityContext", "containerSecurityContext"), OBJECT),
+    **dict.fromkeys(("extraArgs", "loadBalancerSourceRanges"), array(STRING)),
+    **dict.fromkeys(("existingSecret", "namespace"), text(f"|{DNS_NAME}")),
+    **dict.fromkeys(("machines", "zones"), SPREAD),
+    **dict.fromkeys(("duration", "interval"), text("([0-9]+[hms])+")),
+    "clusterDomain": text(DNS_NAME),
+    "digest": text("|sha256:[0-9a-f]{64}"),
+    "dnsCacheSeconds": {"type": "integer", "minimum": 0, "maximum": 3600},
+    "existingSecretLayout": {"enum": ["perNode", "shared"]},
+    "extraHosts": array(text(rf"(\*\.)?{DNS_NAME}|[0-9a-f]*:[0-9a-f]*:[0-9a-f:]*")),
+    "imagePullSecrets": array(closed({"name": STRING}, "name")),
+    "issuerRef": closed(dict.fromkeys(("name", "kind", "group"), STRING)),
+    "openshift": {"enum": ["auto", True, False]},
+    "port": {"type": "integer", "minimum": 1024, "maximum": 65535},
+    "pullPolicy": {"enum": ["", "Always", "IfNotPresent", "Never"]},
+    "replicaCount": {"enum": [3, 5]},
+    "resources": closed({"requests": AMOUNTS, "limits": AMOUNTS}),
+    "size": BYTES,
+    "tag": {"type": ["string", "integer"]},
+    "type": {"enum": ["ClusterIP", "NodePort", "LoadBalancer"]},
+}
+"""These schemas apply wherever their key occurs. All other values must have the type of their default."""
+
+
+def of_default(value: object) -> Schema:
+    if isinstance(value, dict):
+        return closed({key: BY_KEY.get(key) or of_default(value[key]) for key in value}, *value)
+    return array(OBJECT) if isinstance(value, list) else {"type": TYPES[type(value)]}
+
+
+def of_settings() -> Schema:
+    """Lists the settings by name, because a node ignores most variables that it doesn't know."""
+    tables: dict[str, Schema] = {"": {}, "limits": {}, "timing": {}}
+    for full_name, setting in all_settings(SECTIONS).items():
+        table, _, name = full_name.rpartition(".")
+        if name in SET_BY_CHART or name.endswith("_address"):
+            continue
+        if table:
+            # The parser of a number is a partial function whose arguments are the bounds.
+            least, most = cast("partial[int]", setting.parse).args
+            schema = {"type": "integer", "minimum": least} | ({"maximum": most} if most else {})
+        elif "|" in setting.metavar:
+            schema = {"enum": setting.metavar.split("|")}
+        elif isinstance(setting.default, tuple):
+            schema = array(STRING)
+        else:
+            schema = of_default(setting.default)
+        tables[table][name] = schema
+    return closed(tables.pop("") | {name: closed(table) for name, table in tables.items()})
+
+
+def of_values(defaults: dict[str, Any]) -> Schema:
+    schema = of_default(defaults)
+    limits = AMOUNTS | {"required": ["memory"]}
+    schema["properties"] |= {
+        "settings": of_settings(),
+        "resources": closed({"requests": AMOUNTS, "limits": limits}, "limits"),
+        # A chart that depends on this one passes these two values.
+        "global": OBJECT,
+        "enabled": {"type": "boolean"},
+    }
+    return {"$schema": "http://json-schema.org/draft-07/schema#", **schema}

@@ -1,0 +1,35 @@
+"""Renders the Helm chart."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+
+import yaml
+
+from scripts.manifests import CHART, HELM, IMAGE
+from tests.clients.packages import need
+
+
+def helm(*words, values):
+    """Runs Helm with values from a file, in which it takes all numbers for floats."""
+    need(HELM)
+    command = [HELM, *words, CHART, "--kube-version=1.26.0", "--values=-"]
+    given = json.dumps({"image": {"repository": IMAGE}} | values)
+    return subprocess.run(command, input=given, capture_output=True, text=True)
+
+
+def by_name(text):
+    documents = filter(None, yaml.safe_load_all(text))
+    return {f"{each['kind']}/{each['metadata']['name']}": each for each in documents}
+
+
+def render(release="coordinator", *options, **values):
+    """Returns the objects by kind and name, such as `Service/coordinator`."""
+    done = helm("template", release, "--namespace=space", *options, values=values)
+    assert done.returncode == 0, done.stderr
+    return by_name(done.stdout)
+
+
+def pod(objects, owner="StatefulSet/coordinator"):
+    return objects[owner]["spec"]["template"]["spec"]

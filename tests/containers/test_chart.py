@@ -1,0 +1,182 @@
+"""What the Helm chart renders, and which values it refuses."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import yaml
+
+from scripts import manifests
+from scripts.environment import ROOT
+from tests.clients.packages import need
+from tests.containers.chart import by_name, helm, pod, render
+
+pytestmark = pytest.mark.ci
+
+MIB = 2**20
+ON = {"enabled": True}
+NODES, JOB = "StatefulSet/coordinator", "Job/coordinator-prepare"
+AGENTS = "DaemonSet/coordinator-agent"
+PLACEMENT = {
+    "imagePullSecrets": [{"name": "pull"}],
+    "nodeSelector": {"fast": "true"},
+    "tolerations": [{"key": "dedicated", "operator": "Exists"}],
+    "priorityClassName": "high",
+}
+EVERYTHING = {
+    **PLACEMENT,
+    **dict.fromkeys(("agent", "podMonitor", "prometheusRule"), ON),
+    "replicaCount": 5,
+    "clusterDomain": "corp.example",
+    "commonLabels": {"team": "1"},
+    "gateways": dict.fromkeys(("consul", "zookeeper", "eureka", "redis", "dns"), ON),
+    "networkPolicy": ON | {"clients": [{"podSelector": {}}]},
+    "service": {"type": "LoadBalancer", "annotations": {"internal": "true"}},
+    "storage": {"data": {"storageClass": "ssd"}, "backups": {"storageClass": "-"}},
+    "tls": {"certManager": ON, "extraHosts": ["192.0.2.1", "outer.example"]},
+    "extraEnv": [{"name": "TZ", "value": "UTC"}],
+    "extraVolumes": [{"name": "more", "emptyDir": {}}],
+    "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}],
+}
+
+
+@pytest.fixture(scope="module")
+def everything():
+    return render(**EVERYTHING)
+
+
+@pytest.mark.parametrize("values", [{}, EVERYTHING])
+def test_lint(values):
+    done = helm("lint", "--strict", values=values)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_generated_files_are_current():
+    need(manifests.HELM)
+    outdated = [path.name for path, text in manifests.generate() if path.read_text() != text]
+    assert not outdated, "Run `make manifests`."
+
+
+def test_the_manifests_can_be_applied_over_those_of_0_5_0():
+    old = by_name(Path(__file__).with_name("kubernetes-0.5.0.yaml").read_text())
+    new = by_name((ROOT / "deploy/kubernetes.yaml").read_text())
+    assert old.keys() == new.keys()
+    assert not any("namespace" in each["metadata"] for each in new.values())
+    assert old["ConfigMap/coordinator"] == new["ConfigMap/coordinator"]
+    assert old[NODES]["spec"] | {"template": None} == new[NODES]["spec"] | {"template": None}
+    assert pod(old)["volumes"] == pod(new)["volumes"]
+    before, after = (pod(each)["containers"][0]["env"] for each in (old, new))
+    assert [each for each in after if each in before] == before
+
+
+@pytest.mark.parametrize(
+    ("memory", "quota"),
+    [("512Mi", 48 * MIB), ("1.5Gi", 192 * MIB), ("64G", 8 * 10**9), (2**31, 256 * MIB)],
+)
+def test_the_quota_follows_from_the_memory(memory, quota):
+    data = render(resources={"limits": {"memory": memory}})["ConfigMap/coordinator"]["data"]
+    assert data["COORDINATOR_LIMITS_STATE_SIZE_BYTES_MAX"] == str(quota)
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ({"image": {}}, "Set image.repository"),
+        ({"replicaCount": 4}, "replicaCount"),
+        ({"replicas": 5}, "replicas"),
+        ({"resources": {"limits": {"memory": "256Mi"}}}, "at least 512Mi"),
+        ({"resources": {"limits": {"memory": "2GB"}}}, "memory"),
+        ({"resources": {"limits": None}}, "limits"),
+        ({"settings": {"limits": {"state_size_bytes_max": 432 * MIB + 1}}}, "at least 2049Mi"),
+        ({"settings": {"limits": {"watches_max": 0}}}, "watches_max"),
+        ({"settings": {"log_levle": "info"}}, "log_levle"),
+        ({"settings": {"log_level": "loud"}}, "log_level"),
+        ({"settings": {"data_dir": "/other"}}, "data_dir"),
+        ({"gateways": {"redis": ON | {"port": 2380}}}, "already the port for peers"),
+        ({"tls": {"existingSecret": "mine", "certManager": ON}}, "only one"),
+        ({"tls": {"existingSecret": "mine", "extraHosts": ["a"]}}, "can't add hosts"),
+        ({"agent": ON}, "needs gateways.consul"),
+        ({"fullnameOverride": "a.b"}, "must begin with a letter"),
+    ],
+)
+def test_wrong_values_are_refused(values, message):
+    done = helm("template", "coordinator", values=values)
+    assert done.returncode and message in done.stderr
+
+
+def test_settings_arrive_as_given_and_restart_the_pods():
+    text = '/a: "b" #\n{{ .Release }} $(NAMESPACE) \\ é'
+    objects = render(
+        settings={
+            "consul_prefix": text,
+            "hold_format": False,
+            "http_names": ["a", "b"],
+            "limits": {"state_size_bytes_max": 432 * MIB},
+            "timing": {"token_ttl_ms": 2_592_000_001, "guard_window_ms": 0},
+        }
+    )
+    expected = {
+        "CONSUL_PREFIX": text,
+        "HOLD_FORMAT": "false",
+        "HTTP_NAMES": "a,b",
+        "LIMITS_STATE_SIZE_BYTES_MAX": "452984832",
+        "TIMING_TOKEN_TTL_MS": "2592000001",
+        "TIMING_GUARD_WINDOW_MS": "0",
+    }
+    data = objects["ConfigMap/coordinator"]["data"]
+    assert {name: data[f"COORDINATOR_{name}"] for name in expected} == expected
+    assert objects[NODES]["spec"]["template"] != render()[NODES]["spec"]["template"]
+
+
+def test_releases_share_no_object_and_select_only_their_own_nodes(everything):
+    other = render("other", **EVERYTHING)
+    assert everything.keys().isdisjoint(other)
+    selector = everything["Service/coordinator"]["spec"]["selector"]
+    templates = {
+        name: each.get("spec", {}).get("template") for name, each in (everything | other).items()
+    }
+    labels = {name: each["metadata"]["labels"] for name, each in templates.items() if each}
+    assert [name for name in labels if selector.items() <= labels[name].items()] == [NODES]
+
+
+def test_placement_and_storage(everything):
+    for owner in (NODES, JOB):
+        assert PLACEMENT.items() <= pod(everything, owner).items()
+    assert pod(everything, AGENTS)["imagePullSecrets"] == PLACEMENT["imagePullSecrets"]
+    claims = everything[NODES]["spec"]["volumeClaimTemplates"]
+    assert [each["spec"]["storageClassName"] for each in claims] == ["ssd", ""]
+
+
+def test_openshift_chooses_the_ids():
+    objects = render("coordinator", "--api-versions=security.openshift.io/v1")
+    for owner in (NODES, JOB):
+        context = pod(objects, owner)["securityContext"]
+        assert context.keys() == {"runAsNonRoot", "fsGroupChangePolicy", "seccompProfile"}
+
+
+def test_the_policy_opens_the_peer_port_only_to_nodes(everything):
+    policy = everything["NetworkPolicy/coordinator"]["spec"]
+    (peers,) = (rule for rule in policy["ingress"] if 2380 in [p["port"] for p in rule["ports"]])
+    assert peers["from"] == [{"podSelector": policy["podSelector"]}]
+    served = everything["Service/coordinator"]["spec"]["ports"]
+    ports = [{"port": each["port"], "protocol": each["protocol"]} for each in served]
+    assert len(ports) == 7 and {"ports": ports, "from": [{"podSelector": {}}]} in policy["ingress"]
+
+
+def test_the_alert_rules_are_those_of_the_example(everything):
+    rules = yaml.safe_load((ROOT / manifests.ALERTS).read_text())
+    assert everything["PrometheusRule/coordinator"]["spec"] == rules
+
+
+def test_cert_manager_is_asked_for_all_names(everything):
+    wanted = everything["Certificate/coordinator-tls"]["spec"]
+    assert wanted["secretName"] == pod(everything)["volumes"][0]["secret"]["secretName"]
+    assert wanted["uris"] == [f"coordinator://member/coordinator-{n}" for n in range(5)]
+    assert wanted["ipAddresses"] == ["127.0.0.1", "::1", "192.0.2.1"]
+    assert set(wanted["dnsNames"]) >= {
+        "coordinator.space",
+        "coordinator-nodes.space.svc",
+        "coordinator-4.coordinator-nodes.space.svc.corp.example",
+        "outer.example",
+    }
