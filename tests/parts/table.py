@@ -91,6 +91,7 @@ BY_FOLDER = (
     Part("guides", ("tests/guides",), slices=4, needs=("memcached", "patroni")),
     Part("dashboard", ("tests/dashboard",), slices=2, processes=1, needs=("browser",)),
     Part("cluster", ("tests/cluster",), slices=8),
+    Part("push", ("tests/cluster/push",), slices=4, needs=("browser",)),
     Part(
         "upgrades",
         ("tests/faults/test_last_release.py", "tests/faults/test_upgrade.py"),
