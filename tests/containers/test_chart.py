@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 import yaml
 
+from coordinator.server.gateways import SECTIONS
+from coordinator.settings.load import all_settings
 from scripts import manifests
 from scripts.environment import ROOT
 from tests.clients.packages import need
@@ -77,6 +79,10 @@ def test_the_manifests_can_be_applied_over_those_of_0_5_0():
 def test_the_quota_follows_from_the_memory(memory, quota):
     data = render(resources={"limits": {"memory": memory}})["ConfigMap/coordinator"]["data"]
     assert data["COORDINATOR_LIMITS_STATE_SIZE_BYTES_MAX"] == str(quota)
+    for setting in all_settings(SECTIONS).values():
+        if "state_size_bytes_max" in setting.capped_by:
+            variable = f"COORDINATOR_LIMITS_{setting.name.upper()}"
+            assert int(data.get(variable, setting.default)) <= quota
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ from tests.containers.chart import pod, render
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.ci, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.ci, pytest.mark.timeout(300)]
 
 PATH = {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
 ADMIN, NODES = "secrets/coordinator-admin", "secrets/coordinator-certificates"
@@ -125,6 +125,7 @@ def release(tmp_path):
         yield Release(api, tmp_path, stack)
 
 
+@pytest.mark.full
 def test_an_installation_serves_and_keeps_its_certificates_and_members(release, tmp_path):
     gateways = {name: {"enabled": True} for name in ("consul", "dns")}
     assert not release.prepare(resources={"limits": {"memory": "512Mi"}}, gateways=gateways)

@@ -105,7 +105,7 @@ BY_FOLDER = (
     Part("consul", ("tests/consul",), slices=6),
     Part("eureka", ("tests/eureka",), slices=3),
     Part("clients", ("tests/clients",), slices=8),
-    Part("containers", ("tests/containers",), needs=("podman-tools",)),
+    Part("containers", ("tests/containers",), needs=("helm", "podman-tools")),
     Part("systemd", ("tests/systemd",), processes=1, needs=("qemu",)),
     Part("simulation", ("tests/simulation",), slices=8, by_file=False),
     Part("mutations", ("tests/mutations",), slices=8, processes=3, by_file=False),

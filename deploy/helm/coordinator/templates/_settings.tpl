@@ -33,6 +33,11 @@ twice the state. The default is at most an eighth of the memory, which leaves ro
 {{- $everywhere := ternary "[::]" "0.0.0.0" .Values.ipv6 -}}
 {{- $authority := print "/etc/coordinator/" (include "coordinator.tls" . | fromYaml).files.cacert -}}
 {{- $all := omit .Values.settings "limits" "timing" -}}
+{{- $quota := include "coordinator.quota" . -}}
+{{- /* These two limits are 256 MiB by default, and a node warns if they exceed the quota. */ -}}
+{{- if lt (int64 $quota) 268435456 -}}
+{{- range list "history" "archive" }}{{ $_ := set $all (printf "limits_%s_size_bytes_max" .) $quota }}{{ end -}}
+{{- end -}}
 {{- range $table, $entries := pick .Values.settings "limits" "timing" -}}
 {{- range $name, $value := $entries }}{{ $_ := set $all (print $table "_" $name) $value }}{{ end -}}
 {{- end -}}
@@ -50,7 +55,7 @@ COORDINATOR_HTTP_ADDRESS: "{{ $everywhere }}:2381"
 COORDINATOR_TLS_CLIENT_CA_FILE: {{ $authority }}
 COORDINATOR_PEER_TLS_CA_FILE: {{ $authority }}
 # The memory limit must be at least 320 MiB plus four times this quota.
-COORDINATOR_LIMITS_STATE_SIZE_BYTES_MAX: {{ include "coordinator.quota" . | quote }}
+COORDINATOR_LIMITS_STATE_SIZE_BYTES_MAX: {{ quote $quota }}
 {{- range $name, $value := omit $all "limits_state_size_bytes_max" }}
 COORDINATOR_{{ upper $name }}: {{ include "coordinator.text" $value | quote }}
 {{- end }}
