@@ -35,7 +35,7 @@ $(error This folder was moved or copied. Run `rm -rf $(VENV) $(GEN_VENV) build .
 endif
 
 .DEFAULT_GOAL := help
-.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-systemd memcached patroni podman-tools qemu programs cfssl etcd zookeeper browser fuzzers helm gen manifests pins docs check fix wheel try-install bench peers clean python
+.PHONY: help install run demo test test-all test-etcd test-zookeeper test-consul test-eureka test-systemd kubelet-tools memcached patroni podman-tools qemu programs cfssl etcd zookeeper browser fuzzers helm gen manifests pins docs check fix wheel try-install bench peers clean python
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -74,7 +74,7 @@ test-systemd: $(INSTALLED) qemu ## Run the manual's commands with a real systemd
 programs: ## Install the Debian packages that tests need, if they are missing; this needs root
 	@scripts/install-debian cfssl chromium curl dig etcd gcc haproxy ip nghttp nginx openssl ps redis systemd-analyze zookeeper
 
-cfssl etcd memcached patroni podman-tools qemu zookeeper:
+cfssl etcd kubelet-tools memcached patroni podman-tools qemu zookeeper:
 	@scripts/install-debian $@
 
 browser: $(BROWSER_INSTALLED) ## Install Debian's Chromium, for the tests of the dashboard

@@ -281,7 +281,7 @@ def run_until(command: list[str], variables: dict[str, str], folder: Path, until
             id=str(example[0]),
         )
         for example in find_examples(BLOCKS)
-        # tests/cluster/test_deployment.py and tests/containers/ run these.
+        # tests/cluster/test_deployment.py and tests/kubernetes/ run these.
         if not {"ssh", "kubernetes"} & example[0].words.keys()
     ],
 )

@@ -16,7 +16,7 @@ import string
 import subprocess
 import sys
 import tomllib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -136,19 +136,16 @@ def build(folder: Path) -> Image:
     wheels = Mount(pinned_wheels(), "/wheels", True)
     pip = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": wheels.target}
     stages: dict[str, Image] = {}
-    for line in (ROOT / "deploy/Containerfile").read_text().replace("\\\n", "").splitlines():
-        instruction, _, rest = line.partition(" ")
+    for instruction, rest in instructions(ROOT):
         match instruction, rest.split():
-            case ("" | "#" | "ARG" | "EXPOSE", _):
-                pass
             case "FROM", ["$BASE", *named]:
                 name = named[-1] if named else "image"
                 image = stages[name] = _base(folder / name)
             case "COPY", [stage, source, target] if stage.startswith("--from="):
-                _copy(stages[stage.removeprefix("--from=")].path(source), image.path(target))
+                copy(stages[stage.removeprefix("--from=")].path(source), image.path(target))
             case "COPY", [*sources, target]:
                 for source in sources:
-                    _copy(ROOT / source, image.path(target))
+                    copy(ROOT / source, image.path(target))
             case "RUN", _:
                 command = image.command(["sh", "-c", rest], [wheels], pip, building=True)
                 output(["unshare", "--net", *command], umask=0o022)
@@ -162,17 +159,27 @@ def build(folder: Path) -> Image:
             case "CMD", _:
                 image.arguments = json.loads(rest)
             case _:
-                pytest.fail(f"unknown instruction: {line}")
+                pytest.fail(f"unknown instruction: {instruction} {rest}")
     return image
 
 
-def pinned_wheels() -> Path:
+def instructions(source: Path) -> Iterator[tuple[str, str]]:
+    """Yields the instructions of a checkout's Containerfile that affect the image, each with its arguments."""
+    for line in (source / "deploy/Containerfile").read_text().replace("\\\n", "").splitlines():
+        instruction, _, rest = line.partition(" ")
+        if instruction not in ("", "#", "ARG", "EXPOSE"):
+            yield instruction, rest
+
+
+def pinned_wheels(python: str = sys.executable) -> Path:
+    """Returns a folder with the packages that the image needs, for this Python."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     pins = ROOT / "deploy/constraints.txt"
     wanted = [*project["project"]["dependencies"], *project["build-system"]["requires"]]
-    digest = hashlib.sha256(repr((sys.version, wanted, pins.read_text())).encode()).hexdigest()
+    version = output([python, "-VV"])
+    digest = hashlib.sha256(repr((version, wanted, pins.read_text())).encode()).hexdigest()
     folder = packages.CACHE / f"wheels-{digest[:12]}"
-    wheel = [sys.executable, "-m", "pip", "wheel", "--quiet", "--constraint", str(pins)]
+    wheel = [python, "-m", "pip", "wheel", "--quiet", "--constraint", str(pins)]
     packages.install([*wheel, *wanted], into=folder)
     return folder
 
@@ -186,7 +193,7 @@ def _base(root: Path) -> Image:
     return Image(root)
 
 
-def _copy(source: Path, target: Path) -> None:
+def copy(source: Path, target: Path) -> None:
     if source.is_dir():
         shutil.copytree(source, target, symlinks=True)
     else:

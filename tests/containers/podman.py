@@ -127,7 +127,7 @@ def started() -> Iterator[Podman]:
         podman = Podman(folder, machine.namespace)
         stack.callback(podman.clear)
         tried = podman.attempt(f"""
-            podman import --quiet --change 'ENV PATH=/usr/sbin:/usr/bin' {shlex.quote(str(_debian()))} {BASE}
+            podman import --quiet --change 'ENV PATH=/usr/sbin:/usr/bin' {shlex.quote(str(debian()))} {BASE}
             podman run --rm {BASE} true
         """)
         if tried.returncode:
@@ -140,7 +140,8 @@ def started() -> Iterator[Podman]:
         yield podman
 
 
-def _debian() -> Path:
+def debian() -> Path:
+    """Returns an archive with the files of a minimal Debian 12."""
     packages.need("debootstrap")
     folder = packages.CACHE / "base-image"
     packages.install(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 import shutil
@@ -10,7 +11,6 @@ import pytest
 
 from scripts.environment import ROOT
 from tests.clients.packages import need
-from tests.containers.kubelet import environment, give
 from tests.containers.podman import started
 from tests.containers.test_files import manifest
 from tests.support.doc_blocks import read_blocks
@@ -56,6 +56,26 @@ def test_a_node_can_be_stopped_while_it_starts(podman):
         podman stop --time 30 early
     """)
     assert podman.inspect("early")["State"]["ExitCode"] in (0, 143)
+
+
+def environment(pod, settings):
+    """Returns the variables of a pod's container, given the settings in its ConfigMap."""
+    variables = dict(settings)
+    for each in pod["spec"]["containers"][0]["env"]:
+        if reference := each.get("valueFrom", {}).get("configMapKeyRef"):
+            assert reference["optional"]
+        elif "valueFrom" in each:
+            part, name = each["valueFrom"]["fieldRef"]["fieldPath"].split(".")
+            variables[each["name"]] = pod[part][name]
+        else:
+            value = re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], each["value"])
+            variables[each["name"]] = value
+    return variables
+
+
+def give(path, group, mode):
+    os.chown(path, 0, group)
+    path.chmod(mode)
 
 
 class Pod:
@@ -113,7 +133,8 @@ class Pod:
 
 def test_the_pods_of_the_manifest(podman, tmp_path):
     need("curl")
-    install, *_ = read_blocks(PAGE)
+    blocks = read_blocks(PAGE.with_name("kubernetes.md"))
+    (install,) = (block for block in blocks if "certs ca" in block.text)
     podman.run(install.text.partition("kubectl")[0], tmp_path)
     podman.run("chown -R 10001 certs; podman network create --internal pods", tmp_path)
     first, *others = pods = [Pod(podman, f"coordinator-{n}", tmp_path) for n in range(3)]

@@ -106,6 +106,7 @@ BY_FOLDER = (
     Part("eureka", ("tests/eureka",), slices=3),
     Part("clients", ("tests/clients",), slices=8),
     Part("containers", ("tests/containers",), needs=("helm", "podman-tools")),
+    Part("kubernetes", ("tests/kubernetes",), processes=1, needs=("kubelet-tools",)),
     Part("systemd", ("tests/systemd",), processes=1, needs=("qemu",)),
     Part("simulation", ("tests/simulation",), slices=8, by_file=False),
     Part("mutations", ("tests/mutations",), slices=8, processes=3, by_file=False),

@@ -49,7 +49,11 @@ def test_commits_choose_every_slice():
     run_whole = ("quick", "ci", "docs")
     assert not any(PARTS[name].slices for name in run_whole)
     parts = [part for part in PARTS.values() if part.name not in run_whole]
-    assert {part.name for part in parts if not part.slices} == {"containers", "systemd"}
+    assert {part.name for part in parts if not part.slices} == {
+        "containers",
+        "kubernetes",
+        "systemd",
+    }
     slices = [ci.slice_of(parts, str(commit)) for commit in range(1000)]
     assert len({each.words for each in slices}) == sum(part.slices for part in parts)
     assert len({each.variables["SEED"] for each in slices}) == len(slices)

@@ -1,0 +1,374 @@
+"""The code blocks of the manual under a real kubelet. The scenarios mostly wait, so several run at the same time."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from scripts.environment import ROOT
+from tests.containers.engine import output
+from tests.containers.test_chart import EVERYTHING
+from tests.kubernetes.administrator import NODES, Administrator, with_image
+from tests.parts import history
+from tests.support.doc_blocks import read_blocks, script_of
+from tests.test_docs import BLOCKS
+
+pytestmark = [pytest.mark.full, pytest.mark.timeout(2400)]
+
+MANUAL = ROOT / "docs/operate/kubernetes.md"
+GUIDE = ROOT / "docs/guides/kubernetes.md"
+(
+    INSTALL,
+    FETCH_FILES,
+    CONNECT,
+    ADD_APPLICATION,
+    UPGRADE,
+    RENEW,
+    REPLACE,
+    MOVE,
+    GROW,
+    SHRINK,
+    FETCH_BACKUP,
+    RESTORE,
+    COMPARE,
+    SALVAGE,
+    UNINSTALL,
+    DELETE_DATA,
+    INSTALL_PLAIN,
+    UPGRADE_PLAIN,
+) = (block.text for block in read_blocks(MANUAL))
+CHANGE = "helm upgrade coordinator deploy/helm/coordinator -n coordinator --reset-then-reuse-values --wait"
+RESTRICT = """
+kubectl create namespace coordinator
+kubectl label namespace coordinator pod-security.kubernetes.io/{enforce,warn}=restricted
+"""
+BEFORE_THE_CHART = "43735105"
+"""A commit of 0.5.0, whose manifests were not yet generated from the chart."""
+PODS = [f"coordinator-{n}" for n in range(3)]
+FALSE_WARNING = ".*does not listen at its stored address.*"
+AT_ONCE = 4
+
+
+def with_values(block, *values):
+    return block.replace("--wait", " --set ".join(("--wait", *values)))
+
+
+def install(admin, *values):
+    printed = admin.run(with_values(INSTALL, *values))
+    admin.run(FETCH_FILES)
+    admin.wait(CONNECT)
+    return printed
+
+
+def check_security(admin):
+    assert "authentication is on" in admin.kubectl(
+        f"exec {PODS[0]} -- sh -c '! coordctl put /a 1' 2>&1"
+    )
+    secret = admin.kubectl("describe secret coordinator-certificates")
+    assert "ca.pem" in secret and "ca.key" not in secret and "root" not in secret
+
+
+def check_names(admin):
+    """Connects from a pod to each name that people type, which the certificate must then have."""
+    hosts = f"{{coordinator,{{,{PODS[1]}.}}coordinator-nodes}}{{,.$NAMESPACE{{,.svc,.svc.cluster.local}}}}"
+    script = (
+        f"for host in {hosts}; do coordctl --timeout 60 --endpoints $host:2379 member list; done"
+    )
+    admin.kubectl(f"exec {PODS[0]} -- bash -ec '{script}'")
+
+
+def check_health(admin):
+    def findings():
+        return {each["check"] for each in admin.coordctl("doctor || true")["findings"]}
+
+    # A busy machine may have other findings, such as a slow disk.
+    admin.until(lambda: not findings() & {"addresses", "backups", "certificates"})
+    budget = "get pdb coordinator -o jsonpath={.status.disruptionsAllowed}"
+    admin.until(lambda: admin.kubectl(budget) == "1")
+    assert "Liveness probe failed: HTTP" not in admin.kubectl("get events")
+
+
+def renew(admin):
+    admin.run(RENEW)
+    admin.until(
+        lambda: all("changed certificate files are in use" in admin.logs(pod) for pod in PODS)
+    )
+
+
+def replace(admin):
+    before = admin.members()
+    admin.kubectl(f"delete --wait=false pvc/data-{PODS[1]} pod/{PODS[1]}")
+    admin.until(lambda: "this node must stop" in admin.logs(PODS[1]))
+    admin.run(REPLACE)
+    assert new_members(admin, before) == {PODS[1]}
+
+
+def new_members(admin, before):
+    admin.wait_for_voters(3)
+    return {name for name, each in admin.members().items() if each["id"] != before[name]["id"]}
+
+
+def installation_and_upgrade(admin):
+    admin.run(RESTRICT)
+    printed = install(admin)
+    assert "leader" in printed and "get secret coordinator-admin" in printed
+    secrets = "get secrets coordinator-admin coordinator-certificates -o jsonpath={..data}"
+    certificates = admin.kubectl(secrets)
+    with admin.writing():
+        check_security(admin)
+        check_names(admin)
+        with admin.rolling():
+            admin.run(UPGRADE)
+        assert "HISTORY_REVISIONS_MAX=200000" in admin.kubectl(f"exec {PODS[0]} -- env")
+        (leader,) = (name for name, each in admin.members().items() if each["leader"])
+        admin.kubectl(f"delete pod {leader} --wait=false")
+        admin.wait_for_voters(3)
+        check_health(admin)
+    assert not re.findall(FALSE_WARNING, admin.logs())
+    with admin.writing(outage=True):
+        admin.run(UNINSTALL)
+        admin.run(INSTALL)
+    assert admin.kubectl(secrets) == certificates
+    admin.run(UNINSTALL + DELETE_DATA)
+    assert not admin.ids("pvc,secrets")
+
+
+def renewal_and_replacement(admin):
+    install(admin)
+    with admin.writing():
+        renew(admin)
+        replace(admin)
+        # The first two blocks are refused by a healthy cluster, and the others lack the administrator's context.
+        objects = admin.ids("pods,pvc,secrets")
+        lacking = "export COORDINATOR_CONTEXT=missing\n"
+        for block in (REPLACE, DELETE_DATA, lacking + MOVE, lacking + SHRINK):
+            assert admin.paste(block).returncode
+            assert admin.ids("pods,pvc,secrets") == objects
+        before = admin.members()
+        admin.run(MOVE)
+        assert new_members(admin, before) == {PODS[2]}
+        check_health(admin)
+
+
+def growing_and_shrinking(admin):
+    def check_refusal(command, count):
+        pods = admin.ids(f"pods {NODES}")
+        assert admin.paste(command).returncode
+        assert f"replicaCount={count} is refused" in admin.kubectl("logs job/coordinator-prepare")
+        assert admin.ids(f"pods {NODES}") == pods
+
+    install(admin)
+    with admin.writing():
+        check_refusal(f"{CHANGE} --set replicaCount=5", 5)
+        admin.run(GROW)
+        admin.wait_for_voters(5)
+        check_refusal(f"{CHANGE} --set replicaCount=3", 3)
+        rollback = "helm -n coordinator rollback coordinator --wait"
+        check_refusal(f"{rollback} 1", 3)
+        admin.run(f"{rollback} 3")
+        admin.run(SHRINK)
+        admin.wait_for_voters(3)
+        assert len(admin.ids("pvc")) == 6
+
+
+def restore_and_recovery(admin):
+    install(admin)
+    with admin.writing():
+        admin.wait(f"{FETCH_BACKUP}\ncoordinator inspect backup.snapshot")
+    admin.run("coordctl snapshot save later.snapshot; mv later.snapshot backup.snapshot")
+    admin.coordctl("put /written/after-the-backup ''")
+    admin.run(RESTORE)
+    assert admin.stored() == admin.written
+
+    # No backup has these writes, so they must come from the journals.
+    with admin.writing(outage=True):
+        # The pods may still have backups from before the restore, which the plan leaves out.
+        paths = re.findall(r"^copy +(\S+):", admin.run(COMPARE), re.M)
+        admin.run(SALVAGE.replace("copies/*/*", shlex.join(paths)))
+        admin.run(RESTORE)
+    # Helm must still be able to change the StatefulSet that kubectl has paused and resumed.
+    with admin.writing(), admin.rolling():
+        admin.run(UPGRADE)
+
+
+def plain_manifests(admin):
+    admin.run("sed -i s/ScheduleAnyway/DoNotSchedule/ deploy/kubernetes.yaml")
+    admin.run(INSTALL_PLAIN)
+    assert "ScheduleAnyway" not in admin.kubectl("get pods -o yaml")
+    admin.wait(CONNECT)
+    with admin.writing():
+        check_security(admin)
+        check_names(admin)
+        replace(admin)
+        check_health(admin)
+    admin.run("coordctl snapshot save backup.snapshot")
+    admin.coordctl("put /written/after-the-backup ''")
+    admin.run(RESTORE)
+    assert admin.stored() == admin.written
+
+
+def dry_run_at_the_level_restricted(admin):
+    admin.run(RESTRICT)
+    apply = (
+        "kubectl -n coordinator apply --dry-run=server --validate=strict --warnings-as-errors -f"
+    )
+    weaker = "sed 's/runAsNonRoot: true/runAsNonRoot: false/' deploy/kubernetes.yaml"
+    # The admission controller learns of the labels a little later.
+    admin.until(lambda: "PodSecurity" in admin.paste(f"{weaker} | {apply} -").stderr)
+    done = admin.paste(f"{apply} deploy/kubernetes.yaml")
+    assert (done.returncode, done.stderr) == (0, "") and done.stdout.count("created") == 5
+
+    # These four parts need custom resources, or a privileged namespace.
+    others = EVERYTHING.keys() - {"agent", "podMonitor", "prometheusRule", "tls"}
+    (admin.folder / "values").write_text(json.dumps({name: EVERYTHING[name] for name in others}))
+    render = "helm template deploy/helm/coordinator -n coordinator -f values --set image.repository=image"
+    admin.run(f"{render} | {apply} -")
+
+
+def existing_secret_and_rollback(admin):
+    admin.run(INSTALL_PLAIN.partition("kubectl -n coordinator apply")[0])
+    admin.run(with_values(INSTALL, "tls.existingSecret=coordinator-certificates"))
+    admin.wait(CONNECT)
+    with admin.writing():
+        # The update stops at the first pod, whose node refuses this setting.
+        broken = "extraEnv[0].name=COORDINATOR_LOG_LEVEL,extraEnv[0].value=wrong"
+        admin.run(f"{CHANGE.removesuffix('--wait')} --set '{broken}'")
+        admin.until(lambda: "wrong" in admin.logs(PODS[2]))
+        admin.run("helm -n coordinator rollback coordinator")
+        admin.wait_for_voters(3)
+
+
+def manifests_of_0_5_0(admin):
+    if not history.git("cat-file", "-t", BEFORE_THE_CHART):
+        pytest.skip("the history of this repository is not available")
+    old, image = admin.folder / "old", "registry.example/coordinator:old"
+    output(["git", "archive", "--prefix=old/", f"--output={old}.tar", BEFORE_THE_CHART], cwd=ROOT)
+    admin.run("tar -xf old.tar")
+    admin.kubernetes.load_image(old, image)
+    admin.use_manifests((old / "deploy/kubernetes.yaml").read_text(), image)
+    admin.run(read_blocks(old / "docs/operate/containers.md")[0].text)
+    admin.wait(CONNECT)
+    admin.use_manifests((ROOT / "deploy/kubernetes.yaml").read_text())
+    with admin.writing():
+        with admin.rolling():
+            admin.run(UPGRADE_PLAIN)
+        assert image not in admin.kubectl("get pods -o jsonpath={..spec..image}")
+        assert "leader" in admin.kubectl(f"exec {PODS[0]} -- coordctl status")
+        renew(admin)
+        check_health(admin)
+
+
+def application(admin):
+    program, deployment, start, roll, patch, switch = (
+        with_image(script_of([block])) for block in read_blocks(GUIDE)
+    )
+
+    def update(block):
+        admin.run(block)
+        admin.wait("test $(kubectl -n shop get pods -o name | wc -l) = 2")
+
+    install(admin)
+    assert admin.run(ADD_APPLICATION + program + deployment + start).count(" passing") == 2
+    # A pod is ready only while its instance is healthy.
+    pod = admin.coordctl("services shop")["instances"][0]["id"]
+    for option, ready in (("", False), ("--off", True)):
+        admin.coordctl(f"maintenance shop {pod} {option}")
+        admin.run(f"kubectl -n shop wait --for=condition=Ready={ready} pod/{pod} --timeout=2m")
+    with admin.client("call") as instances:
+        for block in (roll, patch + switch, roll):
+            update(block)
+    assert len(instances) == 8
+
+
+def agent(admin):
+    install(admin, "gateways.consul.enabled=true")
+    namespace = admin.namespace.replace("coordinator", "agent")
+    admin.run(f"""
+        coordctl role add agent
+        coordctl role grant agent --machine node
+        coordctl user add agent --no-password
+        coordctl user grant agent agent
+        coordinator certs user certs agent
+        install -D -o 10001 certs/ca.pem /etc/coordinator/agent/ca.pem
+        for kind in pem key; do install -m 600 -o 10001 certs/user-agent.$kind /etc/coordinator/agent/agent.$kind; done
+        {CHANGE} --set agent.enabled=true,agent.namespace={namespace}
+        kubectl -n {namespace} rollout status daemonset coordinator-agent --timeout=5m
+    """)
+    tls = "--cacert certs/ca.pem --cert certs/user-root.pem --key certs/user-root.key"
+    health = admin.run(
+        f"curl -fsS {tls} https://coordinator.coordinator.svc:8500/v1/health/node/node"
+    )
+    assert "serfHealth" in health and "passing" in health
+
+
+def smallest_memory_limit_of_the_chart(admin):
+    """Writes values until the cluster refuses one, and checks that this has killed no node."""
+    program = """
+import itertools, os
+from coordinator_client import LimitExceeded, connect
+with connect(timeout_s=60) as client:
+    try:
+        for number in itertools.count():
+            client.put(f"/large/{number}", os.urandom(250_000))
+    except LimitExceeded:
+        print(number)
+"""
+    install(admin, "resources.limits.memory=512Mi")
+    count = int(admin.run(f"python -c {shlex.quote(program)}"))
+    assert (
+        count and admin.run("coordctl get /large/ --prefix --keys-only").count("/large/") == count
+    )
+    admin.run("coordctl --timeout 60 snapshot save full.snapshot")
+    admin.wait_for_voters(3)
+    assert admin.kubectl(f"get pods {NODES} -o jsonpath={{..restartCount}}") == "0 0 0"
+
+
+def memory_limit_below_the_quota(admin):
+    admin.run("sed -i 's/memory: 2Gi/memory: 256Mi/' deploy/kubernetes.yaml")
+    admin.run(INSTALL_PLAIN)
+    admin.wait(CONNECT)
+    assert "memory" in {each["check"] for each in admin.coordctl("doctor || true")["findings"]}
+    assert all("may use only 256" in admin.logs(pod) for pod in PODS)
+
+
+SCENARIOS = (
+    growing_and_shrinking,
+    restore_and_recovery,
+    installation_and_upgrade,
+    renewal_and_replacement,
+    manifests_of_0_5_0,
+    application,
+    plain_manifests,
+    existing_secret_and_rollback,
+    agent,
+    smallest_memory_limit_of_the_chart,
+    memory_limit_below_the_quota,
+    dry_run_at_the_level_restricted,
+)
+"""The longest ones come first."""
+
+
+@pytest.fixture(scope="module")
+def outcomes(kubernetes, request, tmp_path_factory):
+    """Starts the scenarios of all selected tests, and provides a future for each."""
+    pool, futures = ThreadPoolExecutor(AT_ONCE), {}
+    for item in request.session.items:
+        if item.function is test_scenario:
+            scenario = item.callspec.params["scenario"]
+            admin = Administrator(kubernetes, tmp_path_factory.mktemp(scenario.__name__))
+            futures[scenario] = pool.submit(admin.play, scenario)
+    yield futures
+    pool.shutdown(wait=False, cancel_futures=True)
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_scenario(scenario, outcomes):
+    outcomes[scenario].result()
+
+
+def test_no_page_with_blocks_for_kubernetes_is_left_out():
+    assert {block.page for block in BLOCKS if "kubernetes" in block.words} == {MANUAL, GUIDE}
