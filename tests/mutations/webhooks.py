@@ -54,8 +54,8 @@ MUTATIONS = [
     of_webhooks(
         "a-refused-request-is-sent-again",
         "delivery",
-        "while not await self._try(request):",
-        "if not await self._try(request):",
+        "            return refusal\n",
+        "            return sent\n",
         "delivery",
     ),
     of_webhooks(
@@ -81,9 +81,9 @@ MUTATIONS = [
     ),
     of_webhooks(
         "secrets-of-webhooks-are-not-delivered",
-        "requests",
-        "if event.key.startswith(ROOT):",
-        "if False:",
+        "backlog",
+        " if not event.key.startswith(ROOT)]",
+        "]",
         "requests",
     ),
 ]

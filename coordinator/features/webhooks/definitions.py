@@ -59,6 +59,19 @@ class Sent(msgspec.Struct, frozen=True, array_like=True):
     """Empty: it was accepted."""
 
 
+class Plan(msgspec.Struct, frozen=True, array_like=True):
+    """Says which changes after `Progress.revision` a request contains, so that any node can build it again."""
+
+    id: str
+    revision: Count
+    """The revision of the request's last change."""
+    offset: Count
+    """How many changes of the request's first revision were in earlier requests."""
+    count: Annotated[int, msgspec.Meta(ge=1, lt=1 << 62)]
+    change_bytes_max: Count
+    """The values of larger changes are truncated."""
+
+
 class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     """How far a webhook has come. Written by the node that delivers it."""
 
@@ -75,6 +88,15 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     """The `Webhook.changed` for which `retry_ms` holds: any change of the webhook ends the wait."""
     deliveries: Annotated[tuple[Sent, ...], msgspec.Meta(max_length=DELIVERIES_MAX)] = ()
     """The last requests, newest first."""
+    request: Plan | None = None
+    """The request that the target may have received after `revision`."""
+
+    @property
+    def attempted(self) -> int:
+        """The last revision in a request that has to be repeated, or 0 if there is no such request."""
+        if self.request is not None:
+            return self.request.revision
+        return self.deliveries[0].revision if self.deliveries and self.deliveries[0].error else 0
 
     def retry_ms_of(self, webhook: Webhook) -> int:
         """Returns the time before which no request may be sent; 0: there is none."""

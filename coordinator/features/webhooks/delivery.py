@@ -1,7 +1,7 @@
 """Delivers one webhook: sends all changes that its owner may read, in order, retrying until the target accepts.
 
-The progress is saved about once per second, so that another node can take over. That node repeats the changes that were
-delivered after the last save, so delivery is at least once, not exactly once.
+Before a request is sent, its plan is saved with the progress. Whichever node continues the delivery therefore repeats
+at most that request, with the same body and the same id.
 """
 
 from __future__ import annotations
@@ -17,16 +17,19 @@ from msgspec.structs import replace
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, permission_denied
+from coordinator.features.webhooks.backlog import Backlog
 from coordinator.features.webhooks.definitions import DELIVERIES_MAX, Progress, Sent, Webhook
 from coordinator.features.webhooks.metrics import WebhookMetrics
-from coordinator.features.webhooks.requests import Request, changes_requests, compacted_request
-from coordinator.features.webhooks.sender import Sender
+from coordinator.features.webhooks.requests import Request, compacted_request
+from coordinator.features.webhooks.sender import NotDelivered, Sender
 from coordinator.features.webhooks.settings import WebhookSettings
 from coordinator.node.serving.feed import Feed, follow
 from coordinator.state.commands import Range
 
 SAVE_S = 1.0
-"""How long the progress may remain unsaved while requests are accepted."""
+"""How long the result of a request may remain unsaved."""
+GATHER_S = 0.05
+"""The least time between two requests of a webhook that keeps up. It limits the writes that save their plans."""
 IDLE_S = 5.0
 """How often an idle webhook checks whether its progress should be saved."""
 RETRY_S = 1.0
@@ -109,53 +112,73 @@ class Delivery:
     async def _follow(self) -> None:
         """Delivers changes as they happen. Raises RequestError."""
         with follow(self._owner, self.webhook.selector, self._progress.revision + 1) as feed:
+            progress = self._progress
+            backlog = Backlog(self.webhook.id, progress, self._settings.webhook_body_bytes_max)
+            while feed.seen is None and not backlog.reaches(progress.attempted):
+                backlog.add(await feed.take(0))
+            if request := backlog.repeat(progress):
+                await self._send(request, backlog)
             while True:
-                batches = await feed.take(SAVE_S if self._progress.waiting else IDLE_S)
-                requests = changes_requests(
-                    self.webhook.id,
-                    self._progress.revision,
-                    batches,
-                    self._settings.webhook_body_bytes_max,
-                )
-                idle = True
-                for request in requests:
-                    await self._send(request)
-                    idle = False
-                if idle:
+                if not backlog:
+                    backlog.add(await feed.take(SAVE_S if self._progress.waiting else IDLE_S))
+                if not backlog:
                     await self._note_idle(feed)
+                    continue
+                next_at = self._loop.time() + GATHER_S
+                await self._send(backlog.next(), backlog)
+                if not backlog:
+                    await asyncio.sleep(next_at - self._loop.time())
 
-    async def _send(self, request: Request) -> None:
-        """Sends a request until the target accepts it."""
-        failures = 0
-        while not await self._try(request):
+    async def _send(self, request: Request, backlog: Backlog | None = None) -> None:
+        """Sends a request until the target accepts it, or a smaller one, whose changes then leave the backlog."""
+        failures = suspicious = 0
+        while isinstance(result := await self._try(request), NotDelivered):
             failures += 1
+            if backlog and result.may_be_size:
+                suspicious += 1
+                if smaller := backlog.smaller(request, result, suspicious):
+                    request, failures, suspicious = smaller, 0, 0
+                    continue
             await asyncio.sleep(self._pause_s(failures))
+        if backlog:
+            quick = 4 * result.duration_ms < self._settings.webhook_request_ms
+            backlog.remove(request, quick=quick)
 
-    async def _try(self, request: Request) -> bool:
-        """Sends a request once, when the target wants it; returns whether it was accepted."""
+    async def _announce(self, request: Request) -> bool:
+        """Saves the plan of a request; returns whether the request may be sent."""
+        self._progress = replace(self._progress, waiting=True, request=request.plan)
+        if self._saved.request != request.plan:
+            await self._store()
+        # During an alarm, writes may be refused for a long time, and the changes matter more than a stable id.
+        return self._saved.request == request.plan or bool(self._owner.alarms())
+
+    async def _try(self, request: Request) -> Sent | NotDelivered:
+        """Sends a request once, when the target wants it."""
         if (wait_s := self._retry_at - self._loop.time()) > 0:
             await asyncio.sleep(wait_s)
-        if not self._confirmed():
-            return False
+        if not (await self._announce(request) and self._confirmed()):
+            return NotDelivered("another node may be delivering the webhook")
         try:
             self._check_owner()
         except RequestError as error:
             await self._note_failure(error.message)
-            return False
+            return NotDelivered(error.message)
         began = perf_counter()
-        sent, retry_after_s = await self._sender.attempt(request)
-        if sent.error:
+        sent, refusal = await self._sender.attempt(request)
+        if refusal is not None:
             self._metrics.failed += 1
-            await self._note_refusal(sent, retry_after_s)
-            return False
+            await self._note_refusal(sent, refusal.retry_after_s)
+            return refusal
         self._metrics.accepted.observe(perf_counter() - began)
         self._metrics.failing[self.webhook.id] = False
-        if self._progress == self._saved:
-            self._save_at = self._loop.time() + SAVE_S
-        self._progress = Progress(request.revision, waiting=True, deliveries=self._with(sent))
-        if self._saved.error or self._loop.time() >= self._save_at:
+        # Within a revision, only the plan tells how far the delivery has come.
+        plan = request.plan if request.revision == self._progress.revision else None
+        self._progress = Progress(
+            request.revision, waiting=True, deliveries=self._with(sent), request=plan
+        )
+        if self._saved.error:
             await self._store()
-        return True
+        return sent
 
     def _with(self, sent: Sent) -> tuple[Sent, ...]:
         """Returns the last requests, including a new attempt."""

@@ -1,15 +1,16 @@
-"""Turns changes of keys into the HTTP requests of a webhook, each with a body of limited size."""
+"""Turns changes of keys into the HTTP requests of a webhook."""
 
 from __future__ import annotations
 
 import hashlib
 import secrets
-from collections.abc import Iterable, Iterator
+from collections.abc import Sequence
+from itertools import groupby
 from typing import Any, NamedTuple, cast
 
 import msgspec
 
-from coordinator.features.webhooks.definitions import ROOT
+from coordinator.features.webhooks.definitions import Plan
 from coordinator.gateways.http_framework.values import signature
 from coordinator.gateways.rest.watch import Changes, change_of
 from coordinator.node.reads.watches import MatchedBatch
@@ -24,7 +25,8 @@ class Body(msgspec.Struct, kw_only=True):
     webhook: str
     revision: int
     """Everything up to it is delivered."""
-    events: list[Changes]
+    events: list[msgspec.Raw]
+    """Each is an encoded `Changes`."""
 
 
 class Request(NamedTuple):
@@ -34,39 +36,56 @@ class Request(NamedTuple):
     body: bytes
     revision: int
     """Once it is accepted, everything up to this revision is delivered."""
+    plan: Plan | None = None
+    """It is None if the request contains no changes."""
 
 
-def changes_requests(
-    webhook: str, revision: int, batches: Iterable[MatchedBatch], size_max: int
-) -> Iterator[Request]:
-    """Yields the requests for some changes, in order. `revision`: everything up to it is delivered already."""
-    events: list[Changes] = []
-    size = 0
-    for matched in batches:
-        author, time = signature(matched.stamp)
-        changes: list[msgspec.Raw] = []
-        # The documents are encoded already, to know their size.
-        part = Changes(
-            revision=matched.revision, time=time, author=author, changes=cast(Any, changes)
-        )
-        for event in matched.events:
-            if event.key.startswith(ROOT):
-                continue
-            change = _encode(event, size_max)
-            if size and size + len(change) > size_max:
-                if changes:
-                    events.append(msgspec.structs.replace(part, partial=True))
-                yield _request("changes", webhook, revision, events)
-                events, size = [], 0
-                changes = []
-                part = msgspec.structs.replace(part, changes=cast(Any, changes))
-            changes.append(msgspec.Raw(change))
-            size += len(change)
-        if changes:
-            events.append(part)
-        revision = matched.revision
-    if events:
-        yield _request("changes", webhook, revision, events)
+class Change(NamedTuple):
+    """A change, and its place among the changes of its revision that the webhook delivers."""
+
+    batch: MatchedBatch
+    event: Event
+    offset: int
+    last: bool
+
+    def encode(self, size_max: int) -> bytes:
+        """Returns the change as JSON. Its value is truncated if the result would exceed `size_max` bytes."""
+        change, value_limit = msgspec.json.encode(change_of(self.event)), size_max
+        while len(change) > size_max and value_limit:
+            value_limit //= 2
+            change = msgspec.json.encode(change_of(self.event, value_limit))
+        return change
+
+
+def encode_event(last: Change, changes: list[msgspec.Raw]) -> msgspec.Raw:
+    """Returns an item of `Body.events` with encoded changes of one revision, which end with `last`."""
+    author, time = signature(last.batch.stamp)
+    event = Changes(
+        revision=last.batch.revision,
+        time=time,
+        author=author,
+        partial=msgspec.UNSET if last.last else True,
+        changes=cast(Any, changes),
+    )
+    return msgspec.Raw(msgspec.json.encode(event))
+
+
+def changes_request(
+    webhook: str, revision: int, changes: Sequence[Change], change_bytes_max: int
+) -> Request:
+    """Returns the request with some changes. Everything up to `revision` is delivered already."""
+    events = []
+    for number, group in groupby(changes, lambda change: change.batch.revision):
+        part = list(group)
+        encoded = [msgspec.Raw(change.encode(change_bytes_max)) for change in part]
+        events.append(encode_event(part[-1], encoded))
+        if part[-1].last:
+            revision = number
+    request = _request("changes", webhook, revision, events)
+    plan = Plan(
+        request.id, changes[-1].batch.revision, changes[0].offset, len(changes), change_bytes_max
+    )
+    return request._replace(plan=plan)
 
 
 def compacted_request(webhook: str, revision: int) -> Request:
@@ -80,15 +99,7 @@ def trial_request(webhook: str, revision: int) -> Request:
     return _request("test", webhook, revision, [])._replace(id=secrets.token_hex(16))
 
 
-def _encode(event: Event, size_max: int) -> bytes:
-    change, value_limit = msgspec.json.encode(change_of(event)), size_max
-    while len(change) > size_max and value_limit:
-        value_limit //= 2
-        change = msgspec.json.encode(change_of(event, value_limit))
-    return change
-
-
-def _request(type: str, webhook: str, revision: int, events: list[Changes]) -> Request:
+def _request(type: str, webhook: str, revision: int, events: list[msgspec.Raw]) -> Request:
     body = msgspec.json.encode(Body(type=type, webhook=webhook, revision=revision, events=events))
     # The same content has the same id, whichever node sends it.
     return Request(hashlib.blake2b(body, digest_size=16).hexdigest(), body, revision)

@@ -36,12 +36,30 @@ KEEP_ALIVE_S = 2.0
 class NotDelivered(Exception):
     """The target did not accept a request; the message says why."""
 
-    def __init__(self, message: str, status: int = 0, retry_after_s: float = 0.0) -> None:
+    def __init__(
+        self,
+        message: str,
+        status: int = 0,
+        retry_after_s: float = 0.0,
+        *,
+        timed_out: bool = False,
+        dropped: bool = False,
+    ) -> None:
         super().__init__(message)
         self.status = status
         """0: there was no answer."""
         self.retry_after_s = retry_after_s
         """The pause that the target asked for, which may be infinite."""
+        self.too_large = status == 413
+        self.timed_out = timed_out or status in (408, 504)
+        """Whether the target was reached, but took too long for this node or for a proxy."""
+        self.dropped = dropped
+        """Whether the target was reached, but ended the connection without an answer."""
+
+    @property
+    def may_be_size(self) -> bool:
+        """Whether a smaller request might succeed. Some frameworks answer a large body with 400 or 500."""
+        return self.too_large or self.timed_out or self.dropped or self.status in (400, 500)
 
 
 def retry_after_s(headers: Mapping[str, str]) -> float:
@@ -86,9 +104,16 @@ class Sender:
         self._resolver = resolver
         self._timeout_s = timeout_s
         self._session: aiohttp.ClientSession | None = None
+        self._reached = False
+        """Whether the current request has got a connection."""
+
+    async def _note_reached(self, *_: object) -> None:
+        self._reached = True
 
     def _open(self) -> aiohttp.ClientSession:
         if self._session is None:
+            trace = aiohttp.TraceConfig()
+            trace.on_request_headers_sent.append(self._note_reached)
             self._session = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(limit=1, keepalive_timeout=KEEP_ALIVE_S),
                 cookie_jar=aiohttp.DummyCookieJar(),
@@ -100,29 +125,33 @@ class Sender:
                 },
                 auto_decompress=False,
                 trust_env=False,
+                trace_configs=[trace],
             )
         return self._session
 
-    async def attempt(self, request: Request) -> tuple[Sent, float]:
-        """Sends a request once. Returns the result, and the pause that the target asked for."""
+    async def attempt(self, request: Request) -> tuple[Sent, NotDelivered | None]:
+        """Sends a request once. Returns the result, and the refusal if it was not accepted."""
         time_ms, began = int(self._now_s() * 1000), time.perf_counter()
         try:
-            status, error, pause_s = await self.send(request.id, request.body), "", 0.0
+            status, error, failure = await self.send(request.id, request.body), "", None
         except NotDelivered as refusal:
-            status, error, pause_s = refusal.status, str(refusal), refusal.retry_after_s
+            status, error, failure = refusal.status, str(refusal), refusal
         duration_ms = round((time.perf_counter() - began) * 1000)
-        return Sent(time_ms, max(request.revision, 0), 1, duration_ms, status, error), pause_s
+        return Sent(time_ms, max(request.revision, 0), 1, duration_ms, status, error), failure
 
     async def send(self, id: str, body: bytes) -> int:
         """Returns the status with which the target accepted a request. Raises NotDelivered.
 
         `id`: the same if the request is repeated.
         """
+        self._reached = False
         try:
             async with asyncio.timeout(self._timeout_s):
                 return await self._send(id, body)
         except TimeoutError:
-            raise NotDelivered(f"no answer within {round(self._timeout_s, 2):g} s") from None
+            raise NotDelivered(
+                f"no answer within {round(self._timeout_s, 2):g} s", timed_out=self._reached
+            ) from None
         except Unreachable as error:
             raise NotDelivered(one_line(str(error))) from None
 
@@ -134,7 +163,7 @@ class Sender:
             except OSError as error:
                 # Another address of the host may work.
                 failure = f"{address}: {describe(error)}"
-        raise NotDelivered(one_line(failure))
+        raise NotDelivered(one_line(failure), dropped=self._reached)
 
     async def _post(self, address: Address, id: str, body: bytes) -> int:
         """Returns the status of success. Raises NotDelivered, or OSError if there was no connection."""
@@ -153,12 +182,14 @@ class Sender:
                 ssl=await client_context() if target.tls else True,
                 server_hostname=target.host if target.tls else None,
             ) as response:
-                await _skip(response)
                 if not 200 <= (status := response.status) < 300:
                     raise NotDelivered(f"status {status}", status, retry_after_s(response.headers))
+                await _skip(response)
                 return status
         except (aiohttp.ClientError, ValueError) as error:
-            raise NotDelivered(one_line(f"{address}: {explain(error)}")) from None
+            raise NotDelivered(
+                one_line(f"{address}: {explain(error)}"), dropped=self._reached
+            ) from None
 
     async def close(self) -> None:
         """Closes the connection."""

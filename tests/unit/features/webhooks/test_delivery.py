@@ -96,10 +96,10 @@ async def test_after_a_crash_only_the_last_requests_are_repeated(
 ) -> None:
     async with open_stage(tmp_path) as stage:
         runner = stage.runners[0]
-        runner.webhooks._save = lambda *_: asyncio.sleep(0, False)  # as if it crashed before saving
         await stage.create(target)
         await stage.put("/a/1", "1")
         await target.wait_values("1")
+        runner.webhooks._write = lambda *_: asyncio.sleep(0, False)  # as after a crash
         await runner.stop()
         stage.runners[0] = stage.make_runner(0)
         stage.runners[0].start()

@@ -6,7 +6,9 @@ import json
 import random
 from typing import Any
 
-from coordinator.features.webhooks.requests import Request, changes_requests, compacted_request
+from coordinator.features.webhooks.backlog import Backlog
+from coordinator.features.webhooks.definitions import Progress
+from coordinator.features.webhooks.requests import Request, compacted_request
 from coordinator.node.reads.watches import MatchedBatch
 from coordinator.state.model import Cause, Event, KeyValue, Stamp
 
@@ -19,6 +21,15 @@ def put(key: bytes, value: bytes, revision: int) -> Event:
 
 def batch(revision: int, *events: Event) -> MatchedBatch:
     return MatchedBatch(revision, events, Stamp("ann", 1_000))
+
+
+def changes_requests(webhook, revision, batches, size_max):
+    """Yields the requests for a target that accepts everything."""
+    backlog = Backlog(webhook, Progress(revision), size_max)
+    backlog.add(batches)
+    while backlog:
+        yield (request := backlog.next())
+        backlog.remove(request, quick=True)
 
 
 def read(requests: list[Request]) -> list[Any]:

@@ -1,0 +1,161 @@
+"""Divides the changes that wait for a webhook's target into requests of a size that the target accepts.
+
+A request contains either whole revisions, or a part of a single revision.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from http import HTTPStatus
+from itertools import islice
+
+from coordinator.features.webhooks.definitions import ROOT, Plan, Progress
+from coordinator.features.webhooks.requests import Change, Request, changes_request, encode_event
+from coordinator.features.webhooks.sender import NotDelivered
+from coordinator.node.reads.watches import MatchedBatch
+from coordinator.settings.core import KIB
+
+COMBINED_BYTES_MAX = 64 * KIB
+"""The largest body with several revisions. Common web frameworks accept this size by default."""
+SMALL_BYTES = 4 * KIB
+"""A body up to this size is unlikely to fail because of its size."""
+GROW_AFTER = 16
+"""After this many full requests were accepted quickly, a limit that was lowered doubles."""
+
+
+class Backlog:
+    """The changes that the target has not accepted yet."""
+
+    def __init__(self, webhook: str, progress: Progress, size_max: int) -> None:
+        """Continues after `progress`. A revision that is larger than `size_max` bytes is always split."""
+        self._webhook = webhook
+        self._revision = progress.revision
+        self._size_max = self._limit = size_max
+        self._changes: deque[Change] = deque()
+        self._quick = 0
+
+    def __len__(self) -> int:
+        return len(self._changes)
+
+    def add(self, batches: Iterable[MatchedBatch]) -> None:
+        """Appends the changes of further revisions."""
+        for batch in batches:
+            events = [event for event in batch.events if not event.key.startswith(ROOT)]
+            self._changes.extend(
+                Change(batch, event, offset, offset + 1 == len(events))
+                for offset, event in enumerate(events)
+            )
+
+    def reaches(self, revision: int) -> bool:
+        """Returns whether a change of this revision or a later one is waiting."""
+        return bool(self._changes) and self._changes[-1].batch.revision >= revision
+
+    def repeat(self, progress: Progress) -> Request | None:
+        """Rebuilds the request that was under way when `progress` was saved; returns None if that is impossible.
+
+        The changes up to `progress.attempted` must have been added.
+        """
+        if (plan := progress.request) is None:
+            # Nodes of older releases save no plan, but they do save the revision of a failed request.
+            count = sum(each.batch.revision <= progress.attempted for each in self._changes)
+            fits = count and count <= self._fitting_changes(self._size_max)
+            return self._request(count, self._size_max) if fits else None
+        if plan.offset + plan.count > len(self._changes):
+            return None
+        request = self._request(plan.count, plan.change_bytes_max, plan.offset)
+        if request.id != plan.id:
+            # The webhook selects other keys now, so the offset does not tell which changes were delivered.
+            return None
+        self._drop(plan.offset)
+        return request
+
+    def next(self) -> Request:
+        """Returns a request with the oldest changes. There must be at least one."""
+        # Each revision is first offered as a whole, even if the target has refused others of its size.
+        return self._within(self._limit if self._changes[0].offset else self._size_max)
+
+    def smaller(self, request: Request, refusal: NotDelivered, times: int) -> Request | None:
+        """Returns a smaller request in place of one that has failed `times` times, perhaps because of its size.
+
+        Returns None if the request should be repeated as it is.
+        """
+        plan, size = _plan_of(request), len(request.body)
+        combined = plan.revision > self._changes[0].batch.revision
+        if refusal.too_large:
+            due = plan.count > 1 or size > KIB
+        elif refusal.status == HTTPStatus.INTERNAL_SERVER_ERROR and not combined:
+            # This is far more often an outage than a limit, and so no reason to split a revision.
+            due = False
+        elif plan.count == 1:
+            # Only the value can be shortened, which a mere outage should not cause.
+            due = size > COMBINED_BYTES_MAX and times >= 5
+        elif refusal.timed_out:
+            # The target may have processed the request, so it gets a chance to recognize the id.
+            due = times >= (2 if combined or size > SMALL_BYTES else 5)
+        else:
+            due = size > SMALL_BYTES and times >= (2 if refusal.dropped else 5)
+        if not due:
+            return None
+        # Without a clear refusal, each step takes several attempts, so the steps are larger.
+        limit = size // (2 if refusal.too_large else 4)
+        if plan.count == 1:
+            found = self._request(1, limit)
+        else:
+            self._limit, self._quick = limit, 0
+            found = self.next() if combined else self._within(limit, plan.count - 1)
+        return found if len(found.body) < size else None
+
+    def remove(self, request: Request, *, quick: bool) -> None:
+        """Removes the changes of an accepted request. `quick` says whether the target had much time left."""
+        self._drop(_plan_of(request).count)
+        self._revision = request.revision
+        self._quick += quick and 2 * len(request.body) > self._limit
+        if self._quick >= GROW_AFTER:
+            self._limit, self._quick = min(2 * self._limit, self._size_max), 0
+
+    def _drop(self, count: int) -> None:
+        for _ in range(count):
+            self._changes.popleft()
+
+    def _within(self, part_bytes_max: int, count_max: int | None = None) -> Request:
+        """Returns a request with whole revisions if one fits the limit, and else with what fits of the first one."""
+        count = self._fitting_revisions()
+        if not count:
+            count = self._fitting_changes(part_bytes_max)
+            ends = (at for at, each in enumerate(islice(self._changes, count), 1) if each.last)
+            count = next(ends, count)
+        return self._request(min(count, count_max or count), self._size_max)
+
+    def _fitting_revisions(self) -> int:
+        """Returns the number of changes in the whole revisions that may be combined."""
+        if self._changes[0].offset:
+            return 0
+        # The fields around the events take less than 100 bytes, besides the webhook's id.
+        room, count = min(self._limit, COMBINED_BYTES_MAX) - 100 - len(self._webhook), 0
+        for at, change in enumerate(self._changes, 1):
+            room -= len(change.encode(self._size_max)) + 1
+            if not change.offset:
+                room -= len(encode_event(change, []))
+            if room < 0:
+                break
+            if change.last:
+                count = at
+        return count
+
+    def _fitting_changes(self, room: int) -> int:
+        """Returns how many changes fit into `room` bytes, but at least 1."""
+        for at, change in enumerate(self._changes):
+            room -= len(change.encode(self._size_max))
+            if room < 0:
+                return max(at, 1)
+        return len(self._changes)
+
+    def _request(self, count: int, change_bytes_max: int, start: int = 0) -> Request:
+        changes = list(islice(self._changes, start, start + count))
+        return changes_request(self._webhook, self._revision, changes, change_bytes_max)
+
+
+def _plan_of(request: Request) -> Plan:
+    assert request.plan is not None
+    return request.plan
