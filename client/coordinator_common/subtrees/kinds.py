@@ -63,6 +63,7 @@ RESERVED = {
     b"/system/checks/": Kind.RECORD,
     b"/system/config/faults/": Kind.RECORD,
     b"/system/config/programs/": Kind.RECORD,
+    b"/system/config/refreshes/": Kind.RECORD,
     b"/system/consul/acl/": Kind.ACL_TEXT,
     b"/system/consul/autopilot": Kind.DATA,
     b"/system/consul/coordinates/": Kind.DATA,

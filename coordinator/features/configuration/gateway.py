@@ -6,13 +6,15 @@ from coordinator.features.configuration.changes import CHANGES
 from coordinator.features.configuration.checking import CHECKING
 from coordinator.features.configuration.endpoints import ENDPOINTS
 from coordinator.features.configuration.overview import Overview
-from coordinator.features.configuration.programs import PROGRAMS
+from coordinator.features.configuration.programs import Programs
 from coordinator.features.configuration.spring import SpringGateway
 from coordinator.gateways.http_framework.json_api import JsonApi
 from coordinator.gateways.interface import Host
+from coordinator.state.model import SYSTEM
 
 
 def setup(host: Host) -> None:
     """Registers the endpoints."""
-    host.shared(JsonApi).add((*ENDPOINTS, *CHANGES, *CHECKING, *PROGRAMS, *Overview().endpoints))
+    programs = Programs(host.acting_as(SYSTEM).node).endpoints
+    host.shared(JsonApi).add((*ENDPOINTS, *CHANGES, *CHECKING, *programs, *Overview().endpoints))
     SpringGateway(host)

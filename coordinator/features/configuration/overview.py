@@ -11,6 +11,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access.user_node import UserNode
 from coordinator.features.configuration.endpoints import by_application, fault_in
 from coordinator.features.configuration.reading import readable_keys
+from coordinator.features.configuration.refresh_records import refreshed_instances
 from coordinator.gateways.http_framework.calls import HttpCall
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.values import signature
@@ -85,6 +86,8 @@ class Overview:
                 programs=_count(node, programs_of(name)),
                 faults=_count(node, faults_of(name)),
             )
+            if row.programs is not None:
+                row.programs += len(refreshed_instances(call.caller.catalog, name))
             newest = max((kv for _, kv in entries), key=lambda kv: kv.mod_revision)
             row.author, row.time = signature(newest.stamp)
             rows.append(row)

@@ -2,21 +2,37 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Annotated
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.catalog.instances import Instance
 from coordinator.features.configuration.endpoints import ApplicationPath
 from coordinator.features.configuration.reading import read_keys
+from coordinator.features.configuration.refresh_records import (
+    NO_KEYS,
+    read_record,
+    record_key,
+    refreshed_instances,
+)
 from coordinator.gateways.http_framework.calls import HttpCall
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.values import signature
+from coordinator.node.interface import Node
 from coordinator.state.commands import Range
+from coordinator.state.model import KeyValue
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
-from coordinator_common.configuration.keys import SHARED, prefix_of, programs_of
-from coordinator_common.configuration.reports import Report, version_of
+from coordinator_common.configuration.keys import (
+    DEFAULT_LABEL,
+    SHARED,
+    place_of,
+    prefix_of,
+    programs_of,
+)
+from coordinator_common.configuration.reports import Report, Version, version_of
 
 REPORT_BYTES_MAX = 16 * 1024
 """Larger values are no reports."""
@@ -32,47 +48,74 @@ class RunningProgram(Struct, kw_only=True):
     current: Annotated[bool, Meta(description="Whether it has all changes so far.")]
     next: Annotated[tuple[str, ...], Meta(description="The documents whose next versions it uses.")]
     time: Annotated[str, Meta(description="When it reported that.")] | UnsetType = UNSET
+    error: (
+        Annotated[str, Meta(description="Why the last refresh of a Spring program failed.")]
+        | UnsetType
+    ) = UNSET
 
 
 class RunningPrograms(Struct, kw_only=True):
-    """Programs that use `client.config`, by their names."""
+    """Programs that use `client.config` or ask for refresh requests, by their names."""
 
     programs: list[RunningProgram]
 
 
-async def list_programs(call: HttpCall, query: ApplicationPath) -> RunningPrograms:
-    """Returns the running programs of an application, and which version of its configuration each one has.
+class Programs:
+    """The endpoint. It reads the records of refreshes through `system`, which has all rights."""
 
-    Shared documents only count if the user may read them.
-    """
-    await call.read()
-    node, names = call.node, [query.application]
-    if node.rights.missing(Range(with_prefix(prefix_of(SHARED).encode()))) is None:
-        names.append(SHARED)
-    now = {
-        name: version_of(kv.mod_revision for kv in read_keys(node, prefix_of(name)))
-        for name in names
-    }
-    found, slicer = [], TimeSlicer(node.user)
-    for kv in read_keys(node, programs_of(query.application)):
-        if slicer.due:
-            await slicer.pause()
-        try:
-            report = msgspec.json.decode(kv.value[:REPORT_BYTES_MAX], type=Report)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            continue
-        found.append(
-            RunningProgram(
-                instance=report.instance,
-                profiles=report.profiles,
-                label=report.label,
-                revision=max((each.revision for each in report.versions.values()), default=0),
-                current=all(report.versions.get(name) == version for name, version in now.items()),
-                next=report.next,
-                time=signature(kv.stamp)[1],
-            )
+    def __init__(self, system: Node) -> None:
+        self._system = system
+        self.endpoints = (Endpoint("GET", "/config/{application}/programs", self.list_programs),)
+
+    async def list_programs(self, call: HttpCall, query: ApplicationPath) -> RunningPrograms:
+        """Returns the running programs of an application, and which version of its configuration each one has.
+
+        Shared documents only count if the user may read them. Spring programs are only listed if the user may
+        discover their service.
+        """
+        await call.read()
+        node, names = call.node, [query.application]
+        if node.rights.missing(Range(with_prefix(prefix_of(SHARED).encode()))) is None:
+            names.append(SHARED)
+        keys = {name: read_keys(node, prefix_of(name)) for name in names}
+        now = {name: version_of(kv.mod_revision for kv in kvs) for name, kvs in keys.items()}
+        found, slicer = [], TimeSlicer(node.user)
+        for kv in read_keys(node, programs_of(query.application)):
+            await slicer.step()
+            with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+                found.append(_reported(kv, now))
+        if instances := refreshed_instances(call.caller.catalog, query.application):
+            # Spring programs don't get the next versions of a rollout.
+            for name, kvs in keys.items():
+                now[name] = version_of(kv.mod_revision for kv in kvs if place_of(kv.key))
+        for instance in instances:
+            await slicer.step()
+            found.append(self._refreshed(instance, now))
+        return RunningPrograms(programs=sorted(found, key=lambda program: program.instance))
+
+    def _refreshed(self, instance: Instance, now: dict[str, Version]) -> RunningProgram:
+        kv = self._system.state.get(record_key(instance.service, instance.id))
+        record = read_record(kv)
+        return RunningProgram(
+            instance=instance.full_id,
+            profiles=(),
+            label=DEFAULT_LABEL,
+            revision=max(record.versions.get(name, NO_KEYS).revision for name in now),
+            current=record.covers(instance, now),
+            next=(),
+            time=signature(kv.stamp)[1] if kv else UNSET,
+            error=record.error or UNSET,
         )
-    return RunningPrograms(programs=sorted(found, key=lambda program: program.instance))
 
 
-PROGRAMS = (Endpoint("GET", "/config/{application}/programs", list_programs),)
+def _reported(kv: KeyValue, now: dict[str, Version]) -> RunningProgram:
+    report = msgspec.json.decode(kv.value[:REPORT_BYTES_MAX], type=Report)
+    return RunningProgram(
+        instance=report.instance,
+        profiles=report.profiles,
+        label=report.label,
+        revision=max((each.revision for each in report.versions.values()), default=0),
+        current=all(report.versions.get(name) == version for name, version in now.items()),
+        next=report.next,
+        time=signature(kv.stamp)[1],
+    )

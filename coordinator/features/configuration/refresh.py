@@ -1,8 +1,11 @@
 """Tells Spring programs that their configuration has changed: `POST /actuator/refresh`.
 
 An instance of a service gets these requests if its metadata has the entry `refresh`, whose value is the request's path.
-The leader sends the requests. If the leader fails, the next leader repeats the requests of the last few seconds,
-because refreshing twice does no harm.
+The leader sends requests to each such instance until it has accepted one for the current version. That includes a new
+instance, which may have read its configuration long before it registered.
+
+A refresh makes Spring's Eureka client cancel its registration and register again. So a request and its record outlive
+the registration; otherwise each refresh would cause the next one.
 """
 
 from __future__ import annotations
@@ -10,11 +13,23 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Iterator
+from contextlib import suppress
 
+import msgspec
 import structlog
 
 from coordinator.catalog.instances import Instance, portable_service
-from coordinator.catalog.interface import Services
+from coordinator.catalog.interface import CheckedServices
+from coordinator.catalog.subscriptions import EVERY, Step
+from coordinator.errors import RequestError
+from coordinator.features.configuration.refresh_records import (
+    PATH,
+    RECORDS,
+    Record,
+    read_record,
+    record_key,
+    url_of,
+)
 from coordinator.features.configuration.settings import RefreshSettings
 from coordinator.features.webhooks.sender import NotDelivered, Sender
 from coordinator.features.webhooks.settings import WebhookSettings
@@ -25,20 +40,25 @@ from coordinator.node.interface import Node
 from coordinator.node.reads.watches import MatchedBatch, Snapshot
 from coordinator.node.serving.feed import Reload, follow_prefix
 from coordinator.settings.core import Settings
+from coordinator.state.commands import DeleteRange, Put, Range, Selector, Write
 from coordinator.state.model import SYSTEM
+from coordinator.state.results import Failure, RangeResult
 from coordinator.state.view import with_prefix
 from coordinator_common.check_definitions import InvalidCheck
 from coordinator_common.configuration.keys import ROOT, SHARED, place_of
+from coordinator_common.configuration.reports import Version, version_of
 from coordinator_common.webhook_keys import parse_url
 
-PATH = "refresh"
-"""The name in the metadata of an instance."""
-MANAGEMENT = "management"
-"""The name of the port for the requests, if it is not the main one."""
-RECENT_S = 10.0
-"""Changes in this time are repeated by the next leader."""
-ATTEMPTS_MAX = 3
+RETRY_S = 1.0
+"""The pause after the first failure. It doubles with each further one, up to `RETRY_S_MAX`."""
+RETRY_S_MAX = 10.0
+PATIENCE_MAX = 6
+"""A program that fails gets more time with each attempt, up to this multiple of `webhook_request_ms`."""
+KEEP_S = 120.0
+"""How long a record is kept after its instance has gone."""
 CONCURRENT_MAX = 16
+DELETED_MAX = 1000
+"""The number of deleted applications whose last change is remembered."""
 
 log = structlog.get_logger()
 
@@ -49,100 +69,188 @@ def setup(host: Host) -> None:
     Refresher(system.node, system.catalog, host.settings).register(host)
 
 
+class Versions:
+    """The current version of each application's configuration, by the name of its service."""
+
+    def __init__(self) -> None:
+        self.complete = False
+        self._revisions: dict[str, dict[bytes, int]] = {}
+        self._versions: dict[str, dict[str, Version]] = {}
+        self._changed: dict[str, int] = {}
+
+    def note(self, update: Reload | Snapshot | list[MatchedBatch]) -> set[str]:
+        """Applies an update of the keys. Returns the services that it affects, where SHARED stands for all."""
+        if isinstance(update, Reload):
+            self.complete, self._revisions, self._versions = False, {}, {}
+            return set()
+        if isinstance(update, Snapshot):
+            self.complete = update.last
+            changes = [(kv.key, kv.mod_revision, True) for kv in update.kvs]
+        else:
+            changes = [
+                (event.key, batch.revision, event.kv is not None)
+                for batch in update
+                for event in batch.events
+            ]
+        services: dict[str, str] = {}
+        for key, revision, exists in changes:
+            if (place := place_of(key)) is not None:
+                service = services[place.application] = portable_service(place.application)
+                self._changed[service] = max(self._changed.get(service, 0), revision)
+                revisions = self._revisions.setdefault(place.application, {})
+                revisions[key] = revision
+                if not exists:
+                    del revisions[key]
+        for name, service in services.items():
+            versions = self._versions.setdefault(service, {})
+            versions[name] = version_of(self._revisions[name].values())
+            if not self._revisions[name]:
+                del self._revisions[name], versions[name]
+            if not versions:
+                del self._versions[service]
+        while len(self._changed) > len(self._versions) + DELETED_MAX:
+            del self._changed[next(iter(self._changed))]
+        return {SHARED} if isinstance(update, Snapshot) else set(services.values())
+
+    def of(self, service: str) -> dict[str, Version]:
+        """Returns the versions that the programs of a service should have, by application."""
+        return self._versions.get(SHARED, {}) | self._versions.get(service, {})
+
+    def changed_since(self, record: Record, service: str) -> bool:
+        """Returns whether the configuration of a service has changed since a refresh."""
+        # The versions alone don't show that a key was created and deleted again.
+        changed = max(self._changed.get(name, 0) for name in (SHARED, service))
+        return record.versions != self.of(service) or record.revision < changed
+
+
 class Refresher:
     """Follows the configuration, and tells the programs that it is for."""
 
-    def __init__(self, node: Node, services: Services, settings: Settings) -> None:
+    def __init__(self, node: Node, services: CheckedServices, settings: Settings) -> None:
         self._node = node
         self._services = services
-        self._settings = settings
+        self._timeout_s = settings.of(WebhookSettings).webhook_request_ms / 1000
         self._resolver = Resolver(
             WebhookNetworks(settings.of(RefreshSettings).refresh_networks), "refreshes"
         )
-        self._changed: dict[str, float] = {}
-        """The applications that were changed lately, and when."""
-        self._loop = asyncio.get_running_loop()
+        self._versions = Versions()
+        # Retries have turns of their own, so that programs that hang don't keep delaying the others.
         self._turns = asyncio.Semaphore(CONCURRENT_MAX)
-        self._sending: set[asyncio.Task[None]] = set()
-        self._wake = asyncio.Event()
+        self._retry_turns = asyncio.Semaphore(CONCURRENT_MAX)
+        self._wakes: dict[tuple[str, str], asyncio.Event] = {}
+        """The events that wake the tasks of the programs, by service and instance."""
 
     def register(self, background: Background) -> None:
         """Registers the tasks. Every node follows the changes, as it may be the next leader."""
-        background.on_stop(self._end_requests)
+        background.on_stop(self._resolver.close)
         background.task("refresh: follow the configuration", self._follow)
         background.task("refresh: send", self._send, leader_only=True)
 
-    async def _end_requests(self) -> None:
-        for task in self._sending:
-            task.cancel()
-        if self._sending:
-            await asyncio.wait(self._sending)
-        self._resolver.close()
-
     async def _follow(self) -> None:
-        with follow_prefix(self._node, with_prefix(ROOT.encode())) as documents:
+        with follow_prefix(self._node, with_prefix(ROOT.encode()), snapshot=True) as documents:
             while True:
-                self._note(await documents.next())
-                self._forget_old()
-                self._wake.set()
-
-    def _note(self, update: Reload | Snapshot | list[MatchedBatch]) -> None:
-        if isinstance(update, list):
-            for batch in update:
-                for event in batch.events:
-                    if (place := place_of(event.key)) is not None:
-                        self._changed[place.application] = self._loop.time()
-        elif isinstance(update, Reload) and update.missed:
-            log.warning(
-                "changes of the configuration may be missed", reason="history was compacted"
-            )
-
-    def _forget_old(self) -> None:
-        oldest = self._loop.time() - RECENT_S
-        self._changed = {name: at for name, at in self._changed.items() if at > oldest}
+                changed = self._versions.note(await documents.next())
+                for (service, _), wake in self._wakes.items():
+                    if service in changed or SHARED in changed:
+                        wake.set()
 
     async def _send(self) -> None:
-        while True:
-            self._wake.clear()
-            self._forget_old()
-            changed, self._changed = self._changed, {}
-            for instance in self._concerned(changed):
-                task = self._loop.create_task(self._tell(instance))
-                self._sending.add(task)
-                task.add_done_callback(self._sending.discard)
-            await self._wake.wait()
-
-    def _concerned(self, applications: dict[str, float]) -> Iterator[Instance]:
-        names = self._services.services() if SHARED in applications else applications
-        for name in dict.fromkeys(map(portable_service, names)):
-            yield from (each for each in self._services.service(name) if PATH in each.metadata)
-
-    async def _tell(self, instance: Instance) -> None:
-        """Tells one program, if it can be reached."""
-        host = f"[{instance.address}]" if ":" in instance.address else instance.address
-        port = instance.ports.get(MANAGEMENT, instance.port)
-        path = instance.metadata[PATH].removeprefix("/")
-        fault = ""
+        """Runs a task for each program that is registered or has a record."""
+        subscription = self._services.subscribe(EVERY)
         try:
-            target = parse_url(f"http://{host}:{port}/{path}")
-            timeout_s = self._settings.of(WebhookSettings).webhook_request_ms / 1000
-            sender = Sender(target, b"", self._resolver, timeout_s)
-            try:
-                for attempt in range(ATTEMPTS_MAX):
-                    await asyncio.sleep(attempt)
-                    try:
-                        async with self._turns:
-                            await sender.send(secrets.token_hex(8), b"{}")
+            async with asyncio.TaskGroup() as tasks:
+                while True:
+                    await subscription.wait()
+                    for name in self._programs_in(subscription.take()):
+                        if name not in self._wakes:
+                            self._wakes[name] = asyncio.Event()
+                            tasks.create_task(self._keep_current(*name))
+                        self._wakes[name].set()
+        finally:
+            self._wakes.clear()
+            self._services.unsubscribe(subscription)
+
+    def _programs_in(self, step: Step | None) -> Iterator[tuple[str, str]]:
+        """Yields the service and id of the programs that a step changes or, without a step, of all programs."""
+        if step is not None:
+            instances = [each for c in step.changes for each in (c.before, c.after) if each]
+        else:
+            services = map(self._services.service, self._services.services())
+            instances = [each for service in services for each in service]
+            yield from list(self._wakes)
+            records = self._node.state.range(Range(with_prefix(RECORDS), keys_only=True))
+            assert isinstance(records, RangeResult)
+            for kv in records.kvs:
+                service, _, id = kv.key[len(RECORDS) :].decode(errors="replace").partition("/")
+                yield service, id
+        yield from ((each.service, each.id) for each in instances if PATH in each.metadata)
+
+    async def _keep_current(self, service: str, id: str) -> None:
+        """Refreshes a program whenever it is behind, until it has been gone for `KEEP_S`."""
+        key, wake = record_key(service, id), self._wakes[service, id]
+        record, failures = read_record(self._node.state.get(key)), 0
+        while True:
+            wake.clear()
+            if self._instance(service, id) is None:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(KEEP_S):
+                        await wake.wait()
+                if not wake.is_set() and await self._write(DeleteRange(Selector(key))):
+                    record = Record()
+                    if not wake.is_set():
+                        del self._wakes[service, id]
                         return
-                    except NotDelivered as error:
-                        fault = str(error)
+                continue
+            async with self._retry_turns if failures else self._turns:
+                record = await self._refresh(service, id, record, failures)
+            saved = record == read_record(self._node.state.get(key))
+            saved = saved or await self._write(Put(key, msgspec.json.encode(record)))
+            if saved and not record.error:
+                failures = 0
+                await wake.wait()
+            else:
+                await asyncio.sleep(min(RETRY_S * (1 << min(failures, 30)), RETRY_S_MAX))
+                failures += 1
+
+    def _instance(self, service: str, id: str) -> Instance | None:
+        found = self._services.instance(service, id)
+        return found if found is not None and PATH in found.metadata else None
+
+    async def _refresh(self, service: str, id: str, record: Record, failures: int) -> Record:
+        """Sends one request to a program if it is behind. Returns its new record."""
+        instance, versions = self._instance(service, id), self._versions.of(service)
+        if instance is None or not self._versions.complete:
+            return record
+        changed = self._versions.changed_since(record, service)
+        if not changed and record.covers(instance, versions):
+            return record
+        url, revision = url_of(instance), self._node.state.revision
+        timeout_s = self._timeout_s * min(failures + 1, PATIENCE_MAX)
+        try:
+            sender = Sender(parse_url(url), b"", self._resolver, timeout_s)
+            try:
+                await sender.send(secrets.token_hex(8), b"{}")
             finally:
                 await sender.close()
-        except InvalidCheck as error:
-            fault = str(error)
-        log.warning(
-            "a program could not be told that its configuration has changed",
-            service=instance.service,
-            instance=instance.id,
-            reason=fault,
-        )
+        except (InvalidCheck, NotDelivered) as error:
+            if not record.error:
+                log.warning(
+                    "a program could not be told that its configuration has changed",
+                    service=service,
+                    instance=id,
+                    reason=str(error),
+                )
+            return msgspec.structs.replace(record, error=str(error))
+        # A later registration may be that of another process. It gets a request too, but only once for each
+        # version, and not if this request has itself ended the registration.
+        after = self._instance(service, id)
+        lasted = after is not None and after.mod_revision == instance.mod_revision
+        return Record(url, versions, revision, instance.mod_revision if changed and lasted else 0)
+
+    async def _write(self, operation: Put | DeleteRange) -> bool:
+        """Returns whether a write was applied."""
+        try:
+            outcome = await self._node.propose(Write(operation), self._node.timing.deadline())
+        except RequestError:
+            return False
+        return not isinstance(outcome.result, Failure)

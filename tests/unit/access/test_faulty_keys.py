@@ -145,6 +145,7 @@ def samples(url: str) -> dict[bytes, object]:
             "instance": "i",
             "versions": {"shop": {"revision": 1, "keys": 1}},
         },
+        b"/system/config/refreshes/shop/*": {"versions": {"shop": {"revision": 1, "keys": 1}}},
         b"/system/config/faults/shop/*": {"instance": "i", "error": "e", "since_ms": 1},
         b"/system/webhooks/definitions/*": webhook,
         b"/system/webhooks/progress/*": {

@@ -7,14 +7,18 @@ import json
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
+import pytest
 from aiohttp import web
 
+from coordinator.features.configuration import refresh
+from coordinator.features.configuration.refresh_records import Record, read_record, record_key
 from coordinator.features.configuration.settings import RefreshSettings
 from coordinator.settings.core import Settings
-from coordinator.state.commands import Put, Write
+from coordinator.state.commands import DeleteRange, Put, Selector, Write
 from tests.support.bus import Bus
 from tests.support.hosting import Hosted, listed
-from tests.support.waiting import idle
+from tests.support.ports import find_free_ports
+from tests.support.waiting import idle, soon, until
 
 WAIT_S = 10
 
@@ -98,4 +102,62 @@ async def test_programs_in_other_networks_get_no_requests() -> None:
         await bus.settle()
         await put(bus, "/config/orders/default.yaml", "a: 1")
         await idle(0.3)
+        assert orders.paths.empty()
+
+
+async def delete(bus: Bus, key: str) -> None:
+    await bus.nodes[0].propose(Write(DeleteRange(Selector(key.encode()))), soon())
+
+
+def record_of(bus: Bus) -> Record:
+    return read_record(bus.nodes[0].state.get(record_key("orders", "a")))
+
+
+@pytest.mark.parametrize("deleted", [False, True])
+async def test_a_program_that_registers_after_a_change_is_refreshed(deleted) -> None:
+    async with Program().running() as orders, refreshing(("127.0.0.0/8",)) as bus:
+        await put(bus, "/config/My_Orders/default.yaml", "a: 1")
+        if deleted:
+            await delete(bus, "/config/My_Orders/default.yaml")
+        await bus.settle()
+        await register(
+            bus,
+            "my-orders",
+            find_free_ports(1)[0],
+            refresh="/r",
+            **{"management.port": str(orders.port)},
+        )
+        assert await orders.next() == "/r"
+
+
+async def test_the_next_leader_continues_until_the_program_accepts(monkeypatch) -> None:
+    monkeypatch.setattr(refresh, "RETRY_S_MAX", 0.001)
+    monkeypatch.setattr(refresh, "KEEP_S", 0.001)
+    async with Program().running() as orders, refreshing(("127.0.0.0/8",)) as bus:
+        orders.status = 503
+        await register(bus, "orders", orders.port, refresh="/r")
+        await put(bus, "/config/orders/default.yaml", "a: 1")
+        for _ in range(10):
+            await orders.next()
+        assert record_of(bus).error == "status 503"
+        bus.elect(2)
+        await bus.settle()
+        orders.status = 200
+        await until(lambda: record_of(bus).versions and not record_of(bus).error)
+        await delete(bus, "/services/orders/instances/a")
+        await until(lambda: record_of(bus) == Record())
+
+
+async def test_registering_again_after_each_refresh_is_no_endless_loop() -> None:
+    async with Program().running() as orders, refreshing(("127.0.0.0/8",)) as bus:
+        await put(bus, "/config/orders/default.yaml", "a: 1")
+        for _ in range(2):
+            before = record_of(bus)
+            await register(bus, "orders", orders.port, refresh="/r")
+            await orders.next()
+            await until(lambda before=before: record_of(bus) != before)
+            await delete(bus, "/services/orders/instances/a")
+        await register(bus, "orders", orders.port, refresh="/r")
+        bus.elect(2)
+        await idle(0.2)
         assert orders.paths.empty()

@@ -92,7 +92,9 @@ export function showPrograms(application, { programs, faults, missing }) {
       { class: "empty" },
       "No running program reports a version. Those that use ",
       h("code", null, "client.config"),
-      " in Python do; those of Spring don't.",
+      " in Python do. Spring programs appear if they register with the metadata ",
+      h("code", null, "refresh"),
+      ".",
     );
   }
   const refusing = new Set(faults.map((fault) => fault.instance));
@@ -129,7 +131,7 @@ export function showPrograms(application, { programs, faults, missing }) {
   ];
 }
 
-function stateOf({ current, next }, refuses) {
+function stateOf({ current, next, error }, refuses) {
   const names = next.map((key) => key.slice(key.lastIndexOf("/") + 1));
   return [
     current
@@ -137,6 +139,7 @@ function stateOf({ current, next }, refuses) {
       : refuses
         ? badge("refuses a change", "bad")
         : badge("behind", "warning"),
+    error && below("refresh failed: ", inLine(error)),
     names.length > 0 && below("new version of ", inLine(names.join(", "))),
   ];
 }

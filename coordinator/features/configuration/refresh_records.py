@@ -1,0 +1,71 @@
+"""The keys in which the leader records which version of its configuration each Spring program has loaded."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from coordinator.catalog.instances import Instance, portable_service
+from coordinator.catalog.interface import Services
+from coordinator.state.commands import UNREADABLE
+from coordinator.state.model import KeyValue
+from coordinator_common.configuration.reports import Version
+
+RECORDS = b"/system/config/refreshes/"
+"""The keys end with `SERVICE/INSTANCE`."""
+RECORD_BYTES_MAX = 64 * 1024
+PATH = "refresh"
+"""The entry in an instance's metadata that has the path for refresh requests."""
+NO_KEYS = Version(0, 0)
+
+
+class Record(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The last refresh that a program accepted, and the error of a later attempt."""
+
+    url: str = ""
+    versions: dict[str, Version] = {}
+    """The versions of the program's application and of the shared one, if they have keys."""
+    revision: int = 0
+    """The revision of the store just before the request."""
+    registration: int = 0
+    """The `mod_revision` of the instance, or 0 if the record also holds for later registrations."""
+    error: str = ""
+
+    def covers(self, instance: Instance, versions: Mapping[str, Version]) -> bool:
+        """Returns whether an instance has loaded these versions."""
+        return (
+            not self.error
+            and self.url in ("", url_of(instance))
+            and self.registration in (0, instance.mod_revision)
+            and all(self.versions.get(name, NO_KEYS) == each for name, each in versions.items())
+        )
+
+
+def record_key(service: str, id: str) -> bytes:
+    """Returns the key with the record of an instance."""
+    return RECORDS + f"{service}/{id}".encode()
+
+
+def read_record(kv: KeyValue | None) -> Record:
+    """Returns the record in a key, or an empty record if the key is missing or invalid."""
+    try:
+        return msgspec.json.decode(kv.value[:RECORD_BYTES_MAX], type=Record) if kv else Record()
+    except UNREADABLE:
+        return Record()
+
+
+def refreshed_instances(services: Services, application: str) -> list[Instance]:
+    """Returns the instances of an application that ask for refresh requests."""
+    instances = services.service(portable_service(application))
+    return [each for each in instances if PATH in each.metadata]
+
+
+def url_of(instance: Instance) -> str:
+    """Returns the URL for an instance's refresh requests, which may be invalid."""
+    host = f"[{instance.address}]" if ":" in instance.address else instance.address
+    # Spring Cloud Netflix announces `management.server.port` in this entry.
+    text = instance.metadata.get("management.port", "")
+    announced = int(text) if text.isdecimal() and len(text) <= 5 else 0
+    port = instance.ports.get("management", announced or instance.port)
+    return f"http://{host}:{port}/{instance.metadata[PATH].removeprefix('/')}"
