@@ -161,3 +161,14 @@ async def test_a_new_selection_skips_nothing_of_a_split_revision(tmp_path, targe
         definition = json.loads(stage.bus.nodes[0].state.get(definition_key(id)).value)
         await stage.put(definition_key(id).decode(), json.dumps(definition | {"prefix": "L2Iv"}))
         await until(lambda: [each["key"] for each in changes_in(*target.bodies)][-6:] == others)
+
+
+async def test_a_request_waits_for_its_plan_except_during_an_alarm(stage, target, monkeypatch):
+    refused = []
+    stage.runners[0].webhooks._write = lambda *put: asyncio.sleep(0, refused.append(put))
+    await stage.create(target)
+    await stage.put("/a/1", "1")
+    await until(lambda: len(refused) > 2)
+    assert not target.bodies
+    monkeypatch.setattr(stage.bus.nodes[0], "alarms", lambda: ["no space"])
+    await target.wait_values("1")
