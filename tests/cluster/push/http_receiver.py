@@ -8,7 +8,6 @@ from contextlib import ExitStack, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from tests.cluster.push.harness import WAIT_S, Scene, Way
-
 from tests.support.ports import find_free_ports
 from tests.support.waiting import wait_until
 

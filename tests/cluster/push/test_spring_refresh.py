@@ -10,8 +10,8 @@ from http.client import HTTPException
 from urllib.request import urlopen
 
 import pytest
-from tests.cluster.push.harness import WAIT_S, Scene, push_through
 
+from tests.cluster.push.harness import WAIT_S, Scene, push_through
 from tests.cluster.push.http_receiver import HttpWay
 from tests.support.waiting import wait_until
 

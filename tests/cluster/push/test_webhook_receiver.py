@@ -7,10 +7,10 @@ import runpy
 from contextlib import contextmanager
 
 import pytest
-from tests.cluster.push.harness import Scene, push_through
 
 from coordinator_client import Put
 from scripts.environment import ROOT
+from tests.cluster.push.harness import Scene, push_through
 from tests.cluster.push.http_receiver import HttpWay
 from tests.support.doc_blocks import read_blocks
 
