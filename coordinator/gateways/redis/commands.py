@@ -27,13 +27,11 @@ DATABASES = 16
 REPORT_TIMEOUT_S = 0.25
 """How long `PUBSUB` waits for other nodes that do not reply."""
 NAME_SHOWN_MAX = 128
+STRING_OVERHEAD_BYTES = 64
+"""The approximate memory that each string of a queued request takes in addition to its content."""
 
 SUBSCRIBED_ONLY = (
     "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
-)
-_NO_PASSWORD_NEEDED = (
-    "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration "
-    "is correct?"
 )
 _HELLO_NEEDS_LOGIN = (
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> option "
@@ -129,16 +127,27 @@ class Commands:
                     self._refuse(client, "ERR Command not allowed inside a transaction")
                 else:
                     command.handler(self, client, request)
-            elif len(client.queued) >= client.node.limits.txn_ops_max:
-                self._refuse(client, "ERR too many commands in a transaction")
             else:
-                client.queued.append(request)
-                client.reply(replies.simple("QUEUED"))
+                self._queue(client, client.queued, request)
         except clients.Refused as error:
             client.reply(replies.error(str(error)))
         except RequestError as error:
             client.spoiled = True
             client.reply(client.failure(error))
+
+    def _queue(self, client: Connection, queued: list[Request], request: Request) -> None:
+        """Adds a request to the client's transaction, unless the transaction would take too much memory."""
+        client.queued_bytes += sum(map(len, request)) + STRING_OVERHEAD_BYTES * len(request)
+        if client.queued_bytes > (most := client.node.limits.published_size_bytes_max):
+            excess = over_limit(client.queued_bytes, most)
+            # The first refusal fails the transaction. An error for each further request could fill the connection of a
+            # client that only reads after it has sent everything.
+            if not client.spoiled:
+                self._refuse(client, f"ERR the transaction has {excess} (published_size_bytes_max)")
+                return
+        else:
+            queued.append(request)
+        client.reply(replies.simple("QUEUED"))
 
     # --- channels -------------------------------------------------------------------------------------
 
@@ -275,10 +284,6 @@ class Commands:
         """Logs in."""
         if len(request) > 3:
             client.reply(replies.error("ERR syntax error"))
-            return
-        enabled = client.node.state.accounts.enabled
-        if len(request) == 2 and not enabled:
-            client.reply(replies.error(_NO_PASSWORD_NEEDED))
             return
         user = request[1] if len(request) == 3 else clients.DEFAULT_USER
         password = request[-1]
@@ -431,7 +436,7 @@ class Commands:
         if client.queued is not None:
             client.reply(replies.error("ERR MULTI calls can not be nested"))
             return
-        client.queued, client.spoiled = [], False
+        client.queued, client.queued_bytes, client.spoiled = [], 0, False
         client.reply(replies.OK)
 
     def execute(self, client: Connection, request: Request) -> None:
@@ -444,10 +449,7 @@ class Commands:
                 replies.error("EXECABORT Transaction discarded because of previous errors.")
             )
         else:
-            client.answer_together()
-            client.reply(b"*%d\r\n" % len(queued))
-            for each in queued:
-                self.carry_out(client, each)
+            client.execute(queued)
 
     def discard(self, client: Connection, request: Request) -> None:
         """Drops a transaction."""

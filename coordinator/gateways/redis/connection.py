@@ -24,13 +24,17 @@ from coordinator.work.steps import TimeSlicer
 UNANSWERED_MAX = 1_000
 """Requests without a reply so far; with more, no further ones are read."""
 UNSENT_BYTES = 256 << 10
-"""With more data on the way to a client, its messages wait, and no further requests are read."""
+"""With more data on the way to a client, its messages wait. So do its requests, if it has yet to log in."""
+UNSENT_REPLIES_BYTES = 4 << 20
+"""With more data on the way to a client, its requests wait. Libraries send a whole pipeline before they read."""
 HANG_UP_S = 0.2
 """A client that closes so soon after its request has not given up on it: it wants no reply."""
 UNREAD_BYTES = 64 << 10
 """With more data that is not read yet, the client has to wait before it sends more."""
 AT_ONCE_MAX = 100
 """So many subscriptions of one request are made without a pause."""
+UNINTERRUPTED_MAX = 128
+"""The number of requests at the start of a transaction that are carried out before any other client is served."""
 
 WAITING = frozenset(
     b"subscribe unsubscribe psubscribe punsubscribe ssubscribe sunsubscribe exec".split()
@@ -111,6 +115,10 @@ class Connection(asyncio.Protocol):
         """The requests of a transaction that has begun; None: there is none."""
         self.spoiled = False
         """Whether one of them was refused."""
+        self.queued_bytes = 0
+        """The approximate memory that the requests in `queued` take."""
+        self._committed: deque[Request] = deque()
+        """The requests of a transaction that remain to be carried out after its `EXEC`."""
         self._subscriber: Subscriber | None = None
 
     # --- asyncio.Protocol -----------------------------------------------------------------------------
@@ -154,11 +162,13 @@ class Connection(asyncio.Protocol):
             self._subscriber.close()
         for task in self._tasks:
             task.cancel()
+        self._schedule()
 
     # --- requests -------------------------------------------------------------------------------------
 
     def _work(self) -> None:
         """Executes the requests that have arrived."""
+        self._continue_transaction()
         while not self._waits():
             # Until it is known who the client is, it may only send small requests.
             self._reader.trusted = self.caller.known
@@ -176,14 +186,35 @@ class Connection(asyncio.Protocol):
                 break
             self._held = None
             self._owner.carry_out(self, request)
-            if self._together and not self._replies:
-                self._end_together()
+            self._end_together()
             if self._reader.unread_bytes and not self._scheduler.has_time():
                 self._schedule()
                 break
         self._set_reading(
             self._reader.unread_bytes <= UNREAD_BYTES or not (self._scheduled or self._waits())
         )
+
+    def execute(self, requests: list[Request]) -> None:
+        """Carries out a transaction, whose replies form one array. Other clients are served during a long one."""
+        self.answer_together()
+        self.reply(b"*%d\r\n" % len(requests))
+        for request in requests[:UNINTERRUPTED_MAX]:
+            self._owner.carry_out(self, request)
+        self._committed.extend(requests[UNINTERRUPTED_MAX:])
+        self._continue_transaction()
+
+    def _continue_transaction(self) -> None:
+        """Carries out the next requests of a transaction. Its messages are published even if the client has left."""
+        while self._committed and (self._closing or not self._is_congested()):
+            request = self._committed.popleft()
+            if not self._closing or request[0].lower() in (b"publish", b"spublish"):
+                self._owner.carry_out(self, request)
+            if not self._committed:
+                self._close_after_last()
+                self._end_together()
+            elif not self._scheduler.has_time():
+                self._schedule()
+                return
 
     @property
     def unread_bytes(self) -> int:
@@ -192,18 +223,18 @@ class Connection(asyncio.Protocol):
 
     def _waits(self) -> bool:
         """Whether the next request can't be carried out yet."""
-        return (
-            self._closing
-            or self._last
-            or self._busy
-            or self._together
-            or self._full
-            or len(self._replies) >= UNANSWERED_MAX
-        )
+        return self._closing or self._last or self._busy or self._together or self._is_congested()
+
+    def _is_congested(self) -> bool:
+        """Returns whether too many replies are either not known yet, or not read by the client."""
+        if len(self._replies) >= UNANSWERED_MAX:
+            return True
+        return self._full and (not self.caller.known or self.unsent_bytes > UNSENT_REPLIES_BYTES)
 
     def _schedule(self) -> None:
         """Continues with requests that have arrived."""
-        if not self._scheduled and not self._closing:
+        unfinished = self._committed and self.caller.known
+        if not self._scheduled and (unfinished or not self._closing):
             self._scheduled = True
             self._scheduler.turn(self.caller.node.user, Kind.REQUESTS).add_done_callback(
                 self._continue
@@ -337,9 +368,8 @@ class Connection(asyncio.Protocol):
             return
         self._write(b"".join(ready))
         self._close_after_last()
-        if self._together and not self._replies:
-            self._end_together()
-        if self._held or self._reader.unread_bytes:
+        self._end_together()
+        if self._held or self._committed or self._reader.unread_bytes:
             self._schedule()
 
     def answer_together(self) -> None:
@@ -352,9 +382,11 @@ class Connection(asyncio.Protocol):
         return self._together
 
     def _end_together(self) -> None:
-        self._together = False
-        self.deliver()
-        self._schedule()
+        """Lets messages and requests pass again once the replies that belong together are all sent."""
+        if self._together and not (self._replies or self._committed):
+            self._together = False
+            self.deliver()
+            self._schedule()
 
     def end(self, content: bytes) -> None:
         """Sends a last reply, after those to earlier requests, and closes the connection."""
@@ -364,7 +396,7 @@ class Connection(asyncio.Protocol):
         self._loop.call_soon(self._close_after_last)
 
     def _close_after_last(self) -> None:
-        if self._last and not self._replies and self._transport is not None:
+        if self._last and not (self._replies or self._committed) and self._transport is not None:
             self._closing = True
             self._transport.close()
 
@@ -418,8 +450,8 @@ class Connection(asyncio.Protocol):
                 self._write(b"".join([replies.messages(each, protocol) for each in taken]))
 
     def flush_messages(self) -> None:
-        """Sends all messages that wait, before the reply that ends a subscription."""
-        if self._subscriber is not None:
+        """Sends all messages that wait, before the reply that ends a subscription, except within a transaction."""
+        if self._subscriber is not None and not self._together:
             while taken := self._subscriber.take(UNSENT_BYTES):
                 self._write(b"".join([replies.messages(each, self.protocol) for each in taken]))
 

@@ -27,7 +27,7 @@ SCRIPTS: tuple[tuple[str, ...], ...] = (
     ("SUBSCRIBE a b a", "PUBLISH a x", "PING", "PING x", "FOO", "PUBSUB CHANNELS", "HELLO 3"),
     ("UNSUBSCRIBE", "UNSUBSCRIBE x y", "PUNSUBSCRIBE", "PING", "QUIT"),
     ("HELLO 4", "HELLO x", "HELLO 3 FOO", "HELLO 3 AUTH a", "HELLO 2 SETNAME 'a b'"),
-    ("AUTH", "AUTH x", "AUTH a b c", "AUTH default x", "PUBLISH a", "subscribe", "PUBSUB"),
+    ("AUTH", "AUTH a b c", "AUTH default x", "PUBLISH a", "subscribe", "PUBSUB"),
     ("PUBSUB FOO", "PUBSUB NUMPAT x", "PUBSUB CHANNELS a b", "PUBSUB NUMSUB", "RESET", "RESET x"),
     ("MULTI", "PUBLISH a b", "PING", "EXEC", "EXEC", "DISCARD", "MULTI", "MULTI", "DISCARD"),
     ("MULTI", "FOO", "EXEC", "MULTI x", "MULTI", "PUBLISH a", "EXEC", "MULTI", "DISCARD"),

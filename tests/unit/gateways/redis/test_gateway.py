@@ -283,3 +283,43 @@ async def test_many_subscriptions_are_made_in_short_turns(
         assert found[1] == b"fits" if last == "fits" else found.startswith(b"-ERR")
         assert await client.read() == [b"message", b"0", b"early"]
         assert await client.read() == [b"pong", b""]
+
+
+async def test_any_password_is_accepted_while_authentication_is_off(members: Members) -> None:
+    async with members.talk() as client:
+        assert await client.ask("AUTH", "secret") == b"+OK"
+        assert await client.ask("PUBLISH", "a", "") == b":0"
+
+
+@pytest.mark.parametrize("stays", [True, False])
+async def test_a_long_transaction_is_published_whole(members: Members, stays: bool) -> None:
+    texts = [b"%d" % number for number in range(2500)]
+    async with members.talk(1) as subscriber:
+        await subscriber.ask("SUBSCRIBE", "a")
+        async with members.talk() as client:
+            await client.ask("MULTI")
+            for text in texts:
+                client.send("PUBLISH", "a", text)
+            assert {await client.read() for _ in texts} == {b"+QUEUED"}
+            client.send("EXEC")
+            client.send("PING")
+            if stays:
+                assert await client.read() == [b":1"] * len(texts)
+                assert await client.read() == b"+PONG"
+            else:
+                await client.reader.readline()
+        assert [(await subscriber.read())[2] for _ in texts] == texts
+
+
+async def test_a_transaction_is_limited_by_its_size(tmp_path: Path) -> None:
+    limits = Limits(published_size_bytes_max=2_000_000)
+    message = bytes(1_000_000 - 3 * 64 - len("PUBLISHa"))
+    async with serving(tmp_path, limits) as members, members.talk() as client:
+        for too_large in (True, False):
+            await client.ask("MULTI")
+            for _ in range(2):
+                assert await client.ask("PUBLISH", "a", message) == b"+QUEUED"
+            if too_large:
+                assert b"published_size_bytes_max" in await client.ask("PING")
+                assert (await client.ask("EXEC")).startswith(b"-EXECABORT")
+        assert await client.ask("EXEC") == [b":0", b":0"]
