@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
+from typing import Annotated
 
 import msgspec
 from aiohttp import web
@@ -24,6 +25,13 @@ PING_S = 15.0
 """How often a stream without events shows that it is alive."""
 
 NO_HEADERS: Mapping[str, str] = {}
+
+Progress = Annotated[
+    bool,
+    msgspec.Meta(
+        description="Send the event `progress` while nothing happens, because a web page can't see pings."
+    ),
+]
 
 _LINE_ENDS = {end.encode(): b"\\u%04x" % ord(end) for end in "\x85\u2028\u2029"}
 """JSON allows them in strings, but Node's readline, Java's Scanner and httpx end a line at some or all of them."""
@@ -49,6 +57,11 @@ def event(kind: str, document: object, id: int | None = None) -> bytes:
 def ping(id: int | None = None) -> bytes:
     """Returns a comment, which no program sees. `id`: from where a client continues that reconnects."""
     return b": ping\n\n" if id is None else b": ping\nid: %d\n\n" % id
+
+
+def progress(revision: int | None = None) -> bytes:
+    """Returns a sign of life that a page can see. A watch passes the revision up to which it has sent all changes."""
+    return event("progress", {} if revision is None else {"revision": revision}, revision)
 
 
 async def send_events(

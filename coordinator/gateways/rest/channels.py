@@ -17,8 +17,10 @@ from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.server_sent_events import (
     EVENT_STREAM,
     PING_S,
+    Progress,
     event,
     ping,
+    progress,
     send_events,
 )
 from coordinator.gateways.http_framework.values import Base64Value, TextValue, text_of
@@ -56,6 +58,7 @@ class Subscription(Struct, kw_only=True):
 
     channel: Annotated[bytes, Meta(description="Its name.")] | None = None
     pattern: Pattern | None = None
+    progress: Progress = False
 
 
 class Message(Struct, kw_only=True):
@@ -151,7 +154,7 @@ async def _messages(call: HttpCall, query: Subscription) -> AsyncGenerator[bytes
             deliveries = subscriber.take(PIECE_SIZE_BYTES)
             if subscriber.failure is not None:
                 raise subscriber.failure
-            yield b"".join(map(_encode, deliveries)) or ping()
+            yield b"".join(map(_encode, deliveries)) or (progress() if query.progress else ping())
             if subscriber.queued_bytes:
                 news.set()
     finally:

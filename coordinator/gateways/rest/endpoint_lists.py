@@ -16,9 +16,11 @@ from coordinator.gateways.http_framework.calls import HttpCall
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.server_sent_events import (
     EVENT_STREAM,
+    Progress,
     event,
     json_line,
     ping,
+    progress,
     send_events,
 )
 from coordinator.gateways.interface import STALE
@@ -41,6 +43,7 @@ class Filter(Struct, kw_only=True):
         ]
         | None
     ) = None
+    progress: Progress = False
 
 
 class ServiceQuery(Filter, kw_only=True):
@@ -87,17 +90,19 @@ async def _follow(call: HttpCall, query: Filter, service: str, prefix: str) -> w
     with call.caller.catalog.follow(wanted, "http", call.peer) as follower:
         # The caller keeps its list, and loses nothing by trying another node as soon as this one is stale.
         return await send_events(
-            call, _events(call, follower, stale), for_state=not stale, stale_wait=lambda: 0.0
+            call, _events(call, query, follower, stale), for_state=not stale, stale_wait=lambda: 0.0
         )
 
 
-async def _events(call: HttpCall, follower: EndpointFollower, stale: bool) -> AsyncGenerator[bytes]:
+async def _events(
+    call: HttpCall, query: Filter, follower: EndpointFollower, stale: bool
+) -> AsyncGenerator[bytes]:
     user = call.node.user
     while True:
         found = await follower.next(user)
         revision = call.caller.catalog.seen
         if found is Signal.HEARTBEAT:
-            yield ping()
+            yield progress() if query.progress else ping()
         elif found is Signal.COMPLETE:
             yield event("complete", {"revision": revision} | ({"stale": True} if stale else {}))
         else:

@@ -25,8 +25,10 @@ from coordinator.gateways.http_framework.selection import (
 from coordinator.gateways.http_framework.server_sent_events import (
     EVENT_STREAM,
     PING_S,
+    Progress,
     event,
     ping,
+    progress,
     send_events,
 )
 from coordinator.gateways.http_framework.values import (
@@ -100,6 +102,7 @@ class Watch(Struct, kw_only=True):
     ) = msgspec.field(name="from", default=None)
     value_limit: ValueLimit | None = None
     readable: Readable = False
+    progress: Progress = False
     wait: (
         Annotated[
             int,
@@ -172,15 +175,24 @@ async def _events(
     node: Node, selector: Selector, start: int, query: Watch
 ) -> AsyncGenerator[bytes]:
     with follow(node, selector, start, readable=query.readable) as feed:
-        yield event("start", {"revision": start - 1}, start - 1)
+        announced = start - 1
+        yield event("start", {"revision": announced}, announced)
         while True:
             piece = bytearray()
             for matched in await feed.take(PING_S):
                 piece += _encode(matched, query.value_limit)
+                announced = matched.revision
                 if len(piece) >= PIECE_SIZE_BYTES:
                     yield bytes(piece)
                     piece.clear()
-            yield bytes(piece) or ping(feed.seen)
+            if piece:
+                yield bytes(piece)
+            elif query.progress or announced < node.state.compacted_revision:
+                # A client that has not asked for progress only gets it when it could not resume after its last event.
+                announced = feed.seen or announced
+                yield progress(announced)
+            else:
+                yield ping(feed.seen)
 
 
 def _encode(matched: MatchedBatch, value_limit: int | None) -> bytes:

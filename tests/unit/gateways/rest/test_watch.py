@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from coordinator.gateways.rest import watch
+from coordinator.gateways.rest import channels, watch
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import Compact
 from tests.support.waiting import until
@@ -127,3 +127,30 @@ async def test_a_slow_client_misses_nothing(tmp_path: Path) -> None:
             await rest.put("/keys/a", b"%d" % number * 100_000)
         found = [(await events.next())[1]["revision"] for _ in range(20)]
         assert found == list(range(2, 22))
+
+
+async def test_progress_comes_on_request_or_after_compaction(rest: Rest, monkeypatch) -> None:
+    monkeypatch.setattr(watch, "PING_S", 0.02)
+    async with (
+        rest.events("/watch?key=/a") as plain,
+        rest.events("/watch?key=/a&progress=1") as asking,
+        asyncio.timeout(10),
+    ):
+        await plain.next()
+        await rest.put("/keys/b", b"")
+        while await asking.next() != ("progress", {"revision": 2}):
+            pass
+        assert b"data" not in await plain.answer.content.readuntil(b": ping\nid: 2\n\n")
+        await rest.node.propose(Compact(2), rest.node.timing.deadline())
+        assert await plain.next() == ("progress", {"revision": 2})
+    assert (await rest.ask("HEAD", "/watch?key=/a&from=2")).status == 410
+    assert (await rest.ask("HEAD", "/watch?key=/a&from=3")).status == 200
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("path", ["/subscribe?channel=a&", "/endpoints/web?"])
+async def test_other_streams_show_pages_that_they_are_alive(rest: Rest, monkeypatch, path) -> None:
+    monkeypatch.setattr(channels, "PING_S", 0.02)
+    async with rest.events(f"{path}progress=1") as events:
+        await events.next()
+        assert await events.next() == ("progress", {})

@@ -53,6 +53,7 @@ export class Updates {
     };
     let begun = false;
     const receive = ({ kind, data }) => {
+      if (kind === "progress") return;
       if (kind === "change") for (const each of data.changes) this.changes.keys.add(keyIn(each));
       else this.changes.unknown = begun ? Infinity : Math.max(this.changes.unknown, data.revision);
       begun = true;
