@@ -47,7 +47,14 @@ def subscribe(channels: tuple[bytes, ...], patterns: tuple[bytes, ...], count: i
         client.subscribe(*channels, patterns=patterns) as messages,
         closing_on_interrupt(client.close),
     ):
+        reported = 0
         for number, message in enumerate(messages, 1):
+            if reported < messages.interruptions:
+                reported = messages.interruptions
+                click.echo(
+                    "coordctl: the subscription was interrupted, so messages may be missing",
+                    err=True,
+                )
             show_message(message)
             if number == count:
                 return

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Generic, TypeVar
 
 from coordinator.access.stale_refusals import asks_this_member, retryable_if_stale
-from coordinator.access.user_streams import EndingStream, UserStreams
+from coordinator.access.user_streams import EndingStream, RenewableStream, UserStreams
 from coordinator.errors import RequestError
 from coordinator.net.rpc import (
     CLIENT,
@@ -208,6 +208,8 @@ class UserServices:
             if method.drains:
                 stream = EndingStream(stream)
                 end = stream.end
+            elif method.renews_token:
+                stream = RenewableStream(stream)
             try:
                 with (
                     self._streams.checked(stream, self._identify, end),

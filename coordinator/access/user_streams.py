@@ -13,7 +13,7 @@ from typing import Any
 
 from coordinator.access.identity import invalid_token
 from coordinator.errors import ENDED_BY_SERVER, RequestError, permission_denied
-from coordinator.net.rpc import Call, DrainingStream
+from coordinator.net.rpc import Call, DrainingStream, Stream
 from coordinator.node.interface import Node
 from coordinator.state.accounts import Concerned
 from coordinator.work.jobs import Rechecks
@@ -123,6 +123,28 @@ class UserStreams:
             stream.end(error)
         else:
             self._await_expiry(stream)
+
+
+class RenewableStream:
+    """Implements `Stream` for requests whose field `token` replaces the token with which the stream was opened.
+
+    `UserStreams` verifies the new token when it would have checked the old one, and ends the stream unless the new
+    token is valid and belongs to the same user.
+    """
+
+    def __init__(self, stream: Stream[Any, Any]) -> None:
+        self._stream = stream
+        self.send = stream.send
+        self.peer = stream.peer
+        self.peer_certificate = stream.peer_certificate
+        self.deadline = stream.deadline
+        self.metadata = stream.metadata
+
+    async def receive(self) -> Any:
+        request = await self._stream.receive()
+        if request is not None and request.token:
+            self.metadata = {**self.metadata, "token": request.token}
+        return request
 
 
 class EndingStream:

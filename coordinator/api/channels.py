@@ -54,6 +54,7 @@ class ChannelService:
                     pb.SubscribeResponse,
                     self.subscribe,
                     watches=True,
+                    renews_token=True,
                 ),
                 Unary("List", pb.ChannelListRequest, pb.ChannelListResponse, self.list),
             ),

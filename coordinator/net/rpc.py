@@ -232,6 +232,8 @@ class Bidi:
     """Whether a call begins at once, however busy the member is: for keep-alives."""
     watches: bool = False
     """Whether a call follows changes or messages. Such calls have their own queue, so that they delay no others."""
+    renews_token: bool = False
+    """Whether the field `token` of a request replaces the stream's token. This can't be combined with `drains`."""
 
 
 @dataclass(frozen=True)

@@ -19,6 +19,7 @@ from coordinator_client._async.keepalive_pool import KeepAlivePool
 from coordinator_client._async.login import Login
 from coordinator_client._async.pacing import Pacing
 from coordinator_client._async.single_flight import SingleFlight
+from coordinator_client._async.token_renewal import SubscribeStream, TokenRenewal
 from coordinator_client._async.watch_stream import (
     PROBE_ANSWER_S,
     SILENCE_S,
@@ -141,6 +142,7 @@ class Connection:
         self._mutex = io.Mutex()
         self.keep_alives = KeepAlivePool(self, self._mutex)
         self._closed = io.Flag()
+        self._token_renewal = TokenRenewal(self.login, self._closed, self.timeout_s)
         self._affinity = io.Affinity()
         forks.register(self)
 
@@ -647,6 +649,14 @@ class Connection:
         """Waits. Raises Closed if the client is closed meanwhile."""
         await self._closed.wait(seconds)
         self.check_open()
+
+    def open_subscription(self) -> SubscribeStream:
+        """Opens a stream for messages of channels, whose token is renewed before it expires."""
+        token = self.login.token
+        stream = self.open_stream(calls.SUBSCRIBE)
+        if token:
+            self._token_renewal.add(stream, token, self._link)
+        return stream
 
     def open_stream(self, method: Method[Request, Reply]) -> io.Stream[Request, Reply]:
         """Opens a stream on the endpoint in use."""

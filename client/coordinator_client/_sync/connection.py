@@ -25,6 +25,7 @@ from coordinator_client._sync.keepalive_pool import KeepAlivePool
 from coordinator_client._sync.login import Login
 from coordinator_client._sync.pacing import Pacing
 from coordinator_client._sync.single_flight import SingleFlight
+from coordinator_client._sync.token_renewal import SubscribeStream, TokenRenewal
 from coordinator_client._sync.watch_stream import (
     PROBE_ANSWER_S,
     SILENCE_S,
@@ -142,6 +143,7 @@ class Connection:
         self._mutex = io.Mutex()
         self.keep_alives = KeepAlivePool(self, self._mutex)
         self._closed = io.Flag()
+        self._token_renewal = TokenRenewal(self.login, self._closed, self.timeout_s)
         self._affinity = io.Affinity()
         forks.register(self)
 
@@ -650,6 +652,14 @@ class Connection:
         """Waits. Raises Closed if the client is closed meanwhile."""
         self._closed.wait(seconds)
         self.check_open()
+
+    def open_subscription(self) -> SubscribeStream:
+        """Opens a stream for messages of channels, whose token is renewed before it expires."""
+        token = self.login.token
+        stream = self.open_stream(calls.SUBSCRIBE)
+        if token:
+            self._token_renewal.add(stream, token, self._link)
+        return stream
 
     def open_stream(self, method: Method[Request, Reply]) -> io.Stream[Request, Reply]:
         """Opens a stream on the endpoint in use."""

@@ -17,6 +17,8 @@ REFUSED_S = 1.0
 
 This keeps a program with a wrong password from loading the cluster with password checks.
 """
+RENEWAL_INTERVAL_S_MAX = 2.0
+"""The longest time between two calls of `Login.renew` while a stream depends on them."""
 _NO_TIME = Failure(Code.DEADLINE_EXCEEDED, "the login took too long", metadata={"applied": "no"})
 
 
@@ -39,6 +41,9 @@ class Login:
         """Whether a node that has lost contact with the leader may check the password. If the node's copy of the
         password was outdated, other nodes refuse the token that it issued.
         """
+        self.renewal_interval_s = RENEWAL_INTERVAL_S_MAX
+        """How often `renew` must be called so that it has several attempts before the token expires."""
+        self._renew_at_s = 0.0
         self._mutex = io.Mutex()
         self._flight = SingleFlight()
         self._failure: Failure | None = None
@@ -154,12 +159,29 @@ class Login:
                 if not self.ready and self._failure is not None:
                     raise CallFailed(self._failure)
 
+    def renew(self, link: io.Link, timeout_s: float) -> None:
+        """Logs in again if half of the token's lifetime is over. Calls use the old token meanwhile. Raises CallFailed.
+
+        A client without a password can only adopt a newer token that `coordctl login` has stored.
+        """
+        if not self._credentials.password:
+            with self._mutex:
+                if (stored := self._read_stored_token()) not in ("", self.token):
+                    self.token = stored
+                    self.number += 1
+        elif self.token and io.now_s() >= self._renew_at_s and self._flight.begin():
+            try:
+                self._log_in(link, timeout_s)
+            finally:
+                self._flight.finish()
+
     def _log_in(self, link: io.Link, timeout_s: float) -> None:
         if self._failure is not None and io.now_s() < self._refused_until_s:
             raise CallFailed(self._failure)
         self._failure = None
+        began_s = io.now_s()
         try:
-            token = self._request_token(link, timeout_s)
+            reply = self._request_token(link, timeout_s)
         except CallFailed as failed:
             failure = failed.failure
             off = failure.reason == "AUTHENTICATION_OFF"
@@ -169,20 +191,23 @@ class Login:
                 # The call that needed the login was not sent.
                 self._failure = replace(failure, metadata={**failure.metadata, "applied": "no"})
                 raise CallFailed(self._failure) from failed
-            token = ""
+            reply = auth_pb2.LoginResponse()
         with self._mutex:
-            self.token = token
+            self.token = reply.token
+            if ttl_s := reply.ttl_ms / 1000:
+                self._renew_at_s = began_s + ttl_s / 2
+                self.renewal_interval_s = min(ttl_s / 10, RENEWAL_INTERVAL_S_MAX)
             self.number += 1
             self.ready = True
 
-    def _request_token(self, link: io.Link, timeout_s: float) -> str:
-        """Sends the user's name and password, and returns the new token. Raises CallFailed."""
+    def _request_token(self, link: io.Link, timeout_s: float) -> auth_pb2.LoginResponse:
+        """Sends the user's name and password, and returns the reply with the new token. Raises CallFailed."""
         user = self._credentials.user
         # If the client had a token, the change of password has probably revoked it. So try the new password first.
         if self._next_password and self.token:
             request = auth_pb2.LoginRequest(user=user, password=self._next_password)
             try:
-                return (link.call(calls.LOGIN, request, timeout_s)).token
+                return link.call(calls.LOGIN, request, timeout_s)
             except CallFailed as failed:
                 if failed.failure.code is not Code.UNAUTHENTICATED:
                     raise
@@ -190,4 +215,4 @@ class Login:
         request = auth_pb2.LoginRequest(
             user=user, password=self._credentials.password, allow_stale=self.allow_stale
         )
-        return (link.call(calls.LOGIN, request, timeout_s)).token
+        return link.call(calls.LOGIN, request, timeout_s)

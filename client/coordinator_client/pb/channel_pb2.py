@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from coordinator_client.pb import common_pb2 as coordinator__client_dot_pb_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#coordinator_client/pb/channel.proto\x12\x0e\x63oordinator.v1\x1a\"coordinator_client/pb/common.proto\"2\n\x0ePublishRequest\x12\x0f\n\x07\x63hannel\x18\x01 \x01(\x0c\x12\x0f\n\x07message\x18\x02 \x01(\x0c\"T\n\x0fPublishResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x11\n\treceivers\x18\x02 \x01(\x03\"b\n\x10SubscribeRequest\x12\x10\n\x08\x63hannels\x18\x01 \x03(\x0c\x12\x10\n\x08patterns\x18\x02 \x03(\x0c\x12\x14\n\x0c\x65nd_channels\x18\x03 \x03(\x0c\x12\x14\n\x0c\x65nd_patterns\x18\x04 \x03(\x0c\"v\n\x11SubscribeResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x31\n\x08messages\x18\x02 \x03(\x0b\x32\x1f.coordinator.v1.ChannelMessages\"V\n\x0f\x43hannelMessages\x12\x0f\n\x07\x63hannel\x18\x01 \x01(\x0c\x12\x14\n\x07pattern\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x12\x10\n\x08messages\x18\x03 \x03(\x0c\x42\n\n\x08_pattern\"6\n\x12\x43hannelListRequest\x12\x14\n\x07pattern\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x42\n\n\x08_pattern\"\xe1\x01\n\x13\x43hannelListResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12-\n\x08\x63hannels\x18\x02 \x03(\x0b\x32\x1b.coordinator.v1.ChannelInfo\x12-\n\x08patterns\x18\x03 \x03(\x0b\x32\x1b.coordinator.v1.PatternInfo\x12.\n\x07members\x18\x04 \x03(\x0b\x32\x1d.coordinator.v1.ChannelMember\x12\x0c\n\x04more\x18\x05 \x01(\x08\">\n\x0b\x43hannelInfo\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12\x13\n\x0bsubscribers\x18\x02 \x01(\x03\x12\x0c\n\x04rate\x18\x03 \x01(\x01\"3\n\x0bPatternInfo\x12\x0f\n\x07pattern\x18\x01 \x01(\x0c\x12\x13\n\x0bsubscribers\x18\x02 \x01(\x03\"z\n\rChannelMember\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0bsubscribers\x18\x02 \x01(\x03\x12\x11\n\tpublished\x18\x03 \x01(\x03\x12\x11\n\tdelivered\x18\x04 \x01(\x03\x12\x0f\n\x07\x64ropped\x18\x05 \x01(\x03\x12\x0f\n\x07\x63ut_off\x18\x06 \x01(\x03\x32\xfc\x01\n\x07\x43hannel\x12J\n\x07Publish\x12\x1e.coordinator.v1.PublishRequest\x1a\x1f.coordinator.v1.PublishResponse\x12T\n\tSubscribe\x12 .coordinator.v1.SubscribeRequest\x1a!.coordinator.v1.SubscribeResponse(\x01\x30\x01\x12O\n\x04List\x12\".coordinator.v1.ChannelListRequest\x1a#.coordinator.v1.ChannelListResponseB>\n\x0e\x63oordinator.v1B\x0c\x43hannelProtoP\x01Z\x1c\x63oordinator/v1;coordinatorv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#coordinator_client/pb/channel.proto\x12\x0e\x63oordinator.v1\x1a\"coordinator_client/pb/common.proto\"2\n\x0ePublishRequest\x12\x0f\n\x07\x63hannel\x18\x01 \x01(\x0c\x12\x0f\n\x07message\x18\x02 \x01(\x0c\"T\n\x0fPublishResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x11\n\treceivers\x18\x02 \x01(\x03\"q\n\x10SubscribeRequest\x12\x10\n\x08\x63hannels\x18\x01 \x03(\x0c\x12\x10\n\x08patterns\x18\x02 \x03(\x0c\x12\x14\n\x0c\x65nd_channels\x18\x03 \x03(\x0c\x12\x14\n\x0c\x65nd_patterns\x18\x04 \x03(\x0c\x12\r\n\x05token\x18\x05 \x01(\t\"v\n\x11SubscribeResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12\x31\n\x08messages\x18\x02 \x03(\x0b\x32\x1f.coordinator.v1.ChannelMessages\"V\n\x0f\x43hannelMessages\x12\x0f\n\x07\x63hannel\x18\x01 \x01(\x0c\x12\x14\n\x07pattern\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x12\x10\n\x08messages\x18\x03 \x03(\x0c\x42\n\n\x08_pattern\"6\n\x12\x43hannelListRequest\x12\x14\n\x07pattern\x18\x01 \x01(\x0cH\x00\x88\x01\x01\x42\n\n\x08_pattern\"\xe1\x01\n\x13\x43hannelListResponse\x12.\n\x06header\x18\x01 \x01(\x0b\x32\x1e.coordinator.v1.ResponseHeader\x12-\n\x08\x63hannels\x18\x02 \x03(\x0b\x32\x1b.coordinator.v1.ChannelInfo\x12-\n\x08patterns\x18\x03 \x03(\x0b\x32\x1b.coordinator.v1.PatternInfo\x12.\n\x07members\x18\x04 \x03(\x0b\x32\x1d.coordinator.v1.ChannelMember\x12\x0c\n\x04more\x18\x05 \x01(\x08\">\n\x0b\x43hannelInfo\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12\x13\n\x0bsubscribers\x18\x02 \x01(\x03\x12\x0c\n\x04rate\x18\x03 \x01(\x01\"3\n\x0bPatternInfo\x12\x0f\n\x07pattern\x18\x01 \x01(\x0c\x12\x13\n\x0bsubscribers\x18\x02 \x01(\x03\"z\n\rChannelMember\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x13\n\x0bsubscribers\x18\x02 \x01(\x03\x12\x11\n\tpublished\x18\x03 \x01(\x03\x12\x11\n\tdelivered\x18\x04 \x01(\x03\x12\x0f\n\x07\x64ropped\x18\x05 \x01(\x03\x12\x0f\n\x07\x63ut_off\x18\x06 \x01(\x03\x32\xfc\x01\n\x07\x43hannel\x12J\n\x07Publish\x12\x1e.coordinator.v1.PublishRequest\x1a\x1f.coordinator.v1.PublishResponse\x12T\n\tSubscribe\x12 .coordinator.v1.SubscribeRequest\x1a!.coordinator.v1.SubscribeResponse(\x01\x30\x01\x12O\n\x04List\x12\".coordinator.v1.ChannelListRequest\x1a#.coordinator.v1.ChannelListResponseB>\n\x0e\x63oordinator.v1B\x0c\x43hannelProtoP\x01Z\x1c\x63oordinator/v1;coordinatorv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,21 +38,21 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PUBLISHRESPONSE']._serialized_start=143
   _globals['_PUBLISHRESPONSE']._serialized_end=227
   _globals['_SUBSCRIBEREQUEST']._serialized_start=229
-  _globals['_SUBSCRIBEREQUEST']._serialized_end=327
-  _globals['_SUBSCRIBERESPONSE']._serialized_start=329
-  _globals['_SUBSCRIBERESPONSE']._serialized_end=447
-  _globals['_CHANNELMESSAGES']._serialized_start=449
-  _globals['_CHANNELMESSAGES']._serialized_end=535
-  _globals['_CHANNELLISTREQUEST']._serialized_start=537
-  _globals['_CHANNELLISTREQUEST']._serialized_end=591
-  _globals['_CHANNELLISTRESPONSE']._serialized_start=594
-  _globals['_CHANNELLISTRESPONSE']._serialized_end=819
-  _globals['_CHANNELINFO']._serialized_start=821
-  _globals['_CHANNELINFO']._serialized_end=883
-  _globals['_PATTERNINFO']._serialized_start=885
-  _globals['_PATTERNINFO']._serialized_end=936
-  _globals['_CHANNELMEMBER']._serialized_start=938
-  _globals['_CHANNELMEMBER']._serialized_end=1060
-  _globals['_CHANNEL']._serialized_start=1063
-  _globals['_CHANNEL']._serialized_end=1315
+  _globals['_SUBSCRIBEREQUEST']._serialized_end=342
+  _globals['_SUBSCRIBERESPONSE']._serialized_start=344
+  _globals['_SUBSCRIBERESPONSE']._serialized_end=462
+  _globals['_CHANNELMESSAGES']._serialized_start=464
+  _globals['_CHANNELMESSAGES']._serialized_end=550
+  _globals['_CHANNELLISTREQUEST']._serialized_start=552
+  _globals['_CHANNELLISTREQUEST']._serialized_end=606
+  _globals['_CHANNELLISTRESPONSE']._serialized_start=609
+  _globals['_CHANNELLISTRESPONSE']._serialized_end=834
+  _globals['_CHANNELINFO']._serialized_start=836
+  _globals['_CHANNELINFO']._serialized_end=898
+  _globals['_PATTERNINFO']._serialized_start=900
+  _globals['_PATTERNINFO']._serialized_end=951
+  _globals['_CHANNELMEMBER']._serialized_start=953
+  _globals['_CHANNELMEMBER']._serialized_end=1075
+  _globals['_CHANNEL']._serialized_start=1078
+  _globals['_CHANNEL']._serialized_end=1330
 # @@protoc_insertion_point(module_scope)

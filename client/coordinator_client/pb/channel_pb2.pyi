@@ -24,16 +24,18 @@ class PublishResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., receivers: _Optional[int] = ...) -> None: ...
 
 class SubscribeRequest(_message.Message):
-    __slots__ = ("channels", "patterns", "end_channels", "end_patterns")
+    __slots__ = ("channels", "patterns", "end_channels", "end_patterns", "token")
     CHANNELS_FIELD_NUMBER: _ClassVar[int]
     PATTERNS_FIELD_NUMBER: _ClassVar[int]
     END_CHANNELS_FIELD_NUMBER: _ClassVar[int]
     END_PATTERNS_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
     channels: _containers.RepeatedScalarFieldContainer[bytes]
     patterns: _containers.RepeatedScalarFieldContainer[bytes]
     end_channels: _containers.RepeatedScalarFieldContainer[bytes]
     end_patterns: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, channels: _Optional[_Iterable[bytes]] = ..., patterns: _Optional[_Iterable[bytes]] = ..., end_channels: _Optional[_Iterable[bytes]] = ..., end_patterns: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    token: str
+    def __init__(self, channels: _Optional[_Iterable[bytes]] = ..., patterns: _Optional[_Iterable[bytes]] = ..., end_channels: _Optional[_Iterable[bytes]] = ..., end_patterns: _Optional[_Iterable[bytes]] = ..., token: _Optional[str] = ...) -> None: ...
 
 class SubscribeResponse(_message.Message):
     __slots__ = ("header", "messages")

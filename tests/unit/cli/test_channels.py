@@ -12,6 +12,18 @@ MESSAGES = (
 )
 
 
+class Messages(list):
+    interruptions = 0
+
+
+def test_subscribe_reports_an_interruption_once(coordctl: Coordctl) -> None:
+    messages = Messages(MESSAGES)
+    coordctl.client.answers["subscribe"] = lambda *_, **__: nullcontext(messages)
+    assert not coordctl.run("subscribe", "news").stderr
+    messages.interruptions = 1
+    assert coordctl.run("subscribe", "news").stderr.count("messages may be missing") == 1
+
+
 def test_publish_takes_the_message_from_argument_or_input(coordctl: Coordctl) -> None:
     client = coordctl.client
     client.answers["publish"] = 2
@@ -26,7 +38,7 @@ def test_publish_takes_the_message_from_argument_or_input(coordctl: Coordctl) ->
 
 
 def test_subscribe_prints_messages(coordctl: Coordctl) -> None:
-    coordctl.client.answers["subscribe"] = lambda *_, **__: nullcontext(iter(MESSAGES))
+    coordctl.client.answers["subscribe"] = lambda *_, **__: nullcontext(Messages(MESSAGES))
     shown = coordctl.run("subscribe", "news", "--pattern", "a*", "--count", "2").stdout
     assert shown == "news  one\\n\n$'a\\xff'  \\xff\n"
     assert coordctl.client.calls[-1][1:] == ((b"news",), {"patterns": (b"a*",)})

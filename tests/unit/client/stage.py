@@ -16,7 +16,7 @@ from coordinator.access.control import AccessControl
 from coordinator.api.services import native_services, native_services_for_users
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
-from coordinator.settings.core import Limits
+from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import UseVersion
 from coordinator_client import Session
 from coordinator_client._process.clock import now_s
@@ -43,9 +43,11 @@ class Stage:
     With `users`, they check the rights of users, like real nodes. Authentication is disabled at first.
     """
 
-    def __init__(self, limits: Limits | None = None, *, users: bool = False) -> None:
+    def __init__(
+        self, limits: Limits | None = None, *, users: bool = False, timing: Timing | None = None
+    ) -> None:
         self._users = users
-        self.bus = Bus(limits=limits)
+        self.bus = Bus(limits=limits, timing=timing)
         self._limits = limits or Limits()
         self._servers: dict[int, GrpcServer] = {}
         self.endpoints: list[str] = []
