@@ -15,12 +15,12 @@ import time
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 
-from coordctl.options import TTL_LIMITS, ttl_limits
 from coordinator_client import Client, KeyValue, Lock, errors
 from coordinator_client._model import calls
 from coordinator_client._recipes import lock_rules
 from coordinator_client._sync.lock import maybe_held
 from coordinator_client._sync.session import open_request
+from coordinator_client._transport import ttl_errors
 from coordinator_client._transport.failures import Backoff
 
 OPTION = "--hold-at-least"
@@ -84,12 +84,8 @@ class MinimumHold:
     def _open_session(self) -> int:
         """Opens the session of the hold without keeping it alive, and returns its id."""
         request = open_request(self._hold_s, None, {"purpose": f"hold of {self._queue.name}"})
-        try:
+        with ttl_errors.naming(OPTION):
             return self._client._connection.call(calls.SESSION_OPEN, request, safe=True).id
-        except errors.InvalidArgument as error:
-            if found := TTL_LIMITS.search(str(error)):
-                raise errors.InvalidArgument(ttl_limits(OPTION, found)) from None
-            raise
 
     def _replace(self, overdue: Sequence[KeyValue], key: bytes, session: int) -> None:
         """Deletes the overdue holds and writes the new one. Both are safe to repeat if a reply is lost."""

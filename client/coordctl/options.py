@@ -63,9 +63,9 @@ EXIT_CODES: tuple[tuple[type[errors.CoordinatorError], int], ...] = (
 )
 
 # Parts of messages from the server, the client library and gRPC that name options differently, or in other units.
-TTL_LIMITS = re.compile(r"\bttl_ms\b.*must be from (\d+) to (\d+)$")
-GRACE_LIMITS = "must be from 0 to ttl_ms"
-NOT_SECONDS = re.compile(r"^(ttl|disconnect_grace|drain|timeout)(?:_s)?(?= is .*, not .* seconds$)")
+NOT_SECONDS = re.compile(
+    r"^(ttl|disconnect_grace|drain|timeout)(?:_s)?(?= (?:is .*, not|must be from) .* seconds$)"
+)
 OPTION_NAMES = {
     "ttl": "--ttl",
     "disconnect_grace": "--grace",
@@ -120,21 +120,12 @@ def name_address(message: str) -> str:
     return NOT_CONNECTED.sub(shorten, message)
 
 
-def ttl_limits(option: str, found: re.Match[str]) -> str:
-    """Returns the message for an option whose value is outside the limits in a match of `TTL_LIMITS`."""
-    least, most = (int(limit) / 1000 for limit in found.groups())
-    return f"{option} must be from {least:.10g} to {most:.10g} seconds"
-
-
 def error_message(error: errors.CoordinatorError, waited_for: str) -> str:
     """Returns the message of an error, with the command line's names of options. `waited_for`: the nodes called."""
-    message = str(error)
-    if found := TTL_LIMITS.search(message):
-        return ttl_limits("--ttl", found)
-    if GRACE_LIMITS in message:
-        return "--grace must be from 0 to --ttl seconds"
+    message = str(error).replace("from 0 to ttl_s", "from 0 to --ttl")
     message = NOT_SECONDS.sub(lambda found: OPTION_NAMES[found[1]], message)
     message = message.replace("in_parts=True deletes", "--in-parts deletes")
+    message = message.replace("start_revision: is not between", "--from is not between")
     message = TLS_NAMES.sub(lambda found: TLS_OPTIONS[found[0]][0], message)
     for phrase in TIMED_OUT:
         message = message.replace(

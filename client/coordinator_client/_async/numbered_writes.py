@@ -22,7 +22,7 @@ from coordinator_client._async.writes import Writes, needs_session
 from coordinator_client._model import calls
 from coordinator_client._model.calls import Method, Reply, Request
 from coordinator_client._process import clock, forks
-from coordinator_client._transport import failures
+from coordinator_client._transport import failures, ttl_errors
 from coordinator_client._transport import io_async as io
 from coordinator_client._transport.failures import Backoff, CallFailed, Failure, NumberedDecision
 from coordinator_client.pb import common_pb2, session_pb2
@@ -528,7 +528,8 @@ class NumberedWrites(Writes):
             raise errors.Unavailable(NO_SESSION)
         session = Session(self._connection, self._open_request, self._note_loss, self)
         try:
-            await session.open(timeout_s=left_s)
+            with ttl_errors.naming("request_ttl_s"):
+                await session.open(timeout_s=left_s)
         except errors.DeadlineExceeded as error:
             raise errors.Unavailable(f"{NO_SESSION}: {error.message}") from error
         new = _Numbering(session, session.id, Numbers(self._window))

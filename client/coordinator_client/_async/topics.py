@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections import deque
 from typing import Self
 
@@ -15,8 +16,16 @@ from coordinator_client._async.session import open_request
 from coordinator_client._async.watch import Watch
 from coordinator_client._model import calls
 from coordinator_client._model.values import PutResult
-from coordinator_client._recipes.topic_messages import SLACK, TopicMessage, first_kept, new_messages
+from coordinator_client._recipes.topic_messages import (
+    SLACK,
+    TopicMessage,
+    first_kept,
+    is_within_revision,
+    new_messages,
+    position_of,
+)
 from coordinator_client._transport import io_async as io
+from coordinator_client._transport import ttl_errors
 from coordinator_common import validation
 
 
@@ -76,8 +85,15 @@ class Topic(io.LoopBound):
         if self._keep is not None and (oldest := first_kept(id, self._keep)) is not None:
             # If this delete fails, the next delete of old messages covers these messages too.
             with contextlib.suppress(errors.CoordinatorError):
-                await self._keys.delete(self.prefix, range_end=f"{self.prefix}{oldest:010}")
+                await self._delete_before(f"{self.prefix}{oldest:010}")
         return TopicMessage(id, encoded, result.revision)
+
+    async def _delete_before(self, key: str) -> None:
+        try:
+            await self._keys.delete(self.prefix, range_end=key)
+        except errors.LimitExceeded:
+            # Deleting in parts is not the first choice, because it takes more calls and the right to read.
+            await self._keys.delete(self.prefix, range_end=key, in_parts=True)
 
     async def _add(self, value: bytes, timeout_s: float | None) -> PutResult:
         session = await self._find_session()
@@ -90,21 +106,40 @@ class Topic(io.LoopBound):
         if self._keep_s is None:
             return None
         if not self._session or io.now_s() >= self._session_until_s:
-            period_s = self._keep_s / SLACK
-            request = open_request(self._keep_s + period_s, None, {"topic": self._name})
-            reply = await self._connection.call(calls.SESSION_OPEN, request, safe=True)
-            self._session, self._session_until_s = reply.id, io.now_s() + period_s
+            with ttl_errors.naming("keep_s"):
+                try:
+                    await self._open_session(self._keep_s, self._keep_s + self._keep_s / SLACK)
+                except errors.InvalidArgument:
+                    # The cluster's longest TTL may leave no room for the slack.
+                    await self._open_session(self._keep_s, self._keep_s)
         return self._session
 
-    def read(self, *, after: int | None = None) -> TopicReader:
+    async def _open_session(self, keep_s: float, ttl_s: float) -> None:
+        """Opens the session for the next messages. If `ttl_s` has no slack, they may expire slightly early."""
+        request = open_request(ttl_s, None, {"topic": self._name})
+        reply = await self._connection.call(calls.SESSION_OPEN, request, safe=True)
+        period_s = max(ttl_s - keep_s, keep_s / SLACK**2)
+        self._session, self._session_until_s = reply.id, io.now_s() + period_s
+
+    def read(self, *, after: int | str | None = None) -> TopicReader:
         """Returns a reader: a context manager, and an iterator over messages.
 
         `after`: a revision, usually the `revision` of the last message that was processed. The reader begins with the
         first message after that revision that still exists. With 0, it begins with the oldest message. With None, it
         returns only new messages.
+
+        `after` may also be the `id` of a message. Unlike a revision, an id stays valid when the topic's keys are moved
+        or imported, but the reader has to fetch all messages to find it.
         """
-        start = None if after is None else validation.whole(after, "after")
-        return TopicReader(self._keys, self.prefix, start)
+        if isinstance(after, str):
+            if not re.fullmatch(r"[0-9]{10}", after):
+                raise errors.InvalidArgument(
+                    f"after is {validation.shown(after)}, not a whole number or the id of a message"
+                )
+            return TopicReader(self._keys, self.prefix, 0, after)
+        if after is not None and not is_within_revision(after):
+            validation.whole(after, "after")
+        return TopicReader(self._keys, self.prefix, after)
 
 
 class TopicReader(Closing, Iterating[TopicMessage]):
@@ -113,16 +148,19 @@ class TopicReader(Closing, Iterating[TopicMessage]):
     The iteration continues until `close`, even when nodes fail. A reader must not be shared between threads or tasks.
     """
 
-    def __init__(self, keys: KeySpace, prefix: str, after: int | None) -> None:
+    def __init__(self, keys: KeySpace, prefix: str, after: int | None, after_id: str = "") -> None:
         self._keys = keys
         self._prefix = prefix
         self._only_new = after is None
         self._after = after or 0
         """The revision of the last message that was returned; at first, the revision after which to begin."""
+        self._after_id = after_id
+        """The id of the message after which to begin, until the first snapshot has shown where that message is."""
         self._messages: deque[TopicMessage] = deque()
         # Replaying history is the quickest way to get missed messages. If that history is compacted, the reader reads a
         # snapshot of all messages instead.
-        self._watch = self._make_watch(after + 1 if after else 0, snapshot=after == 0)
+        start = self._after + 1 if self._after > 0 else 0
+        self._watch = self._make_watch(start, snapshot=not (start or self._only_new))
 
     def _make_watch(self, start_revision: int, *, snapshot: bool) -> Watch:
         return self._keys.watch(
@@ -139,7 +177,7 @@ class TopicReader(Closing, Iterating[TopicMessage]):
 
         Before the first message, it is the revision after which the reader starts. A reader of only new messages learns
         that revision when its block is entered, or else in its first `next`. Pass the value to `Topic.read(after=…)` to
-        continue there.
+        continue there. A reader that starts after an id has 0 here until its first `next`.
         """
         if self._only_new and not self._after:
             return max(self._watch.next_revision - 1, 0)
@@ -172,6 +210,8 @@ class TopicReader(Closing, Iterating[TopicMessage]):
             except errors.Compacted:
                 await self._read_all()
                 continue
+            if self._after_id:
+                self._after, self._after_id = position_of(self._after_id, batch), ""
             self._messages.extend(new_messages(batch, self._after))
         message = self._messages.popleft()
         self._after = message.revision

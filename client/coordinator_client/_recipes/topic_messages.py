@@ -6,10 +6,11 @@ order of the messages.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from coordinator_client._model.values import EventBatch, KeyValue
+from coordinator_client._model.values import EventBatch
 
 __all__ = ["TopicMessage"]
 
@@ -17,6 +18,14 @@ SLACK = 10
 """A divisor that sets how far a topic may exceed its limit on the number or the age of its messages.
 
 Old messages are deleted in batches, so a topic may exceed a limit by 1/SLACK of that limit.
+"""
+SHARING_MAX = 1_000_000
+"""A number above the count of messages that one revision can write.
+
+A move, an import or a transaction gives several messages the same revision, which therefore can't tell where a reader
+has stopped. So the *position* of a message is its revision only if it is the last message of that revision. Otherwise
+it is `-(revision * SHARING_MAX + following)`, where `following` counts the later messages of the revision. That count
+stays right when old messages are deleted. The sign keeps the position from being mistaken for a revision.
 """
 
 
@@ -28,7 +37,11 @@ class TopicMessage:
     """The number of the message in the topic. Later messages have greater numbers."""
     value: bytes
     revision: int
-    """The revision of the message. To continue after this message, call `topic.read(after=message.revision)`."""
+    """The revision of the message. To continue after this message, call `topic.read(after=message.revision)`.
+
+    If one write has stored several messages, as a move of keys does, all but the last have a negative number here,
+    which tells `read` their place within that revision.
+    """
 
     @property
     def text(self) -> str:
@@ -36,18 +49,43 @@ class TopicMessage:
         return self.value.decode()
 
 
-def message_of(kv: KeyValue) -> TopicMessage:
-    """Returns the message that is stored in a key."""
-    id = kv.key.rpartition(b"/")[2].decode(errors="backslashreplace")
-    return TopicMessage(id, kv.value, kv.mod_revision)
+def is_within_revision(position: object) -> bool:
+    """Returns whether a value is the position of a message that is not the last of its revision."""
+    return isinstance(position, int) and position < -SHARING_MAX
+
+
+def _order(position: int) -> tuple[int, int]:
+    """Returns a key that sorts positions in the order of their messages."""
+    revision, following = divmod(-position, SHARING_MAX) if position < 0 else (position, 0)
+    return revision, -following
+
+
+def _messages(batch: EventBatch) -> Iterator[TopicMessage]:
+    """Yields the messages in a watch's batch, in the order in which they were written."""
+    kvs = batch.kvs if batch.snapshot else [event.kv for event in batch.events if event.is_put]
+    left = Counter(kv.mod_revision for kv in kvs)
+    for kv in sorted(kvs, key=lambda kv: (kv.mod_revision, kv.key)):
+        revision = kv.mod_revision
+        left[revision] -= 1
+        position = -(revision * SHARING_MAX + left[revision]) if left[revision] else revision
+        id = kv.key.rpartition(b"/")[2].decode(errors="backslashreplace")
+        yield TopicMessage(id, kv.value, position)
 
 
 def new_messages(batch: EventBatch, after: int) -> Iterator[TopicMessage]:
-    """Yields, in order, the messages in a watch's batch whose revisions are greater than `after`."""
-    kvs = batch.kvs if batch.snapshot else [event.kv for event in batch.events if event.is_put]
-    for kv in kvs:
-        if kv.mod_revision > after:
-            yield message_of(kv)
+    """Yields, in order, the messages in a watch's batch that follow the position `after`."""
+    return (each for each in _messages(batch) if _order(each.revision) > _order(after))
+
+
+def position_of(id: str, snapshot: EventBatch) -> int:
+    """Returns the position of the message with this id, or the position before a greater id if that comes first."""
+    position = 0
+    for message in _messages(snapshot):
+        if message.id <= id:
+            position = message.revision
+        if message.id >= id:
+            break
+    return position
 
 
 def first_kept(id: str, keep: int) -> int | None:
@@ -56,4 +94,6 @@ def first_kept(id: str, keep: int) -> int | None:
     `keep` is the number of messages that the topic should keep.
     """
     number = int(id)
-    return number - keep + 1 if number > keep and number % max(keep // SLACK, 1) == 0 else None
+    batch = keep // SLACK
+    due = number > keep and number % batch == 0 if batch else number >= keep
+    return number - keep + 1 if due else None

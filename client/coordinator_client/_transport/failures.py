@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError
 from google.rpc import error_details_pb2, status_pb2
 
 from coordinator_client import errors
+from coordinator_client._transport.ttl_errors import in_seconds
 from coordinator_common.statuses import Status
 from coordinator_common.tls import explain
 
@@ -238,7 +239,7 @@ def error_of(failure: Failure, *, safe: bool) -> errors.CoordinatorError:
     kind = _BY_REASON.get(failure.reason) or _BY_CODE.get(failure.code)
     if kind is None and failure.code not in _REFUSALS:
         return errors.CoordinatorError(f"{failure.code.name}: {message}")
-    return (kind or errors.RequestRefused)(message, failure.reason, failure.metadata)
+    return (kind or errors.RequestRefused)(in_seconds(message), failure.reason, failure.metadata)
 
 
 def _unknown_call(message: str) -> str:

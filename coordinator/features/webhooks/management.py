@@ -115,12 +115,13 @@ class WebhookManager:
         key: bytes | None,
         service: str | None,
         start: int | None,
+        start_field: str = "from",
     ) -> Report:
-        """Creates a webhook. `start`: the first revision to deliver; None: the next one."""
+        """Creates a webhook. It delivers from revision `start`, which errors call `start_field`, or from now on."""
         client.node.require(Range(select(self._limits, prefix, key, service)))
         await self._check_url(url)
         await _read(client)
-        self._check_start(start)
+        self._check_start(start, start_field)
         definition = Definition(url, new_secret(), client.node.user, prefix, key, service, start)
         id = secrets.token_hex(8)
         for _ in range(ATTEMPTS_MAX):
@@ -222,12 +223,12 @@ class WebhookManager:
                         "url", "is outside of the networks that webhooks may connect to"
                     ) from None
 
-    def _check_start(self, wanted: int | None) -> None:
+    def _check_start(self, wanted: int | None, field: str) -> None:
         if wanted is None:
             return
         state = self._node.state
         if not 0 < wanted <= state.revision + 1:
-            raise invalid("from", f"is not between 1 and {state.revision + 1}")
+            raise invalid(field, f"is not between 1 and {state.revision + 1}")
         if wanted <= state.compacted_revision:
             raise compacted(state.compacted_revision)
 

@@ -61,6 +61,7 @@ class WebhookService:
             request.key if request.HasField("key") else None,
             request.service if request.HasField("service") else None,
             request.start_revision or None,
+            "start_revision",
         )
         return self._response(report, report.webhook.definition.secret)
 

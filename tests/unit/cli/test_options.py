@@ -6,6 +6,7 @@ from coordctl.commands import root
 from coordctl.options import exit_code
 from coordinator_client import Tls, errors
 from coordinator_client._model.values import RangeResult
+from coordinator_client._transport.ttl_errors import in_seconds
 from coordinator_common.contexts import ENDPOINTS_DEFAULT, ENDPOINTS_VARIABLE
 from tests.unit.cli.conftest import Coordctl
 
@@ -36,9 +37,12 @@ def test_every_error_has_its_exit_code(
 @pytest.mark.parametrize(
     ("message", "expected"),
     [
-        ("ttl_ms: must be from 500 to 86400000", "--ttl must be from 0.5 to 86400 seconds"),
         (
-            "disconnect_grace_ms: must be from 0 to ttl_ms",
+            in_seconds("ttl_ms: must be from 500 to 86400000"),
+            "--ttl must be from 0.5 to 86400 seconds",
+        ),
+        (
+            in_seconds("disconnect_grace_ms: must be from 0 to ttl_ms"),
             "--grace must be from 0 to --ttl seconds",
         ),
         ("ttl is nan, not a number of seconds", "--ttl is nan, not a number of seconds"),

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from coordinator.state.commands import Compact
-from coordinator_client import Client, DeadlineExceeded, InvalidArgument, aio
+from coordinator_client import Client, DeadlineExceeded, InvalidArgument, Put, aio
 from coordinator_client._recipes.topic_messages import first_kept
 from tests.support.waiting import idle
 from tests.unit.client.stage import Stage
@@ -85,7 +85,7 @@ async def test_old_messages_are_deleted_by_their_number(client: aio.Client) -> N
 
 
 @pytest.mark.parametrize(
-    ("id", "keep", "oldest"), [("10", 10, None), ("11", 10, 2), ("105", 100, None)]
+    ("id", "keep", "oldest"), [("10", 10, None), ("11", 10, 2), ("1", 1, 1), ("105", 100, None)]
 )
 def test_which_messages_are_deleted(id: str, keep: int, oldest: int | None) -> None:
     assert first_kept(id, keep) == oldest
@@ -122,3 +122,40 @@ async def test_invalid_arguments_are_refused(
         client.topic("orders", **options)  # type: ignore[arg-type]  # wrong on purpose
     with pytest.raises(InvalidArgument):
         client.topic("a/b")
+
+
+async def test_a_reader_continues_within_a_revision(client: aio.Client) -> None:
+    topic = client.topic("orders")
+    puts = [Put(f"{topic.prefix}{number:010}", str(number)) for number in range(5)]
+    await client.txn().then(*reversed(puts)).commit()
+    after = 0
+    for number in range(5):
+        async with topic.read(after=after) as reader:
+            message = await reader.next(WAIT_S)
+        assert message.text == str(number)
+        after = message.revision
+        if number % 2:
+            await client.delete(topic.prefix + message.id)
+        if number < 4:
+            async with topic.read(after=message.id) as reader:
+                assert await texts(reader, 1) == [str(number + 1)]
+
+
+async def test_an_old_message_that_is_written_anew_hides_no_others(client: aio.Client) -> None:
+    topic = client.topic("orders")
+    sent = [await topic.publish(text) for text in "abc"]
+    await client.put(topic.prefix + sent[0].id, "a")
+    async with topic.read(after=0) as reader:
+        assert await texts(reader, 1) == ["b"]
+    async with topic.read(after=reader.revision) as rest, topic.read(after=sent[0].id) as by_id:
+        assert await texts(rest, 2) == ["c", "a"]
+        assert await texts(by_id, 2) == ["b", "c"]
+
+
+async def test_more_old_messages_than_one_delete_takes(client: aio.Client, monkeypatch) -> None:
+    for _ in range(12):
+        await client.topic("orders").publish("old")
+    monkeypatch.setattr("coordinator.state.transaction.VISITED_KEYS_MAX", 10)
+    monkeypatch.setattr("coordinator_client._async.keys.PART_KEYS_MAX", 8)
+    await client.topic("orders", keep=1).publish("new")
+    assert [kv.text for kv in (await client.range("/topics/", prefix=True)).kvs] == ["new"]
