@@ -751,7 +751,7 @@ async def test_a_program_can_start_while_the_cluster_is_full(
 
 async def test_a_refusal_is_raised_at_once(client: aio.Client) -> None:
     mine = client.register("pay", "127.0.0.1", 80, ttl=0.01, wait_s=30)
-    with pytest.raises(InvalidArgument, match="ttl_ms"):
+    with pytest.raises(InvalidArgument, match="ttl_s must be from"):
         await mine.open()
     with pytest.raises(InvalidArgument, match="wait_s"):
         client.register("pay", "127.0.0.1", 80, wait_s=-1)
