@@ -65,6 +65,14 @@ def _renaming(
             named.pop(alias, None)
             # The value is validated here too, so that the error message has the name that the program wrote.
             named[name] = None if value is None else validation.wait(value, alias)
-        return function(*arguments, **named)
+        try:
+            return function(*arguments, **named)
+        except InvalidArgument as error:
+            # The function may have narrower limits, and its message begins with its own name of the argument.
+            subject, _, rest = error.message.partition(" ")
+            for alias in renamed.keys() & given.keys():
+                if subject == renamed[alias]:
+                    raise InvalidArgument(f"{alias} {rest}", error.reason, error.details) from None
+            raise
 
     return cast(Function, call)

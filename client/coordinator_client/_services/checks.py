@@ -184,11 +184,9 @@ class TtlCheck(Check):
 
 
 def _seconds(value: float, name: str, most: float, least: float = 0.001) -> None:
-    validation.timeout(value, f"{name}_s")
+    validation.timeout(value, name)
     if not least <= value <= most:
-        raise InvalidArgument(
-            f"{name}_s is {validation.shown(value)}, not {least} to {most} seconds"
-        )
+        raise InvalidArgument(f"{name} is {validation.shown(value)}, not {least} to {most} seconds")
 
 
 def definitions_of(checks: Mapping[str, Check]) -> dict[str, dict[str, Any]]:
