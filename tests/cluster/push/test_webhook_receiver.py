@@ -29,11 +29,11 @@ class Webhook(HttpWay):
 
     def __init__(self, scene: Scene) -> None:
         super().__init__(scene)
-        (code,) = (
-            b.text for b in read_blocks(ROOT / "docs/guides/webhooks.md") if "from" in b.words
-        )
+        blocks = read_blocks(ROOT / "docs/guides/webhooks.md")
+        (code,) = (block.text for block in blocks if "class Changes" in block.text)
+        assert code[code.index("class") :] in (ROOT / "examples/webhook_receiver.py").read_text()
         file = scene.folder / "receiver.py"
-        file.write_text(f"from __future__ import annotations\nimport threading\n{code}")
+        file.write_text(code)
         self.changes = runpy.run_path(str(file))["Changes"](self.process, self.reload)
         self.last = self.compacted = 0
         self.together = False
