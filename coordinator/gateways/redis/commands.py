@@ -15,7 +15,7 @@ from coordinator.audit.entries import Event
 from coordinator.errors import RequestError
 from coordinator.gateways.redis import clients, replies
 from coordinator.gateways.redis.connection import Connection
-from coordinator.gateways.redis.requests import Request, whole_number
+from coordinator.gateways.redis.requests import Queued, Request, whole_number
 from coordinator.node.messages import ChannelQuestion
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.sizes import over_limit
@@ -135,7 +135,7 @@ class Commands:
             client.spoiled = True
             client.reply(client.failure(error))
 
-    def _queue(self, client: Connection, queued: list[Request], request: Request) -> None:
+    def _queue(self, client: Connection, queued: list[Queued], request: Request) -> None:
         """Adds a request to the client's transaction, unless the transaction would take too much memory."""
         client.queued_bytes += sum(map(len, request)) + STRING_OVERHEAD_BYTES * len(request)
         if client.queued_bytes > (most := client.node.limits.published_size_bytes_max):
@@ -146,7 +146,7 @@ class Commands:
                 self._refuse(client, f"ERR the transaction has {excess} (published_size_bytes_max)")
                 return
         else:
-            queued.append(request)
+            queued.append(tuple(request))
         client.reply(replies.simple("QUEUED"))
 
     # --- channels -------------------------------------------------------------------------------------

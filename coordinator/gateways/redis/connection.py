@@ -15,7 +15,13 @@ from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Caller
 from coordinator.gateways.redis import replies
-from coordinator.gateways.redis.requests import ProtocolError, Request, RequestReader, TooLarge
+from coordinator.gateways.redis.requests import (
+    ProtocolError,
+    Queued,
+    Request,
+    RequestReader,
+    TooLarge,
+)
 from coordinator.limit_log import report_closed
 from coordinator.node.channels.subscriber import Subscriber
 from coordinator.work.scheduler import Kind, current_scheduler
@@ -111,13 +117,13 @@ class Connection(asyncio.Protocol):
         self.local_address = ""
         self.connected_at = self.active_at = self._loop.time()
         self.last_command = "NULL"
-        self.queued: list[Request] | None = None
+        self.queued: list[Queued] | None = None
         """The requests of a transaction that has begun; None: there is none."""
         self.spoiled = False
         """Whether one of them was refused."""
         self.queued_bytes = 0
         """The approximate memory that the requests in `queued` take."""
-        self._committed: deque[Request] = deque()
+        self._committed: deque[Queued] = deque()
         """The requests of a transaction that remain to be carried out after its `EXEC`."""
         self._subscriber: Subscriber | None = None
 
@@ -194,19 +200,19 @@ class Connection(asyncio.Protocol):
             self._reader.unread_bytes <= UNREAD_BYTES or not (self._scheduled or self._waits())
         )
 
-    def execute(self, requests: list[Request]) -> None:
+    def execute(self, requests: list[Queued]) -> None:
         """Carries out a transaction, whose replies form one array. Other clients are served during a long one."""
         self.answer_together()
         self.reply(b"*%d\r\n" % len(requests))
         for request in requests[:UNINTERRUPTED_MAX]:
-            self._owner.carry_out(self, request)
+            self._owner.carry_out(self, Request(request))
         self._committed.extend(requests[UNINTERRUPTED_MAX:])
         self._continue_transaction()
 
     def _continue_transaction(self) -> None:
         """Carries out the next requests of a transaction. Its messages are published even if the client has left."""
         while self._committed and (self._closing or not self._is_congested()):
-            request = self._committed.popleft()
+            request = Request(self._committed.popleft())
             if not self._closing or request[0].lower() in (b"publish", b"spublish"):
                 self._owner.carry_out(self, request)
             if not self._committed:

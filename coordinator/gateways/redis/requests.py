@@ -18,6 +18,9 @@ ANONYMOUS_STRINGS_MAX = 10
 ANONYMOUS_SIZE_BYTES_MAX = 16 << 10
 """Limits before a client has logged in."""
 
+Queued = tuple[bytes, ...]
+"""A request that waits in a transaction. The garbage collector skips such tuples, so that many cause no long pauses."""
+
 _NUMBER = re.compile(rb"0|-?[1-9][0-9]{0,17}")
 _ESCAPES = {ord("n"): b"\n", ord("r"): b"\r", ord("t"): b"\t", ord("b"): b"\b", ord("a"): b"\a"}
 _HEXADECIMAL = re.compile(rb"\\x([0-9A-Fa-f]{2})")
@@ -40,8 +43,8 @@ class Request(list[bytes]):
 
     __slots__ = ("oversized",)
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, strings: Queued = ()) -> None:
+        super().__init__(strings)
         self.oversized = 0
         """The size of a string that was too large and is missing here; 0: there was none."""
 
