@@ -47,6 +47,10 @@ class Backlog:
                 for offset, event in enumerate(events)
             )
 
+    def skip_to(self, revision: int) -> None:
+        """Notes that there is nothing to deliver up to a revision. The backlog must be empty."""
+        self._revision = revision
+
     def reaches(self, revision: int) -> bool:
         """Returns whether a change of this revision or a later one is waiting."""
         return bool(self._changes) and self._changes[-1].batch.revision >= revision
@@ -68,7 +72,9 @@ class Backlog:
             # The webhook selects other keys now, so the offset does not tell which changes were delivered.
             return None
         self._drop(plan.offset)
-        return request
+        # An operator who lowers the limit wants it to apply to the request that keeps failing.
+        lowered = self._size_max < min(plan.change_bytes_max, len(request.body))
+        return None if lowered else request
 
     def next(self) -> Request:
         """Returns a request with the oldest changes. There must be at least one."""
@@ -88,8 +94,9 @@ class Backlog:
             # This is far more often an outage than a limit, and so no reason to split a revision.
             due = False
         elif plan.count == 1:
-            # Only the value can be shortened, which a mere outage should not cause.
-            due = size > COMBINED_BYTES_MAX and times >= 5
+            # Only the value can be shortened. A timeout or a reset must not cause that, as it may be a mere outage.
+            refused = refusal.status == HTTPStatus.BAD_REQUEST
+            due = refused and size > COMBINED_BYTES_MAX and times >= 5
         elif refusal.timed_out:
             # The target may have processed the request, so it gets a chance to recognize the id.
             due = times >= (2 if combined or size > SMALL_BYTES else 5)

@@ -123,6 +123,7 @@ class Delivery:
                     backlog.add(await feed.take(SAVE_S if self._progress.waiting else IDLE_S))
                 if not backlog:
                     await self._note_idle(feed)
+                    backlog.skip_to(self._progress.revision)
                     continue
                 next_at = self._loop.time() + GATHER_S
                 await self._send(backlog.next(), backlog)

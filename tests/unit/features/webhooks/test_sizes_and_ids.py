@@ -82,7 +82,7 @@ async def test_a_request_that_is_too_large_is_cut(tmp_path, target, how, togethe
         assert ("partial" in str(target.bodies)) == together
 
 
-@pytest.mark.parametrize("how", [413, "reset"])
+@pytest.mark.parametrize("how", [413, 400])
 async def test_only_a_value_that_was_refused_alone_is_truncated(stage, target, how):
     accepted = limit(target, 100_000, how)
     first = await write(stage, ["/a/large"], size=150_000)
@@ -97,6 +97,32 @@ async def test_an_outage_splits_no_revision(stage, target, status):
     limit(target, 0, status)
     await stage.create(target, **{"from": await write(stage, together=True)})
     assert len({(await target.wait()).headers["webhook-id"] for _ in range(8)}) == 1
+
+
+@pytest.mark.parametrize("how", [504, "reset"])
+async def test_an_outage_truncates_no_value(stage, target, how):
+    limit(target, 0, how)
+    await stage.create(target, **{"from": await write(stage, ["/a/large"], size=150_000)})
+    assert len({(await target.wait()).headers["webhook-id"] for _ in range(8)}) == 1
+
+
+async def test_a_part_keeps_its_id_after_an_idle_time(tmp_path, target):
+    async with open_stage(tmp_path, webhook_body_bytes_max=2_000) as stage:
+        id = await stage.create(target)
+        delivered = await write(stage, ["/a/first", "/other"])
+
+        def saved_revision():
+            kv = stage.bus.nodes[0].state.get(progress_key(id))
+            return json.loads(kv.value)["revision"] if kv else 0
+
+        await until(lambda: saved_revision() > delivered)
+        target.answer = target.refuse
+        await write(stage, KEYS[:6], together=True)
+        await stage.wait_state(id, "failing")
+        await restart(stage, id)
+        target.answer = target.accept
+        await until(lambda: KEYS[5] in str(target.bodies))
+        assert len({str(body) for body in target.bodies if KEYS[0] in str(body)}) == 1
 
 
 async def test_requests_grow_again(stage, target):
