@@ -211,7 +211,7 @@ class Connection(asyncio.Protocol):
 
     def _continue_transaction(self) -> None:
         """Carries out the next requests of a transaction. Its messages are published even if the client has left."""
-        while self._committed and (self._closing or not self._is_congested()):
+        while self._committed and not self._is_congested():
             request = Request(self._committed.popleft())
             if not self._closing or request[0].lower() in (b"publish", b"spublish"):
                 self._owner.carry_out(self, request)
@@ -235,7 +235,9 @@ class Connection(asyncio.Protocol):
         """Returns whether too many replies are either not known yet, or not read by the client."""
         if len(self._replies) >= UNANSWERED_MAX:
             return True
-        return self._full and (not self.caller.known or self.unsent_bytes > UNSENT_REPLIES_BYTES)
+        if self._closing or not self._full:
+            return False
+        return not self.caller.known or self.unsent_bytes > UNSENT_REPLIES_BYTES
 
     def _schedule(self) -> None:
         """Continues with requests that have arrived."""
@@ -307,9 +309,9 @@ class Connection(asyncio.Protocol):
 
         def answer(done: asyncio.Future[Any]) -> None:
             if done.cancelled():
-                return
-            error = done.exception()
-            if isinstance(error, RequestError):
+                # The client has left, but the rest of its transaction must not wait for this reply.
+                place.content = b""
+            elif isinstance(error := done.exception(), RequestError):
                 place.content = self.failure(error)
             elif error is not None:
                 log.error("a request of a Redis client failed", exc_info=error)
@@ -370,11 +372,12 @@ class Connection(asyncio.Protocol):
         while self._replies and (content := self._replies[0].content) is not None:
             ready.append(content)
             self._replies.popleft()
-        if self._closing or not ready:
+        if not ready:
             return
-        self._write(b"".join(ready))
-        self._close_after_last()
-        self._end_together()
+        if not self._closing:
+            self._write(b"".join(ready))
+            self._close_after_last()
+            self._end_together()
         if self._held or self._committed or self._reader.unread_bytes:
             self._schedule()
 
