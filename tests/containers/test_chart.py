@@ -165,7 +165,9 @@ def test_the_policy_opens_the_peer_port_only_to_nodes(everything):
     policy = everything["NetworkPolicy/coordinator"]["spec"]
     (peers,) = (rule for rule in policy["ingress"] if 2380 in [p["port"] for p in rule["ports"]])
     assert peers["from"] == [{"podSelector": policy["podSelector"]}]
-    served = everything["Service/coordinator"]["spec"]["ports"]
+    main, dns = (everything[f"Service/coordinator{end}"]["spec"] for end in ("", "-dns"))
+    assert "type" not in dns and [each["protocol"] for each in dns["ports"]] == ["TCP", "UDP"]
+    served = sorted(main["ports"] + dns["ports"], key=lambda port: port["name"])
     ports = [{"port": each["port"], "protocol": each["protocol"]} for each in served]
     assert len(ports) == 7 and {"ports": ports, "from": [{"podSelector": {}}]} in policy["ingress"]
 

@@ -136,7 +136,7 @@ class Cluster:
             pytest.skip("can't run containers: this needs root on Linux")
         if not Path("/sys/fs/cgroup/memory/tasks").exists():
             pytest.skip("can't run containers: the kubelet is only contained under cgroup v1")
-        for program in ("apt-get", "etcd", "ip", "nft", "nsenter", "openssl", "unshare"):
+        for program in ("apt-get", "curl", "dig", "etcd", "ip", "nft", "nsenter", "openssl"):
             packages.need(program)
         programs = packages.conda(*PROGRAMS, name="kubernetes-node").parent
         # Debian's package is only unpacked, because installing it starts a server.

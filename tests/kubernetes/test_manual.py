@@ -50,7 +50,7 @@ BEFORE_THE_CHART = "43735105"
 """A commit of 0.5.0, whose manifests were not yet generated from the chart."""
 PODS = [f"coordinator-{n}" for n in range(3)]
 FALSE_WARNING = ".*does not listen at its stored address.*"
-AT_ONCE = 4
+AT_ONCE = 6
 
 
 def with_values(block, *values):
@@ -89,7 +89,7 @@ def check_health(admin):
     admin.until(lambda: not findings() & {"addresses", "backups", "certificates"})
     budget = "get pdb coordinator -o jsonpath={.status.disruptionsAllowed}"
     admin.until(lambda: admin.kubectl(budget) == "1")
-    assert "Liveness probe failed: HTTP" not in admin.kubectl("get events")
+    assert not re.search("Liveness probe failed: HTTP|failed liveness", admin.kubectl("get events"))
 
 
 def renew(admin):
@@ -204,6 +204,9 @@ def plain_manifests(admin):
         check_security(admin)
         check_names(admin)
         replace(admin)
+        with admin.rolling():
+            admin.kubectl("rollout restart statefulset coordinator")
+            admin.kubectl("rollout status statefulset coordinator")
         check_health(admin)
     admin.run("coordctl snapshot save backup.snapshot")
     admin.coordctl("put /written/after-the-backup ''")
@@ -284,8 +287,8 @@ def application(admin):
     assert len(instances) == 8
 
 
-def agent(admin):
-    install(admin, "gateways.consul.enabled=true")
+def agent_and_gateways(admin):
+    install(admin, "gateways.consul.enabled=true", "gateways.dns.enabled=true")
     namespace = admin.namespace.replace("coordinator", "agent")
     admin.run(f"""
         coordctl role add agent
@@ -303,6 +306,9 @@ def agent(admin):
         f"curl -fsS {tls} https://coordinator.coordinator.svc:8500/v1/health/node/node"
     )
     assert "serfHealth" in health and "passing" in health
+    for protocol in ("+tcp", "+notcp"):
+        query = f"dig {protocol} -p 8600 @coordinator-dns.coordinator.svc shop.service.consul"
+        assert "Got answer" in admin.run(query)
 
 
 def smallest_memory_limit_of_the_chart(admin):
@@ -339,12 +345,12 @@ SCENARIOS = (
     growing_and_shrinking,
     restore_and_recovery,
     installation_and_upgrade,
-    renewal_and_replacement,
     manifests_of_0_5_0,
-    application,
+    renewal_and_replacement,
     plain_manifests,
+    application,
     existing_secret_and_rollback,
-    agent,
+    agent_and_gateways,
     smallest_memory_limit_of_the_chart,
     memory_limit_below_the_quota,
     dry_run_at_the_level_restricted,

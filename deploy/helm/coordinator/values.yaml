@@ -57,7 +57,7 @@ dnsCacheSeconds: 30
 # If this is true, the nodes listen at [::] instead of 0.0.0.0.
 ipv6: false
 
-# This Service has the client port and the gateways' ports.
+# This Service has the client port and the ports of all gateways but DNS.
 service:
   type: ClusterIP
   annotations: {}
@@ -70,6 +70,7 @@ gateways:
   eureka: {enabled: false, port: 8761}
   redis: {enabled: false, port: 6379}
   # DNS has neither encryption nor a login. It shows the services that the user `dns` may discover.
+  # It gets the internal Service NAME-dns. To change its port with Helm 3, disable it in one upgrade first.
   dns: {enabled: false, port: 8600}
 
 # With DoNotSchedule, a pod waits rather than make the spread uneven. ScheduleAnyway only prefers an even spread.

@@ -1,3 +1,4 @@
+{{- $withoutDns := dict "Values" (dict "gateways" (omit .Values.gateways "dns")) -}}
 # This Service gives each pod a name that stays when its address changes.
 apiVersion: v1
 kind: Service
@@ -7,7 +8,7 @@ spec:
   # No node is ready until it has found the others.
   publishNotReadyAddresses: true
   selector: { {{- include "coordinator.selector" . -}} }
-  ports: {{- include "coordinator.clientPorts" . | nindent 4 }}
+  ports: {{- include "coordinator.clientPorts" $withoutDns | nindent 4 }}
     - {name: peer, port: 2380}
     - {name: monitoring, port: 2381}
 ---
@@ -26,4 +27,17 @@ spec:
   loadBalancerSourceRanges: {{ toJson . }}
   {{- end }}
   selector: { {{- include "coordinator.selector" . -}} }
-  ports: {{- include "coordinator.clientPorts" . | nindent 4 }}
+  ports: {{- include "coordinator.clientPorts" $withoutDns | nindent 4 }}
+{{- if .Values.gateways.dns.enabled }}
+---
+# DNS has its own Service. It needs no login, so it must stay off a load balancer. Besides, Helm 3 drops one of two ports
+# with the same number when it adds them to an existing Service.
+apiVersion: v1
+kind: Service
+{{ include "coordinator.metadata" (dict "root" . "suffix" "-dns") }}
+spec:
+  selector: { {{- include "coordinator.selector" . -}} }
+  ports:
+    - {name: dns, port: {{ .Values.gateways.dns.port }}, protocol: TCP}
+    - {name: dns-udp, port: {{ .Values.gateways.dns.port }}, protocol: UDP}
+{{- end }}
