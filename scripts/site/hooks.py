@@ -29,7 +29,9 @@ EXAMPLES = (
     "examples/grpc/*.js",
     "examples/java/*.java",
     "examples/node/*.js",
-    "deploy/*",
+    "deploy/*.*",
+    "deploy/Containerfile",
+    "deploy/helm/*/values.yaml",
 )
 DESIGNS = (
     "coordinator/**/DESIGN.md",
