@@ -36,6 +36,17 @@ def read(requests: list[Request]) -> list[Any]:
     return [json.loads(request.body) for request in requests]
 
 
+def test_a_lowered_limit_applies_to_a_request_that_was_saved() -> None:
+    batches = [batch(5, put(b"/a", b"x" * 1_500, 5), put(b"/b", b"x" * 1_500, 5))]
+    _, failed = changes_requests("w", 4, batches, SIZE_MAX)
+    progress = Progress(4, request=failed.plan)
+    backlog = Backlog("w", progress, 1_000)
+    backlog.add(batches)
+    assert backlog.repeat(progress) is None
+    (change,) = json.loads(backlog.next().body)["events"][0]["changes"]
+    assert (change["key"], change["truncated"]) == ("/b", True)
+
+
 def test_a_request_has_the_changes_of_several_revisions() -> None:
     batches = [
         batch(5, put(b"/a", b"x", 5), put(b"\xff", b"\xfe", 5)),
