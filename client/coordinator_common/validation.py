@@ -113,12 +113,13 @@ def pairs(values: Mapping[str, str] | None, name: str) -> dict[str, str]:
     return {text(key, name): text(value, name) for key, value in values.items()}
 
 
-def whole(value: int, name: str, at_least: int = 0) -> int:
-    """Returns a number between `at_least` and 2**63 - 1."""
+def whole(value: int, name: str, at_least: int = 0, at_most: int = INT64_MAX) -> int:
+    """Returns a number between `at_least` and `at_most`."""
     if type(value) is not int and (isinstance(value, bool) or not isinstance(value, int)):
         raise InvalidArgument(f"{name} is {shown(value)}, not a whole number")
-    if not at_least <= value <= INT64_MAX:
-        raise InvalidArgument(f"{name} is {shown(value)}, not between {at_least} and 2**63 - 1")
+    if not at_least <= value <= at_most:
+        most = "2**63 - 1" if at_most == INT64_MAX else at_most
+        raise InvalidArgument(f"{name} is {shown(value)}, not between {at_least} and {most}")
     return value
 
 

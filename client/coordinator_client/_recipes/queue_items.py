@@ -16,7 +16,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from coordinator_client._model.values import EventBatch
-from coordinator_client.errors import InvalidArgument
 from coordinator_common import validation
 
 __all__ = ["QueueItem"]
@@ -93,8 +92,7 @@ def item(id: str, value: bytes, *, with_priority: bool) -> QueueItem:
 
 def priority_prefix(priority: int) -> str:
     """Returns the part of an item's id before its number; raises InvalidArgument for an invalid priority."""
-    if validation.whole(priority, "priority") > PRIORITY_MAX:
-        raise InvalidArgument(f"priority is {priority}, more than {PRIORITY_MAX}")
+    validation.whole(priority, "priority", at_most=PRIORITY_MAX)
     return f"{priority:06}-"
 
 

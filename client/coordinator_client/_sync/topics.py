@@ -138,7 +138,7 @@ class Topic(io.LoopBound):
         if isinstance(after, str):
             if not re.fullmatch(r"[0-9]{10}", after):
                 raise errors.InvalidArgument(
-                    f"after is {validation.shown(after)}, not a whole number or the id of a message"
+                    f"after is {validation.shown(after)}, not the id of a message; pass a revision as an int"
                 )
             return TopicReader(self._keys, self.prefix, 0, after)
         if after is not None and not is_within_revision(after):

@@ -98,7 +98,7 @@ def test_topics_and_queues(scene: Scene) -> None:
     with client.session() as session, queue.claim(session, 0) as claim:
         assert claim.item == items[0]
     for priority in (-1, 1_000_000):
-        with pytest.raises(InvalidArgument, match=r"^priority"):
+        with pytest.raises(InvalidArgument, match=r"^priority .* 0 and 999999"):
             queue.put("", priority)
     for kind in ("topic", "queue"):
         with pytest.raises(InvalidArgument, match=f"^{kind} name"):
