@@ -94,9 +94,8 @@ class Backlog:
             # This is far more often an outage than a limit, and so no reason to split a revision.
             due = False
         elif plan.count == 1:
-            # Only the value can be shortened. A timeout or a reset must not cause that, as it may be a mere outage.
-            refused = refusal.status == HTTPStatus.BAD_REQUEST
-            due = refused and size > COMBINED_BYTES_MAX and times >= 5
+            # Only the value can be shortened. That loses data, so what may be a mere outage must not cause it.
+            due = False
         elif refusal.timed_out:
             # The target may have processed the request, so it gets a chance to recognize the id.
             due = times >= (2 if combined or size > SMALL_BYTES else 5)

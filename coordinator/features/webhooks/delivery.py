@@ -111,6 +111,7 @@ class Delivery:
 
     async def _follow(self) -> None:
         """Delivers changes as they happen. Raises RequestError."""
+        self._check_owner()
         with follow(self._owner, self.webhook.selector, self._progress.revision + 1) as feed:
             progress = self._progress
             backlog = Backlog(self.webhook.id, progress, self._settings.webhook_body_bytes_max)
@@ -198,6 +199,10 @@ class Delivery:
     def _check_owner(self) -> None:
         """Raises RequestError if the owner has lost its rights since the last attempt, or was replaced."""
         webhook, accounts = self.webhook, self._owner.state.accounts
+        if accounts.enabled and not webhook.owner:
+            raise permission_denied(
+                "the webhook has no owner, because it was added before authentication was on: add it again"
+            )
         self._owner.require(Range(webhook.selector))
         if accounts.enabled and not accounts.owns(webhook.owner, webhook.owned_at):
             raise permission_denied("the user who created the webhook was deleted")

@@ -215,6 +215,17 @@ async def test_rights_are_checked_again_before_a_request_is_repeated(
     assert stage.metrics[0].failed == attempts
 
 
+async def test_a_webhook_from_before_authentication_says_that_it_has_no_owner(
+    stage: Stage, target: Target
+) -> None:
+    id = await stage.create(target)
+    await stage.use_accounts()
+    await stage.put("/a/1", "secret")
+    state = stage.bus.nodes[0].state
+    await until(lambda: (kv := state.get(progress_key(id))) and b"has no owner" in kv.value)
+    assert not target.bodies
+
+
 async def test_a_key_that_a_user_wrote_has_the_rights_of_that_user(
     stage: Stage, target: Target
 ) -> None:

@@ -82,9 +82,8 @@ async def test_a_request_that_is_too_large_is_cut(tmp_path, target, how, togethe
         assert ("partial" in str(target.bodies)) == together
 
 
-@pytest.mark.parametrize("how", [413, 400])
-async def test_only_a_value_that_was_refused_alone_is_truncated(stage, target, how):
-    accepted = limit(target, 100_000, how)
+async def test_only_a_value_that_was_refused_alone_is_truncated(stage, target):
+    accepted = limit(target, 100_000, 413)
     first = await write(stage, ["/a/large"], size=150_000)
     await write(stage, KEYS[:2], together=True, size=90_000)
     await stage.create(target, **{"from": first})
@@ -99,7 +98,7 @@ async def test_an_outage_splits_no_revision(stage, target, status):
     assert len({(await target.wait()).headers["webhook-id"] for _ in range(8)}) == 1
 
 
-@pytest.mark.parametrize("how", [504, "reset"])
+@pytest.mark.parametrize("how", [400, 504, "reset"])
 async def test_an_outage_truncates_no_value(stage, target, how):
     limit(target, 0, how)
     await stage.create(target, **{"from": await write(stage, ["/a/large"], size=150_000)})
