@@ -61,6 +61,8 @@ BY_KEY: dict[str, Schema] = {
     "port": {"type": "integer", "minimum": 1024, "maximum": 65535},
     "pullPolicy": {"enum": ["", "Always", "IfNotPresent", "Never"]},
     "replicaCount": {"enum": [3, 5]},
+    # Only the registry's host may have a colon, because the tag and the digest are values of their own.
+    "repository": text("([^/@]+/)?[^:@]*"),
     "resources": closed({"requests": AMOUNTS, "limits": AMOUNTS}),
     "size": BYTES,
     "tag": {"type": ["string", "integer"]},

@@ -89,6 +89,8 @@ def test_the_quota_follows_from_the_memory(memory, quota):
     ("values", "message"),
     [
         ({"image": {}}, "Set image.repository"),
+        ({"image": {"repository": "registry.example:5000/coordinator:1"}}, "repository"),
+        ({"tls": {"existingSecretLayout": "shared"}}, "needs tls.existingSecret"),
         ({"replicaCount": 4}, "replicaCount"),
         ({"replicas": 5}, "replicas"),
         ({"resources": {"limits": {"memory": "256Mi"}}}, "at least 512Mi"),

@@ -166,6 +166,17 @@ def test_old_volumes_keep_their_number_of_nodes(release):
     assert release.stored[RECORD]["data"] == {"nodes": "3"}
 
 
+def test_settings_that_a_node_would_refuse_change_nothing(release):
+    settings = {"limits": {"request_size_bytes_max": 10 << 20}}
+    assert "must admit two of the largest requests" in release.prepare(settings=settings)
+    assert not release.stored
+    gateways = {
+        each: {"enabled": True} for each in ("consul", "zookeeper", "eureka", "redis", "dns")
+    }
+    tls = {"certManager": {"enabled": True}}
+    assert not release.prepare(tls=tls, gateways=gateways, ipv6=True, replicaCount=5)
+
+
 def test_a_missing_secret_is_not_replaced_under_running_nodes(release):
     release.stored["statefulsets/coordinator"] = {"spec": {}}
     assert "would not trust a new authority" in release.prepare()

@@ -210,6 +210,9 @@ def plain_manifests(admin):
         check_health(admin)
     admin.run("coordctl snapshot save backup.snapshot")
     admin.coordctl("put /written/after-the-backup ''")
+    # With the label of another release, the block deletes no pod, so the nodes are still running.
+    refused = admin.paste(RESTORE.replace(NODES, f"{NODES}-other"))
+    assert refused.returncode and "is not paused" in refused.stderr
     admin.run(RESTORE)
     assert admin.stored() == admin.written
 

@@ -1,4 +1,4 @@
-"""Checks the number of nodes and creates missing certificates, before Helm changes anything.
+"""Checks the settings and the number of nodes, and creates missing certificates before Helm changes anything.
 
 The Secrets and the ConfigMap that this program writes are not part of the release. Like the volumes, they therefore
 outlast a rollback and an uninstallation. Its argument is a `Plan` in JSON, and it writes files into the current folder.
@@ -16,6 +16,10 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any
+
+from coordinator.errors import ConfigError
+from coordinator.server.gateways import SECTIONS
+from coordinator.settings.load import load
 
 MANUAL = "docs/operate/kubernetes.md"
 TIMEOUT_S = 30
@@ -35,6 +39,8 @@ class Plan:
     secret: str
     files: dict[str, str]
     """The keys `cacert`, `cert` and `key` name the files in the Secret. POD stands for the name of a pod."""
+    settings: dict[str, str]
+    """The environment variables that are the same for all nodes."""
     endpoint: str
     account_folder: str
 
@@ -99,6 +105,17 @@ class Kubernetes:
         return json.loads(text)
 
 
+def check_settings(plan: Plan) -> None:
+    """Exits if a node would refuse the settings. During an update, every pod that restarts gets them."""
+    own = {"name": plan.pods[0], "cluster": ",".join(f"{pod}={pod}:2380" for pod in plan.pods)}
+    for role in ("cert", "key"):
+        own[f"tls_{role}_file"] = own[f"peer_tls_{role}_file"] = plan.files[role]
+    try:
+        load(own, plan.settings, sections=SECTIONS)
+    except ConfigError as error:
+        sys.exit(f"The nodes would refuse their settings: {error}. No pod was changed.")
+
+
 def certs(*arguments: str) -> str:
     return subprocess.check_output(["coordinator", "certs", *arguments], text=True)
 
@@ -125,7 +142,10 @@ def check_certificates(plan: Plan) -> None:
     for pod in plan.pods:
         files = {role: name.replace("POD", pod) for role, name in plan.files.items()}
         if missing := [name for name in files.values() if not Path(name).exists()]:
-            sys.exit(f"The Secret {plan.secret} must exist and contain {', '.join(missing)}.")
+            sys.exit(
+                f"The Secret {plan.secret} must exist and contain {', '.join(missing)}. "
+                "For a Secret of your own, tls.existingSecretLayout selects these names."
+            )
         if plan.source == "chart":
             certified = certs("show", files["cert"]).split()
             if missing := [host for host in plan.hosts[pod] if canonical(host) not in certified]:
@@ -177,6 +197,7 @@ def main() -> None:
     """Runs the program."""
     os.umask(0o077)
     plan = Plan(**json.loads(sys.argv[1]))
+    check_settings(plan)
     kubernetes = Kubernetes(plan)
     exists = kubernetes.download(plan.secret)
     if plan.source == "chart" and not exists:

@@ -6,6 +6,8 @@
 {{- fail "Set only one of tls.existingSecret and tls.certManager.enabled." }}
 {{- else if and $tls.existingSecret $tls.extraHosts }}
 {{- fail "tls.extraHosts can't add hosts to the certificates of tls.existingSecret." }}
+{{- else if and (eq $tls.existingSecretLayout "shared") (not $tls.existingSecret) }}
+{{- fail "tls.existingSecretLayout needs tls.existingSecret." }}
 {{- else if $tls.existingSecret }}
 source: existingSecret
 secret: {{ quote $tls.existingSecret }}

@@ -10,6 +10,7 @@
 {{- $hosts := include "coordinator.hosts" . | fromYaml }}
 {{- $plan := include "coordinator.tls" . | fromYaml }}
 {{- $_ := merge $plan (dict "name" $name "namespace" .Release.Namespace "nodes" .Values.replicaCount "hosts" $hosts) }}
+{{- $_ := set $plan "settings" (include "coordinator.settings" . | fromYaml) }}
 {{- $_ := set $plan "endpoint" (printf "%s.%s.svc:2379" $name .Release.Namespace) }}
 {{- $_ := set $plan "account_folder" "/var/run/secrets/kubernetes.io/serviceaccount" }}
 apiVersion: v1
