@@ -6,7 +6,7 @@ A request contains either whole revisions, or a part of a single revision.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
 from http import HTTPStatus
 from itertools import islice
 
@@ -24,13 +24,21 @@ GROW_AFTER = 16
 """After this many full requests were accepted quickly, a limit that was lowered doubles."""
 
 
+def changes_in(batches: Iterable[MatchedBatch]) -> Iterator[Change]:
+    """Yields the changes of some revisions, except those of the webhooks' own keys, which contain secrets."""
+    for batch in batches:
+        events = [event for event in batch.events if not event.key.startswith(ROOT)]
+        for offset, event in enumerate(events):
+            yield Change(batch, event, offset, offset + 1 == len(events))
+
+
 class Backlog:
     """The changes that the target has not accepted yet."""
 
-    def __init__(self, webhook: str, progress: Progress, size_max: int) -> None:
-        """Continues after `progress`. A revision that is larger than `size_max` bytes is always split."""
+    def __init__(self, webhook: str, progress: Callable[[], Progress], size_max: int) -> None:
+        """`progress` returns how far the delivery has come. A revision above `size_max` bytes is always split."""
         self._webhook = webhook
-        self._revision = progress.revision
+        self._progress = progress
         self._size_max = self._limit = size_max
         self._changes: deque[Change] = deque()
         self._quick = 0
@@ -38,28 +46,20 @@ class Backlog:
     def __len__(self) -> int:
         return len(self._changes)
 
-    def add(self, batches: Iterable[MatchedBatch]) -> None:
-        """Appends the changes of further revisions."""
-        for batch in batches:
-            events = [event for event in batch.events if not event.key.startswith(ROOT)]
-            self._changes.extend(
-                Change(batch, event, offset, offset + 1 == len(events))
-                for offset, event in enumerate(events)
-            )
-
-    def skip_to(self, revision: int) -> None:
-        """Notes that there is nothing to deliver up to a revision. The backlog must be empty."""
-        self._revision = revision
+    def add(self, change: Change) -> None:
+        """Appends a change. All changes of its revision must be added before the next request is made."""
+        self._changes.append(change)
 
     def reaches(self, revision: int) -> bool:
         """Returns whether a change of this revision or a later one is waiting."""
         return bool(self._changes) and self._changes[-1].batch.revision >= revision
 
-    def repeat(self, progress: Progress) -> Request | None:
-        """Rebuilds the request that was under way when `progress` was saved; returns None if that is impossible.
+    def repeat(self) -> Request | None:
+        """Rebuilds the request that was under way when the progress was saved; returns None if that is impossible.
 
-        The changes up to `progress.attempted` must have been added.
+        The changes up to `Progress.attempted` must have been added.
         """
+        progress = self._progress()
         if (plan := progress.request) is None:
             # Nodes of older releases save no plan, but they do save the revision of a failed request.
             count = sum(each.batch.revision <= progress.attempted for each in self._changes)
@@ -115,7 +115,6 @@ class Backlog:
     def remove(self, request: Request, *, quick: bool) -> None:
         """Removes the changes of an accepted request. `quick` says whether the target had much time left."""
         self._drop(_plan_of(request).count)
-        self._revision = request.revision
         self._quick += quick and 2 * len(request.body) > self._limit
         if self._quick >= GROW_AFTER:
             self._limit, self._quick = min(2 * self._limit, self._size_max), 0
@@ -159,7 +158,7 @@ class Backlog:
 
     def _request(self, count: int, change_bytes_max: int, start: int = 0) -> Request:
         changes = list(islice(self._changes, start, start + count))
-        return changes_request(self._webhook, self._revision, changes, change_bytes_max)
+        return changes_request(self._webhook, self._progress().revision, changes, change_bytes_max)
 
 
 def _plan_of(request: Request) -> Plan:

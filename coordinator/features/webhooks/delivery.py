@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, permission_denied
-from coordinator.features.webhooks.backlog import Backlog
+from coordinator.features.webhooks.backlog import Backlog, changes_in
 from coordinator.features.webhooks.definitions import DELIVERIES_MAX, Progress, Sent, Webhook
 from coordinator.features.webhooks.metrics import WebhookMetrics
 from coordinator.features.webhooks.requests import Request, compacted_request
@@ -25,6 +25,7 @@ from coordinator.features.webhooks.sender import NotDelivered, Sender
 from coordinator.features.webhooks.settings import WebhookSettings
 from coordinator.node.serving.feed import Feed, follow
 from coordinator.state.commands import Range
+from coordinator.work.steps import TimeSlicer
 
 SAVE_S = 1.0
 """How long the result of a request may remain unsaved."""
@@ -34,6 +35,8 @@ IDLE_S = 5.0
 """How often an idle webhook checks whether its progress should be saved."""
 RETRY_S = 1.0
 """The pause after the first failure. It doubles with each further one."""
+SAVE_ATTEMPTS = 3
+"""If plans could not be saved this many times in a row, requests are sent without a saved plan."""
 JITTER = 0.2
 """The share by which pauses vary."""
 
@@ -72,6 +75,7 @@ class Delivery:
         self._confirmed = confirmed
         self._metrics = metrics
         self._save_at = 0.0
+        self._failed_saves = 0
         self._loop = asyncio.get_running_loop()
         self._retry_at = 0.0
         self._hold(progress.retry_ms_of(webhook) / 1000 - owner.clock.now_s())
@@ -113,23 +117,30 @@ class Delivery:
         """Delivers changes as they happen. Raises RequestError."""
         self._check_owner()
         with follow(self._owner, self.webhook.selector, self._progress.revision + 1) as feed:
-            progress = self._progress
-            backlog = Backlog(self.webhook.id, progress, self._settings.webhook_body_bytes_max)
-            while feed.seen is None and not backlog.reaches(progress.attempted):
-                backlog.add(await feed.take(0))
-            if request := backlog.repeat(progress):
+            size_max = self._settings.webhook_body_bytes_max
+            backlog = Backlog(self.webhook.id, lambda: self._progress, size_max)
+            while feed.seen is None and not backlog.reaches(self._progress.attempted):
+                await self._fill(backlog, feed, 0)
+            if request := backlog.repeat():
                 await self._send(request, backlog)
             while True:
                 if not backlog:
-                    backlog.add(await feed.take(SAVE_S if self._progress.waiting else IDLE_S))
+                    await self._fill(backlog, feed, SAVE_S if self._progress.waiting else IDLE_S)
                 if not backlog:
                     await self._note_idle(feed)
-                    backlog.skip_to(self._progress.revision)
                     continue
                 next_at = self._loop.time() + GATHER_S
                 await self._send(backlog.next(), backlog)
                 if not backlog:
                     await asyncio.sleep(next_at - self._loop.time())
+
+    async def _fill(self, backlog: Backlog, feed: Feed, timeout_s: float) -> None:
+        """Adds the next changes to the backlog, if there are any within `timeout_s`."""
+        batches = await feed.take(timeout_s)
+        slicer = TimeSlicer(self.webhook.owner)
+        for change in changes_in(batches):
+            backlog.add(change)
+            await slicer.step()
 
     async def _send(self, request: Request, backlog: Backlog | None = None) -> None:
         """Sends a request until the target accepts it, or a smaller one, whose changes then leave the backlog."""
@@ -151,14 +162,25 @@ class Delivery:
         self._progress = replace(self._progress, waiting=True, request=request.plan)
         if self._saved.request != request.plan:
             await self._store()
-        # During an alarm, writes may be refused for a long time, and the changes matter more than a stable id.
-        return self._saved.request == request.plan or bool(self._owner.alarms())
+        if not self._confirmed():
+            return False
+        if self._saved.request == request.plan:
+            self._failed_saves = 0
+            return True
+        # An alarm or a quota may block this write for a long time, and the changes matter more than a stable id.
+        self._failed_saves += 1
+        if self._failed_saves == SAVE_ATTEMPTS:
+            log.warning(
+                "the progress of a webhook can't be saved, so changes may be repeated with other ids",
+                webhook=self.webhook.id,
+            )
+        return self._failed_saves >= SAVE_ATTEMPTS
 
     async def _try(self, request: Request) -> Sent | NotDelivered:
         """Sends a request once, when the target wants it."""
         if (wait_s := self._retry_at - self._loop.time()) > 0:
             await asyncio.sleep(wait_s)
-        if not (await self._announce(request) and self._confirmed()):
+        if not await self._announce(request):
             return NotDelivered("another node may be delivering the webhook")
         try:
             self._check_owner()

@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 import secrets
 from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
 from itertools import groupby
 from typing import Any, NamedTuple, cast
 
@@ -40,7 +42,8 @@ class Request(NamedTuple):
     """It is None if the request contains no changes."""
 
 
-class Change(NamedTuple):
+@dataclass
+class Change:
     """A change, and its place among the changes of its revision that the webhook delivers."""
 
     batch: MatchedBatch
@@ -48,9 +51,13 @@ class Change(NamedTuple):
     offset: int
     last: bool
 
+    @cached_property
+    def _whole(self) -> bytes:
+        return msgspec.json.encode(change_of(self.event))
+
     def encode(self, size_max: int) -> bytes:
         """Returns the change as JSON. Its value is truncated if the result would exceed `size_max` bytes."""
-        change, value_limit = msgspec.json.encode(change_of(self.event)), size_max
+        change, value_limit = self._whole, size_max
         while len(change) > size_max and value_limit:
             value_limit //= 2
             change = msgspec.json.encode(change_of(self.event, value_limit))

@@ -6,7 +6,7 @@ import json
 import random
 from typing import Any
 
-from coordinator.features.webhooks.backlog import Backlog
+from coordinator.features.webhooks.backlog import Backlog, changes_in
 from coordinator.features.webhooks.definitions import Progress
 from coordinator.features.webhooks.requests import Request, compacted_request
 from coordinator.node.reads.watches import MatchedBatch
@@ -25,10 +25,12 @@ def batch(revision: int, *events: Event) -> MatchedBatch:
 
 def changes_requests(webhook, revision, batches, size_max):
     """Yields the requests for a target that accepts everything."""
-    backlog = Backlog(webhook, Progress(revision), size_max)
-    backlog.add(batches)
+    backlog = Backlog(webhook, lambda: Progress(revision), size_max)
+    for change in changes_in(batches):
+        backlog.add(change)
     while backlog:
         yield (request := backlog.next())
+        revision = request.revision
         backlog.remove(request, quick=True)
 
 
@@ -40,9 +42,10 @@ def test_a_lowered_limit_applies_to_a_request_that_was_saved() -> None:
     batches = [batch(5, put(b"/a", b"x" * 1_500, 5), put(b"/b", b"x" * 1_500, 5))]
     _, failed = changes_requests("w", 4, batches, SIZE_MAX)
     progress = Progress(4, request=failed.plan)
-    backlog = Backlog("w", progress, 1_000)
-    backlog.add(batches)
-    assert backlog.repeat(progress) is None
+    backlog = Backlog("w", lambda: progress, 1_000)
+    for change in changes_in(batches):
+        backlog.add(change)
+    assert backlog.repeat() is None
     (change,) = json.loads(backlog.next().body)["events"][0]["changes"]
     assert (change["key"], change["truncated"]) == ("/b", True)
 

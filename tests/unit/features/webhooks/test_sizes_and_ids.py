@@ -188,12 +188,12 @@ async def test_a_new_selection_skips_nothing_of_a_split_revision(tmp_path, targe
         await until(lambda: [each["key"] for each in changes_in(*target.bodies)][-6:] == others)
 
 
-async def test_a_request_waits_for_its_plan_except_during_an_alarm(stage, target, monkeypatch):
-    refused = []
-    stage.runners[0].webhooks._write = lambda *put: asyncio.sleep(0, refused.append(put))
+async def test_a_request_waits_for_its_plan_only_for_some_attempts(stage, target):
+    received = []
+    stage.runners[0].webhooks._write = lambda *_: asyncio.sleep(0, received.append(target.values()))
     await stage.create(target)
     await stage.put("/a/1", "1")
-    await until(lambda: len(refused) > 2)
-    assert not target.bodies
-    monkeypatch.setattr(stage.bus.nodes[0], "alarms", lambda: ["no space"])
     await target.wait_values("1")
+    assert received[:3] == [[]] * 3
+    await stage.put("/a/2", "2")
+    await target.wait_values("1", "2")
