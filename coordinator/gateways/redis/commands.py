@@ -14,7 +14,7 @@ from coordinator.access.changes import change
 from coordinator.audit.entries import Event
 from coordinator.errors import RequestError
 from coordinator.gateways.redis import clients, replies
-from coordinator.gateways.redis.connection import Connection
+from coordinator.gateways.redis.connection import UNINTERRUPTED_MAX, Connection
 from coordinator.gateways.redis.requests import Queued, Request, whole_number
 from coordinator.node.messages import ChannelQuestion
 from coordinator.work.steps import TimeSlicer
@@ -32,6 +32,10 @@ STRING_OVERHEAD_BYTES = 64
 
 SUBSCRIBED_ONLY = (
     "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+)
+_TOO_MANY_ABANDONED = (
+    "EXECABORT Transaction discarded, because unfinished transactions of closed connections exceed "
+    "published_size_bytes_max: try again"
 )
 _HELLO_NEEDS_LOGIN = (
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> option "
@@ -78,6 +82,7 @@ class Commands:
         self._record = record
         self.clients: dict[Connection, None] = {}
         """The open connections."""
+        self.abandoned: set[Connection] = set()
 
     def carry_out(self, client: Connection, request: Request) -> None:
         """Carries out a request, or refuses it."""
@@ -448,6 +453,11 @@ class Commands:
             client.reply(
                 replies.error("EXECABORT Transaction discarded because of previous errors.")
             )
+        elif len(queued) > UNINTERRUPTED_MAX and (
+            sum(each.queued_bytes for each in self.abandoned)
+            > client.node.limits.published_size_bytes_max
+        ):
+            client.reply(replies.error(_TOO_MANY_ABANDONED))
         else:
             client.execute(queued)
 

@@ -30,9 +30,9 @@ from coordinator.work.steps import TimeSlicer
 UNANSWERED_MAX = 1_000
 """Requests without a reply so far; with more, no further ones are read."""
 UNSENT_BYTES = 256 << 10
-"""With more data on the way to a client, its messages wait. So do its requests, if it has yet to log in."""
+"""A client with more unsent data than this gets no further messages. Before its login, its requests wait too."""
 UNSENT_REPLIES_BYTES = 4 << 20
-"""With more data on the way to a client, its requests wait. Libraries send a whole pipeline before they read."""
+"""The requests of a client with more unsent data than this wait. Libraries send a whole pipeline before they read."""
 HANG_UP_S = 0.2
 """A client that closes so soon after its request has not given up on it: it wants no reply."""
 UNREAD_BYTES = 64 << 10
@@ -57,6 +57,8 @@ class Owner(Protocol):
 
     clients: dict[Connection, None]
     """The open connections."""
+    abandoned: set[Connection]
+    """The closed connections whose transactions are still being carried out."""
 
     def carry_out(self, connection: Connection, request: Request) -> None:
         """Carries out a request, which has at least one string."""
@@ -168,6 +170,8 @@ class Connection(asyncio.Protocol):
             self._subscriber.close()
         for task in self._tasks:
             task.cancel()
+        if self._committed:
+            self._owner.abandoned.add(self)
         self._schedule()
 
     # --- requests -------------------------------------------------------------------------------------
@@ -216,6 +220,7 @@ class Connection(asyncio.Protocol):
             if not self._closing or request[0].lower() in (b"publish", b"spublish"):
                 self._owner.carry_out(self, request)
             if not self._committed:
+                self._owner.abandoned.discard(self)
                 self._close_after_last()
                 self._end_together()
             elif not self._scheduler.has_time():
@@ -241,8 +246,11 @@ class Connection(asyncio.Protocol):
 
     def _schedule(self) -> None:
         """Continues with requests that have arrived."""
-        unfinished = self._committed and self.caller.known
-        if not self._scheduled and (unfinished or not self._closing):
+        if self._closing and not self.caller.known:
+            # The client's login has ended, so the rest of its transaction would be refused.
+            self._committed.clear()
+            self._owner.abandoned.discard(self)
+        if not self._scheduled and (self._committed or not self._closing):
             self._scheduled = True
             self._scheduler.turn(self.caller.node.user, Kind.REQUESTS).add_done_callback(
                 self._continue

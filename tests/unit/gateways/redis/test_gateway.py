@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 from coordinator.access.logins import hash_password
+from coordinator.gateways.redis import connection
+from coordinator.gateways.redis.connection import Connection
 from coordinator.node.channels.subscriber import Subscriber
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
@@ -20,7 +22,7 @@ from coordinator.state.commands import (
     RevokeRole,
 )
 from coordinator.state.model import Access, Permission
-from tests.support.waiting import idle
+from tests.support.waiting import idle, until
 from tests.unit.gateways.redis.conftest import WAIT_S, Members, Push, serving
 
 NOT_ALLOWED = (
@@ -291,17 +293,57 @@ async def test_any_password_is_accepted_while_authentication_is_off(members: Mem
         assert await client.ask("PUBLISH", "a", "") == b":0"
 
 
+async def execute(client, texts) -> None:
+    """Publishes messages in a transaction, without reading the reply to `EXEC`."""
+    await client.ask("MULTI")
+    for text in texts:
+        client.send("PUBLISH", "a", text)
+    assert {await client.read() for _ in texts} == {b"+QUEUED"}
+    client.send("EXEC")
+
+
+async def test_a_long_transaction_runs_in_short_turns(members, work_clock, monkeypatch) -> None:
+    work_clock.charge(monkeypatch, Connection, "reply_with", 0.0001)
+    async with members.talk() as client:
+        with work_clock.turns() as turns_s:
+            await execute(client, [b""] * 900)
+            assert await client.read() == [b":0"] * 900
+    assert max(turns_s) < 0.03 and sum(turns_s) > 0.08
+
+
+async def test_transactions_of_closed_connections_are_limited(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(connection, "UNANSWERED_MAX", 10)
+    published, waiting = asyncio.Future(), set()
+    reply_with, texts = Connection.reply_with, [bytes(6000)] * 200
+
+    def reply_late(self, *_):
+        waiting.add(self)
+        reply_with(self, published)
+
+    monkeypatch.setattr(Connection, "reply_with", reply_late)
+    async with serving(tmp_path, Limits(published_size_bytes_max=2_000_000)) as members:
+        for _ in range(2):
+            async with members.talk() as client:
+                await execute(client, texts)
+                assert await client.reader.readline() == b"*200\r\n"
+        abandoned = waiting.pop()._owner.abandoned
+        await until(lambda: len(abandoned) == 2)
+        async with members.talk() as client:
+            await execute(client, texts)
+            assert (await client.read()).startswith(b"-EXECABORT")
+            published.set_result(0)
+            await until(lambda: not abandoned)
+            await execute(client, texts)
+            assert await client.read() == [b":0"] * 200
+
+
 @pytest.mark.parametrize("stays", [True, False])
 async def test_a_long_transaction_is_published_whole(members: Members, stays: bool) -> None:
     texts = [b"%d" % number for number in range(2500)]
     async with members.talk(1) as subscriber:
         await subscriber.ask("SUBSCRIBE", "a")
         async with members.talk() as client:
-            await client.ask("MULTI")
-            for text in texts:
-                client.send("PUBLISH", "a", text)
-            assert {await client.read() for _ in texts} == {b"+QUEUED"}
-            client.send("EXEC")
+            await execute(client, texts)
             client.send("PING")
             if stays:
                 assert await client.read() == [b":1"] * len(texts)
