@@ -7,12 +7,15 @@ variable `SEED` repeats the choices of a run, though not its timing.
 from __future__ import annotations
 
 import random
+import ssl
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass
 from pathlib import Path
+
+import httpx
 
 from coordinator_client import Client, Tls, connect
 from tests.cluster.harness import Cluster
@@ -43,6 +46,14 @@ class Scene:
         return connect(
             self.cluster.endpoints, tls=self.tls, user=USER, password=PASSWORD, timeout_s=WAIT_S
         )
+
+    def http(self) -> httpx.Client:
+        """Returns a new client for the HTTP API of the first node, with all rights."""
+        context = ssl.create_default_context(cafile=self.tls and self.tls.ca_file)
+        if self.tls:
+            context.load_cert_chain(self.tls.cert_file, self.tls.key_file)
+        url = f"{'https' if self.tls else 'http'}://{self.cluster.endpoints[0]}/api/v1/"
+        return self.exits.enter_context(httpx.Client(base_url=url, verify=context, timeout=WAIT_S))
 
 
 class Way(ABC):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import httpx
 import pytest
 from click.testing import CliRunner
 
@@ -12,7 +11,7 @@ from coordinator_client import InvalidArgument, LimitExceeded, TtlCheck, connect
 from tests.cluster.push.harness import WAIT_S, Scene
 from tests.cluster.push.test_channels import connect_redis
 
-pytestmark = [pytest.mark.full, pytest.mark.parametrize("scene", ["plain"], indirect=True)]
+pytestmark = pytest.mark.full
 
 SETTINGS = {"COORDINATOR_WEBHOOK_NETWORKS": "127.0.0.0/8"}
 LIMITS = Limits()
@@ -34,7 +33,7 @@ def test_ttls_of_the_library(scene: Scene) -> None:
     client = scene.client
 
     def write(ttl_s: float) -> None:
-        with connect(scene.cluster.endpoints, request_ttl_s=ttl_s) as other:
+        with connect(scene.cluster.endpoints, tls=scene.tls, request_ttl_s=ttl_s) as other:
             other.put("/a")
 
     def report(ttl_s: float) -> None:
@@ -73,15 +72,14 @@ def test_ttls_of_coordctl(scene: Scene) -> None:
 
 
 def test_ttls_over_http(scene: Scene) -> None:
-    instance = {"address": "127.0.0.1", "port": 80}
+    http, instance = scene.http(), {"address": "127.0.0.1", "port": 80}
     for method, path, fields in (
         ("POST", "sessions", {}),
         ("PUT", "services/web/a{}", instance),
         ("POST", "services/web/b{}/hold", instance),
     ):
         for ttl_s in (*TTLS_S, *BAD_TTLS_S):
-            url = f"http://{scene.cluster.endpoints[0]}/api/v1/{path.format(ttl_s)}"
-            with httpx.stream(method, url, json=fields | {"ttl_s": ttl_s}) as reply:
+            with http.stream(method, path.format(ttl_s), json=fields | {"ttl_s": ttl_s}) as reply:
                 assert reply.is_success == (ttl_s in TTLS_S)
                 assert reply.is_success or b"ttl_s" in reply.read()
 
@@ -109,12 +107,12 @@ def test_channels(scene: Scene) -> None:
     client, name = scene.client, "n" * LIMITS.channel_size_bytes_max
     value = bytes(LIMITS.request_size_bytes_max - len(name))
     others = map(str, range(LIMITS.subscriptions_per_client_max - 2))
-    url = f"http://{scene.cluster.endpoints[0]}/api/v1/channels/{name}"
+    http, url = scene.http(), f"channels/{name}"
     with (
         client.subscribe(name, *others, patterns=[name]) as messages,
         connect_redis(scene) as redis,
     ):
-        for publish in (lambda: redis.publish(name, value), lambda: httpx.post(url, content=value)):
+        for publish in (lambda: redis.publish(name, value), lambda: http.post(url, content=value)):
             publish()
             assert [len(messages.next(WAIT_S).value) for _ in range(2)] == [len(value)] * 2
     with pytest.raises(InvalidArgument, match="channel"):

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import httpx
 import pytest
 
 from tests.cluster.push.harness import WAIT_S, Scene
 from tests.cluster.push.test_limits import run
 
-pytestmark = [pytest.mark.full, pytest.mark.parametrize("scene", ["plain"], indirect=True)]
+pytestmark = pytest.mark.full
 
 
 def test_each_way_of_moving_keys(scene: Scene) -> None:
@@ -25,8 +24,7 @@ def test_each_way_of_moving_keys(scene: Scene) -> None:
         command(f"cp {old} {new}")
 
     def move_over_http(old: str, new: str) -> None:
-        url = f"http://{scene.cluster.endpoints[0]}/api/v1/copy"
-        httpx.post(url, json={"from": old, "to": new, "move": True}).raise_for_status()
+        scene.http().post("copy", json={"from": old, "to": new, "move": True}).raise_for_status()
 
     def export_and_import(old: str, new: str) -> None:
         move(old, new)
