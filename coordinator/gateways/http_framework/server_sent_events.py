@@ -60,7 +60,10 @@ def ping(id: int | None = None) -> bytes:
 
 
 def progress(revision: int | None = None) -> bytes:
-    """Returns a sign of life that a page can see. A watch passes the revision up to which it has sent all changes."""
+    """Returns the event `progress`, which unlike a ping is visible to a page.
+
+    A watch passes the revision up to which it has sent all changes.
+    """
     return event("progress", {} if revision is None else {"revision": revision}, revision)
 
 

@@ -187,10 +187,14 @@ async def _events(
                     piece.clear()
             if piece:
                 yield bytes(piece)
-            elif query.progress or announced < node.state.compacted_revision:
-                # A client that has not asked for progress only gets it when it could not resume after its last event.
+            elif query.progress:
                 announced = feed.seen or announced
                 yield progress(announced)
+            elif announced < node.state.compacted_revision:
+                # A page can't see pings, and could no longer resume after its last event. Every client knows the
+                # event `start` from reconnecting, so that event carries the newer revision.
+                announced = feed.seen or announced
+                yield event("start", {"revision": announced}, announced)
             else:
                 yield ping(feed.seen)
 

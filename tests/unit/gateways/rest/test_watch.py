@@ -142,7 +142,7 @@ async def test_progress_comes_on_request_or_after_compaction(rest: Rest, monkeyp
             pass
         assert b"data" not in await plain.answer.content.readuntil(b": ping\nid: 2\n\n")
         await rest.node.propose(Compact(2), rest.node.timing.deadline())
-        assert await plain.next() == ("progress", {"revision": 2})
+        assert await plain.next() == ("start", {"revision": 2})
     assert (await rest.ask("HEAD", "/watch?key=/a&from=2")).status == 410
     assert (await rest.ask("HEAD", "/watch?key=/a&from=3")).status == 200
 
