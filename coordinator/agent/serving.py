@@ -34,6 +34,7 @@ from coordinator.gateways.dns.messages import ServerInfo
 from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder
 from coordinator.gateways.dns.settings import DnsSettings
+from coordinator.net.datagrams import ReplyingTransport
 from coordinator.net.http.listener import server_log
 from coordinator.net.naming import is_loopback
 from coordinator.server import readiness
@@ -141,8 +142,7 @@ async def running(
         for each in tcp:
             stack.callback((await loop.create_server(listener.connection, sock=each)).close)
         for each in udp:
-            transport, _ = await loop.create_datagram_endpoint(listener.datagrams, sock=each)
-            stack.callback(transport.close)
+            stack.callback(ReplyingTransport(each, listener.datagrams()).close)
         log.info("the agent is ready", host=host.identity.name, address=host.identity.address)
         async with asyncio.TaskGroup() as tasks:
             parts = host.sync.beat(), host.sync.repair(), host.keep_results(), known.review()

@@ -15,6 +15,7 @@ from coordinator.errors import RequestError, listen_error
 from coordinator.gateways.interface import Caller
 from coordinator.limit_log import Excess, report_closed
 from coordinator.net.acceptor import Acceptor
+from coordinator.net.datagrams import ReplyingTransport
 from coordinator.net.encryption import Encryption
 from coordinator.net.listening import listen
 from coordinator.net.naming import split_address
@@ -66,10 +67,9 @@ class UdpPort:
 
     async def start(self) -> None:
         """Begins to serve. Idempotent."""
-        loop = asyncio.get_running_loop()
         for place, bound in enumerate(self._open):
             if isinstance(bound, socket.socket):
-                self._open[place], _ = await loop.create_datagram_endpoint(self._make, sock=bound)
+                self._open[place] = ReplyingTransport(bound, self._make())
 
     def close(self) -> None:
         """Closes the sockets. Idempotent."""
@@ -90,7 +90,6 @@ class _Datagrams(asyncio.DatagramProtocol):
         self._closed = closed
         self._refusal = refusal
         self._transport: asyncio.DatagramTransport
-        self._full = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.DatagramTransport", transport)
@@ -99,19 +98,11 @@ class _Datagrams(asyncio.DatagramProtocol):
     def datagram_received(self, data: bytes, addr: tuple[str | Any, int]) -> None:
         if not self._closed():
             self._protocol.datagram_received(data, addr)
-        elif not self._full and (reply := self._refusal(data)) is not None:
+        elif (reply := self._refusal(data)) is not None:
             self._transport.sendto(reply, addr)
 
     def error_received(self, exc: Exception) -> None:
         self._protocol.error_received(exc)
-
-    def pause_writing(self) -> None:
-        self._full = True
-        self._protocol.pause_writing()
-
-    def resume_writing(self) -> None:
-        self._full = False
-        self._protocol.resume_writing()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._protocol.connection_lost(exc)

@@ -179,27 +179,19 @@ class _Datagrams(asyncio.DatagramProtocol):
     def __init__(self, listener: Listener) -> None:
         self._listener = listener
         self._transport: asyncio.DatagramTransport | None = None
-        self._full = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports are not instances of asyncio's class.
         self._transport = cast(asyncio.DatagramTransport, transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
-
-    def pause_writing(self) -> None:
-        self._full = True
-
-    def resume_writing(self) -> None:
-        self._full = False
 
     def datagram_received(self, data: bytes, addr: tuple[Any, ...]) -> None:
         self._listener.receive(data, addr, self)
 
     def send(self, packet: bytes, receiver: tuple[Any, ...]) -> None:
         """Sends a datagram; drops it if the send buffer is full."""
-        if self._transport is not None and not self._full:
+        if self._transport is not None:
             self._transport.sendto(packet, receiver)
 
 
