@@ -20,6 +20,7 @@ import hashlib
 import ipaddress
 import random
 from collections.abc import Callable, Hashable, Sequence
+from functools import partial
 from typing import NamedTuple, Self
 
 import msgspec
@@ -40,6 +41,7 @@ from coordinator.gateways.consul.services.prepared_queries import PreparedQuerie
 from coordinator.gateways.consul.services.records import (
     INTERFACE,
     SERVERS,
+    Own,
     node_address_of,
     own_of,
     representative,
@@ -66,6 +68,8 @@ from coordinator.gateways.interface import Host
 from coordinator.state.model import SYSTEM
 
 _KINDS = (b"service", b"instances", b"node", b"addr", b"query")
+_FAMILIES = {A: ("lan_ipv4", 4), AAAA: ("lan_ipv6", 16)}
+"""For each type of record, the tag of the address that Consul prefers, and the size of such an address."""
 QUERIED_INSTANCES_MAX = 10_000
 """A prepared query looks at no more, of those that have the first tag that it requires."""
 
@@ -83,6 +87,7 @@ def add_zone(host: Host) -> None:
             own.dns_negative_ttl_s,
             zones.servers,
             PreparedQueries(host.acting_as(SYSTEM)),
+            host.acting_as(SYSTEM).catalog,
         )
 
 
@@ -111,7 +116,10 @@ class ConsulZone(Zone):
         negative_ttl_s: int,
         server_addresses: Callable[[], Sequence[bytes]],
         prepared: PreparedQueries | None = None,
+        hosts: CheckedServices | None = None,
     ) -> None:
+        """The hosts' addresses come from `hosts`, so that a user who may discover only a service gets both families."""
+        self._host_records = hosts or catalog
         self._datacenter = datacenter.encode()
         self._wishes = Wishes()
         super().__init__(catalog, domain, ttl_s, negative_ttl_s, server_addresses)
@@ -230,7 +238,7 @@ class ConsulZone(Zone):
             return self._positive(query, [render.write_text({k: v}, self._ttl) for k, v in pairs])
         instance = record or representative(present)
         address = node_address_of(instance)
-        packed = pack_address(address)
+        packed = self._tagged_of_host(query.type, name, present) or pack_address(address)
         if not packed and query.type in (A, AAAA) and address.isascii():
             return self._hosts([replace(instance, address=address)])
         return self._positive(query, self._addresses(query, (packed,)))
@@ -278,9 +286,26 @@ class ConsulZone(Zone):
         revision: int,
         ttl: int,
     ) -> Answer:
-        asked = key, "placed", self._variant
-        placed = self._chosen.get(asked, revision, lambda: [*map(self._placed, every)])
+        family, place, hosts = None, self._placed, self._host_records
+        if query.type in _FAMILIES:
+            family, place = query.type, partial(self._placed_in_family, query.type)
+            # A change of a host's addresses raises both numbers, and the result of a check only the first.
+            revision = max(revision, min(hosts.changed_at(NODES), hosts.defined_at))
+        asked = key, "placed", family, self._variant
+        placed = self._chosen.get(asked, revision, lambda: [*map(place, every)])
         return super()._of_instances(query, named, placed, key, revision, ttl)
+
+    def _placed_in_family(self, type: int, instance: Instance) -> Instance:
+        """Like `_placed`, but prefers a tagged address: that of the service, or of the host whose address it uses."""
+        placed, own = self._placed(instance), own_of(instance)
+        packed = _tagged(type, own)
+        if not packed and own is not None and (not own.address or placed is not instance):
+            packed = self._tagged_of_host(type, instance.node, [instance])
+        return placed if packed in (b"", placed.packed) else replace(placed, packed=packed)
+
+    def _tagged_of_host(self, type: int, name: str, instances: Sequence[Instance]) -> bytes:
+        record = self._host_records.record(name, (each.service for each in instances))
+        return b"" if record is None else _tagged(type, own_of(record))
 
     def _placed(self, instance: Instance) -> Instance:
         """Returns an instance with the address of its node, if its address is a name that stands for itself."""
@@ -299,6 +324,15 @@ class ConsulZone(Zone):
     def _weight_of(self, instance: Instance) -> int | None:
         passing, warning = weights_of(instance, own_of(instance))
         return warning if instance.state.status == "warning" else passing
+
+
+def _tagged(type: int, own: Own | None) -> bytes:
+    """Returns the tagged IP address of a service or a host for a type of record, or no bytes if it has none."""
+    if own is None or type not in _FAMILIES:
+        return b""
+    tag, size = _FAMILIES[type]
+    packed = pack_address(own.tagged_addresses[tag].address) if tag in own.tagged_addresses else b""
+    return packed if len(packed) == size else b""
 
 
 def _without_datacenter(labels: Labels) -> tuple[Labels, bytes]:
