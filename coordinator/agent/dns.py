@@ -147,7 +147,7 @@ class Answers(Forwarder):
     async def _send(self, packet: bytes, parameters: str) -> Reply:
         """Asks with the token for DNS; if that is refused, as the agent, for what the user `dns` may discover."""
         host, token, now = self._host, self._token, asyncio.get_running_loop().time()
-        send = partial(host.nodes.ask, "PUT", repeatable=True, attempt_s=ATTEMPT_S, retry_s=0)
+        send = partial(host.nodes.read_promptly, "PUT", attempt_s=ATTEMPT_S)
         if now >= self._refused.get(token, now):
             reply = await send(f"{DNS}?{parameters}&own", packet, token=token)
             if reply.status != 403:

@@ -103,6 +103,8 @@ class Nodes:
         self._current = 0
         self._left_answered = False
         """`_Failed.answered` of the last move."""
+        self._reachable: set[str] = set()
+        """The URLs of the nodes that replied when they last failed a request, as a node without a leader does."""
         self._movable: set[asyncio.Timeout] = set()
         """The deadlines of the requests at the current node that may be repeated."""
         self._session = aiohttp.ClientSession(
@@ -150,7 +152,6 @@ class Nodes:
         The refusal of a stale node stands unless a current node answers.
         """
         clock = asyncio.get_running_loop().time
-        headers = {"X-Consul-Token": token} if token else {}
         waits_until, failures, ends_at = clock() + wait_s, 0, 0.0
         refusal: Reply | None = None
         while True:
@@ -164,7 +165,7 @@ class Nodes:
                     if await self.cluster.check(self._urls[number]):
                         continue
                     raise _Failed("the node belongs to another cluster", sent=False)
-                reply = await self._send(method, url, body, headers, limit_s, repeatable, sink)
+                reply = await self._send(method, url, body, token, limit_s, repeatable, sink)
                 if reply.status == 403 and NOT_APPLIED in reply.headers and isinstance(body, bytes):
                     refusal = reply
                 elif not (refusal and repeatable and STALE in reply.headers):
@@ -175,6 +176,10 @@ class Nodes:
             except _Failed as failed:
                 # The blocking queries that move along share the reason of the request that left.
                 answered = failed.answered or (number != self._current and self._left_answered)
+                if failed.answered:
+                    self._reachable.add(self._urls[number])
+                elif not answered:
+                    self._reachable.discard(self._urls[number])
                 self._leave(number, failed)
                 if failed.sent and not repeatable:
                     text = f"rpc error: the request may or may not have been applied: {failed}"
@@ -192,9 +197,31 @@ class Nodes:
                 if not rest:
                     await asyncio.sleep(min(rounds * PAUSE_S, PAUSE_S_MAX) * random.uniform(0.5, 1))
 
+    async def read_promptly(
+        self, method: str, target: str, body: bytes, *, token: str, attempt_s: float
+    ) -> Reply:
+        """Like `ask`, for a read that must not wait for a cluster that is down. It tries each node at most once.
+
+        While the cluster is down, only the nodes that still reply to heartbeats are asked: without a quorum, they can
+        answer from their last state.
+        """
+        if not self.down:
+            return await self.ask(
+                method, target, body, token=token, repeatable=True, attempt_s=attempt_s, retry_s=0
+            )
+        for url in [*self._reachable]:
+            try:
+                return await self._send(
+                    method, f"{url}/v1/{target}", body, token, attempt_s, False, None
+                )
+            except _Failed as failed:
+                if not failed.answered:
+                    self._reachable.discard(url)
+        raise Unavailable("no node can be reached")
+
     async def _find_cluster(self, url: str) -> int:
         try:
-            reply = await self._send("GET", f"{url}/v1/{CLUSTER}", b"", {}, FIND_S, False, None)
+            reply = await self._send("GET", f"{url}/v1/{CLUSTER}", b"", "", FIND_S, False, None)
             # Earlier releases don't know the path.
             return int(reply.body) if reply.status == 200 else 0
         except (_Failed, ValueError):
@@ -205,11 +232,12 @@ class Nodes:
         method: str,
         url: str,
         body: bytes | AsyncIterable[bytes],
-        headers: Mapping[str, str],
+        token: str,
         limit_s: float,
         repeatable: bool,
         sink: Sink | None,
     ) -> Reply:
+        headers = {"X-Consul-Token": token} if token else {}
         options: dict[str, Any] = {"headers": headers, "allow_redirects": False}
         if self._context is not None:
             context = self._context.get()
@@ -241,7 +269,7 @@ class Nodes:
             # The parts of a body can be sent only once.
             sent = NOT_APPLIED not in reply.headers or not isinstance(body, bytes)
             raise _Failed(reply.body.decode(errors="replace"), sent=sent, answered=True)
-        if headers.get("X-Consul-Token") == ANONYMOUS and reply.body == UNKNOWN_TOKEN.encode():
+        if token == ANONYMOUS and reply.body == UNKNOWN_TOKEN.encode():
             return reply._replace(body=b"Permission denied") if reply.status == 403 else reply
         return reply
 

@@ -1,5 +1,6 @@
 """Whose rights an agent's DNS has, and who resolves the host names of instances."""
 
+import contextlib
 import socket
 
 import dns.message
@@ -12,6 +13,7 @@ from structlog.testing import capture_logs
 from coordinator.agent.recursors import addresses_in
 from coordinator.net.outbound import resolver
 from coordinator.state.commands import DeleteUser
+from tests.unit.agent.conftest import Agent
 from tests.unit.agent.test_host import machine_user
 from tests.unit.gateways.dns.test_forwarding import Resolver
 
@@ -110,3 +112,33 @@ def test_a_broken_answer_has_no_addresses():
     (answer,) = recursor(packet)
     assert addresses_in(answer, len(packet)) == [bytes([10, 0, 0, 5])]
     assert not any(addresses_in(answer[:end], len(packet)) for end in range(len(answer)))
+
+
+async def test_no_query_waits_for_a_cluster_that_is_known_to_be_away(tmp_path, monkeypatch):
+    monkeypatch.setattr("coordinator.agent.dns.ATTEMPT_S", 60)
+    with (
+        socket.create_server(("127.0.0.1", 0)) as silent,
+        contextlib.closing(await Resolver(recursor).start()) as server,
+    ):
+        agent = Agent(tmp_path, silent.getsockname()[1])
+        agent.write("dns", recursors=[f"127.0.0.1:{server.address[1]}"])
+        async with agent.running():
+            for kind in "A", "AAAA", "SRV", "TXT", "PTR":
+                assert await found(agent, "web", kind) == "SERVFAIL"
+                for name, tcp in ("9.2.0.192.in-addr.arpa", False), ("nas.home.arpa", True):
+                    assert (await agent.resolve(name, kind, tcp=tcp)).rcode() == dns.rcode.NXDOMAIN
+
+
+async def test_a_service_follows_the_ipv6_address_of_its_host(consul, agent):
+    root, own = await consul.user("root"), await machine_user(consul, "db1")
+    await consul.user("dns", b"/services/web/")
+    await register(consul, "web", "", **root)
+    agent.write("acl", acl={"tokens": {"agent": own["X_Consul_Token"]}})
+    async with agent.running():
+        for address in "fd00::1", "fd00::2", "":
+            host = {"Node": "web", "Address": "10.0.0.1", "TaggedAddresses": {"lan_ipv6": address}}
+            assert (await consul.put("catalog/register", host, **root)).status == 200
+            assert (await consul.get("catalog/node/web", **root)).json
+            assert await found(agent, "web") == ["10.0.0.1"]
+            assert await found(agent, "web", "AAAA") == ([address] if address else "NOERROR")
+            assert bool((await agent.resolve("web.node.consul", "AAAA")).answer) == bool(address)

@@ -102,3 +102,15 @@ async def test_a_blocking_query_leaves_a_node_that_hangs():
         first, second = (request for request in seen if request.method == "GET")
         assert first.host != second.host and second.query["index"] == "7"
         assert float(second.query["wait"].removesuffix("s")) < 600
+
+
+async def test_in_an_outage_only_a_node_that_still_replies_is_read():
+    async with scripted("breaks", "refuses", "breaks", "lags", "breaks", count=3) as (nodes, seen):
+        with pytest.raises(Unavailable):
+            await write(nodes, repeatable=True, retry_s=0)
+        nodes.down = True
+        assert (await nodes.read_promptly("GET", "a", b"", token="", attempt_s=10)).body == b"old"
+        for _ in range(2):
+            with pytest.raises(Unavailable):
+                await nodes.read_promptly("GET", "a", b"", token="", attempt_s=10)
+        assert [each.host for each in seen[3:]] == [seen[1].host] * 2
