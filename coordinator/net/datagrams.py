@@ -54,7 +54,7 @@ class ReplyingTransport(asyncio.DatagramTransport):
             self._protocol.datagram_received(data, (*sender, control))
 
     def sendto(self, data: bytes | bytearray | memoryview, addr: Any = None) -> None:
-        """Sends a reply. `addr` must come from `datagram_received`, because its last item says which address was asked."""
+        """Sends a reply. `addr` must come from `datagram_received`, as it also holds the address that was asked."""
         control = [(level, kind, _as_source(level, info)) for level, kind, info in addr[-1]]
         try:
             self._socket.sendmsg([data], control, 0, addr[:-1])
