@@ -63,9 +63,15 @@ def is_successor(old: bytes, new: bytes) -> bool:
 
 def _program(definition: bytes) -> tuple[object, ...]:
     fields = parse_object(definition) or {}
-    metadata = fields.get("metadata")
-    version = metadata.get("version") if isinstance(metadata, dict) else None
-    return fields.get("address"), fields.get("port"), fields.get("version") or version
+    return program_of(*map(fields.get, ("address", "port", "metadata", "version")))
+
+
+def program_of(
+    address: object, port: object, metadata: object, version: object = None
+) -> tuple[object, ...]:
+    """Returns the address, port and version of an instance. If one of them changes, a new run has begun."""
+    in_metadata = metadata.get("version") if isinstance(metadata, Mapping) else None
+    return address, port, version or in_metadata
 
 
 class Version(NamedTuple):

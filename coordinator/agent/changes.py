@@ -114,10 +114,7 @@ class Changes:
             return await self._report(request, result)
         if running.type != TTL:
             raise ConsulError(500, f'CheckID "{id}" does not have associated TTL')
-        changes = result.status != running.result.status
-        checks.report(running, result)
-        if changes:
-            await self._host.publish(running.check.service_id)
+        await self._host.report(running, result)
         return reply()
 
 

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
+import math
 import random
+import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from urllib.parse import quote
 
@@ -12,23 +15,28 @@ import msgspec
 import structlog
 
 from coordinator.agent import scripts
+from coordinator.agent.folder import SavedResult
 from coordinator.agent.nodes import Reply
 from coordinator.agent.registry import HOST, SCRIPT, LocalCheck, Registry
 from coordinator.agent.watches import Follow
-from coordinator.catalog.health import ALIAS, TTL
+from coordinator.catalog.health import ALIAS, TTL, keeps_result
 from coordinator.catalog.instances import InstanceState
-from coordinator.checks.http_probe import Warned
 from coordinator.checks.probes import NotRun, Prober
-from coordinator.checks.scheduled_check import ResultCounter
 from coordinator.checks.startup import StartupProbes
+from coordinator.checks.verdicts import NotePace, ResultCounter, outcome_of, verdict
 from coordinator.gateways.consul.services.declared_checks import reported
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 
 FIRST_RUN_S = 1.0
 """First runs are spread over this time."""
+RESTORED_S_MAX = 60.0
+"""How long a result counts after it was saved, unless its check runs again. A TTL check has its own deadline."""
+CLOCK_STEP_S_MAX = 1.0
+"""If the results were saved further in the future than this, the clock was set back, and their age is unknown."""
 ALIAS_WAIT_S = 30.0
 """A lost right does not end a blocking query, so an alias of another host notices it after this time."""
 _OF_EXIT_CODE: dict[int | None, str] = {0: "passing", 1: "warning"}
+_EXPIRED = InstanceState("critical", "TTL expired")
 _REFUSED = InstanceState("critical", "The cluster refuses the token of this alias.")
 _MISSING = InstanceState("critical", "The aliased service is missing, or hidden from the token.")
 
@@ -43,16 +51,29 @@ class _RemoteCheck(msgspec.Struct):
 class Running:
     """A check with its result."""
 
-    def __init__(self, check: LocalCheck, result: InstanceState) -> None:
-        self.check = check
+    def __init__(self, check: LocalCheck, subject: tuple[object, ...]) -> None:
+        self.check, self.subject = check, subject
         self.type, self.plan = check.plan()
-        self.result = self.published = result
-        """`published`: the one for the catalog, where a change of only the output is put off."""
-        self.published_at = float("-inf")
+        given = {n: v for n, v in msgspec.structs.asdict(check.definition).items() if v}
+        basis = TTL if self.type == TTL else (subject, given)
+        self.basis = hashlib.sha256(msgspec.json.encode(basis, enc_hook=int)).hexdigest()
+        """A saved result only applies if this digest is equal. The definition itself may contain secrets."""
+        self.initial = self.result = reported(check.definition.status, "")
+        self.published = self.result
+        """The result for the catalog, where a change of only the output is put off."""
+        self.counter = ResultCounter.of(self.plan, None)
+        self.pace = NotePace()
+        self.expires_at = math.inf
+        """The deadline of the result, on the loop's clock. Reports and restored results have one."""
         self.task: asyncio.Task[None] | None = None
         self.expiry: asyncio.TimerHandle | None = None
         self.removal: asyncio.TimerHandle | None = None
         self.publication: asyncio.TimerHandle | None = None
+
+    def inherit(self, result: InstanceState, expires_at: float) -> None:
+        """Continues from an earlier result, which keeps its deadline."""
+        self.result = self.published = result
+        self.counter, self.expires_at = ResultCounter.of(self.plan, result), expires_at
 
     def stop(self) -> None:
         for each in (self.task, self.expiry, self.removal, self.publication):
@@ -66,12 +87,17 @@ class Checks:
     def __init__(
         self,
         node: str,
+        address: str,
         follow: Follow,
         changed: Callable[[], None],
-        overdue: Callable[[str], None],
+        overdue: Callable[[str, Callable[[], bool]], None],
     ) -> None:
-        """`changed`: called when a published result has. `overdue`: with a service that was critical for too long."""
-        self._node = node
+        """`changed` is called when a published result has changed.
+
+        `overdue` is called with the id of a service that was critical for too long, and with a function that tells
+        whether the check has recovered or was replaced since.
+        """
+        self._node, self._address = node, address
         self._follow = follow
         self._changed = changed
         self._overdue = overdue
@@ -84,33 +110,72 @@ class Checks:
         self.running: dict[str, Running] = {}
         self.output_delay_s = 0.0
 
-    def published(self, check: LocalCheck) -> tuple[str, InstanceState]:
-        """Returns the type and the result of a check, also of one that is about to be added."""
-        known = self.running.get(check.id)
-        type = known.type if known is not None and known.check == check else check.plan()[0]
-        return type, reported(check.definition.status, "") if known is None else known.published
+    def prepared(self, registry: Registry, check: LocalCheck) -> Running:
+        """Returns a check as it would run with `registry`. If it is new or has changed, it is not started yet."""
+        old, subject = self.running.get(check.id), registry.subject_of(check, self._address)
+        if old is not None and (old.check, old.subject) == (check, subject):
+            return old
+        new = Running(check, subject)
+        if old is not None and keeps_result(old.type, new.type, new_run=old.subject != subject):
+            new.inherit(old.result, old.expires_at)
+        return new
 
-    def update(self, registry: Registry, restored: Mapping[str, InstanceState] = {}) -> None:
-        """Runs exactly the checks of a registry. As in Consul, one that is replaced keeps its result."""
+    def saved(self) -> dict[str, SavedResult]:
+        """Returns the results that `restore` needs after a restart."""
+        found, to_unix_s = {}, time.time() - self._loop.time()
+        for id, each in self.running.items():
+            deadline = None if each.expires_at == math.inf else each.expires_at + to_unix_s
+            found[id] = SavedResult(
+                each.published.status, each.published.note, each.basis, deadline
+            )
+        return found
+
+    def restore(
+        self, registry: Registry, results: Mapping[str, SavedResult], saved_at: float
+    ) -> None:
+        """Starts the checks of a registry, with those saved results that still apply. `saved_at` is a Unix time."""
+        now = time.time()
+        for id, check in registry.checks.items():
+            running, saved = self.prepared(registry, check), results.get(id)
+            if saved is not None and saved.basis in (None, running.basis):
+                lifetime_s = check.definition.ttl.seconds if running.type == TTL else RESTORED_S_MAX
+                left_s = min(saved.expires_at or math.inf, saved_at + lifetime_s) - now
+                if left_s > 0 and saved_at < now + CLOCK_STEP_S_MAX:
+                    running.inherit(
+                        InstanceState(saved.status, saved.note), self._loop.time() + left_s
+                    )
+                elif running.type == TTL:
+                    running.inherit(_EXPIRED, self._loop.time())
+            self._start(running)
+        self.update(registry)
+
+    def expire_restored(self) -> None:
+        """Ends the restored results that no run has confirmed yet, except for the reports of TTL checks."""
+        for running in self.running.values():
+            if running.type != TTL and running.expires_at < math.inf:
+                self._expire(running)
+
+    def update(self, registry: Registry) -> None:
+        """Runs exactly the checks of a registry."""
         self._registry = registry
         for id in self.running.keys() - registry.checks.keys():
             self.running.pop(id).stop()
         for id, check in registry.checks.items():
-            old = self.running.get(id)
-            if old is None or old.check != check:
-                result = restored.get(id) or self.published(check)[1]
+            old, new = self.running.get(id), self.prepared(registry, check)
+            if new is not old:
                 if old is not None:
                     old.stop()
-                self._start(Running(check, result))
+                self._start(new)
         self._aliases = [r for r in self.running.values() if r.type == ALIAS and r.task is None]
         self._mirror()
 
     def _start(self, running: Running) -> None:
         self.running[running.check.id] = running
         self._plan_removal(running)
+        self._plan_expiry(running, running.expires_at)
         if running.type == TTL:
-            self._plan_expiry(running)
-        elif running.type != ALIAS:
+            return
+        if running.type != ALIAS:
             running.task = self._loop.create_task(self._repeat(running))
         elif running.check.definition.alias_node.lower() not in ("", self._node.lower()):
             running.task = self._loop.create_task(self._mirror_remote(running))
@@ -125,22 +190,36 @@ class Checks:
         await self._prober.close()
 
     def report(self, running: Running, result: InstanceState) -> None:
-        """Takes the report of a program for a TTL check."""
-        self._plan_expiry(running)
+        """Takes a fresh result, from a run of the check or from the program that reports to a TTL check."""
+        self._plan_expiry(running, math.inf)
         self._set(running, result)
 
-    def _plan_expiry(self, running: Running) -> None:
+    def _plan_expiry(self, running: Running, deadline: float) -> None:
+        """Lets the result expire at `deadline`, or after the check's TTL if that is sooner."""
         if running.expiry is not None:
             running.expiry.cancel()
-        expired, ttl = InstanceState("critical", "TTL expired"), running.check.definition.ttl
-        running.expiry = self._loop.call_later(ttl.seconds, self._set, running, expired)
+        if running.type == TTL:
+            deadline = min(deadline, self._loop.time() + running.check.definition.ttl.seconds)
+        running.expires_at = deadline
+        if deadline < math.inf:
+            running.expiry = self._loop.call_at(deadline, self._expire, running)
+
+    def _expire(self, running: Running) -> None:
+        if running.type == TTL:
+            self._set(running, _EXPIRED)
+        elif running.result.status != "critical":
+            running.counter.status = None
+            self._set(running, running.initial)
 
     def _plan_removal(self, running: Running) -> None:
         after_s, service = running.plan.deregister_s, running.check.service_id
         if running.removal is not None:
             running.removal.cancel()
         if running.result.status == "critical" and after_s and service:
-            running.removal = self._loop.call_later(after_s, self._overdue, service)
+            timer: asyncio.TimerHandle = self._loop.call_later(
+                after_s, lambda: self._overdue(service, timer.cancelled)
+            )
+            running.removal = timer
 
     def _set(self, running: Running, result: InstanceState) -> None:
         before, running.result = running.result, result
@@ -151,24 +230,20 @@ class Checks:
             if running.type != ALIAS:
                 self._mirror()
         elif result != running.published and running.publication is None:
-            due = running.published_at + self.output_delay_s
+            due = running.pace.due(result.status, self.output_delay_s)
             running.publication = self._loop.call_at(max(due, 0), self._publish, running)
 
     def _publish(self, running: Running) -> None:
         if running.publication is not None:
             running.publication.cancel()
         running.publication = None
-        running.published, running.published_at = running.result, self._loop.time()
-        self._changed()
+        if running.result != running.published:
+            new_status = running.result.status != running.published.status
+            running.pace.record_write(self._loop.time(), new_status=new_status)
+            running.published = running.result
+            self._changed()
 
     async def _repeat(self, running: Running) -> None:
-        plan = running.plan
-        counter = ResultCounter(
-            plan.failures_before_critical,
-            plan.successes_before_passing,
-            None,
-            plan.failures_before_warning,
-        )
         # A script may be expensive or have side effects, so it never runs more often than it would under Consul.
         probed = running.check.service_id != HOST and running.type != SCRIPT
         startup = StartupProbes(self._loop.time()) if probed else StartupProbes()
@@ -176,28 +251,20 @@ class Checks:
         while True:
             began = self._loop.time()
             with contextlib.suppress(NotRun):
-                status, output = await self._run(running)
-                passed = status != "critical"
-                counted = counter.observe(passed) if startup.observe(passed) else None
-                if counted == ("passing" if passed else "critical"):
-                    self._set(running, reported(status, output))
-                elif counted == "warning" and not passed:
-                    self._set(running, reported(counted, output))
+                if result := verdict(await self._run(running), running.counter, startup):
+                    self.report(running, result)
             now = self._loop.time()
-            await asyncio.sleep(startup.plan(began, now, now + plan.interval_s) - now)
+            await asyncio.sleep(startup.plan(began, now, now + running.plan.interval_s) - now)
 
-    async def _run(self, running: Running) -> tuple[str, str]:
+    async def _run(self, running: Running) -> InstanceState:
         if running.type != SCRIPT:
-            failure = await self._prober.probe(running.plan)
-            if failure is None:
-                return "passing", ""
-            return "warning" if isinstance(failure, Warned) else "critical", str(failure)
+            return outcome_of(await self._prober.probe(running.plan))
         try:
             async with asyncio.timeout(running.plan.timeout_s):
                 code, output = await scripts.run(running.check.command)
         except TimeoutError:
-            return "critical", f"Timed out ({running.plan.timeout_s:g}s) running check"
-        return _OF_EXIT_CODE.get(code, "critical"), output
+            return reported("critical", f"Timed out ({running.plan.timeout_s:g}s) running check")
+        return reported(_OF_EXIT_CODE.get(code, "critical"), output)
 
     def _mirror(self) -> None:
         """Updates the aliases of this host. They leave other aliases out: two could mirror each other for ever."""
@@ -210,7 +277,7 @@ class Checks:
             ]
             if ids & self._registry.maintenance.keys() or ids - {HOST, *self._registry.services}:
                 found.append("critical")
-            self._set(alias, _mirrored(found))
+            self.report(alias, _mirrored(found))
 
     async def _mirror_remote(self, alias: Running) -> None:
         wanted, presence = alias.check.definition.alias_service, None
@@ -219,14 +286,14 @@ class Checks:
                 if presence is not None:
                     presence.cancel()
                 if reply.status == 403:
-                    self._set(alias, _REFUSED)
+                    self.report(alias, _REFUSED)
                     continue
                 checks = msgspec.json.decode(reply.body, type=list[_RemoteCheck])
                 found = [c.status for c in checks if c.service_id in (HOST, wanted)]
                 if found and wanted and all(c.service_id != wanted for c in checks):
                     presence = tasks.create_task(self._mirror_presence(alias, _mirrored(found)))
                 else:
-                    self._set(alias, _mirrored(found or ["critical"]))
+                    self.report(alias, _mirrored(found or ["critical"]))
 
     async def _mirror_presence(self, alias: Running, of_node: InstanceState) -> None:
         """For a service that shows no checks: it may have none, or be gone, or be hidden from the token."""
@@ -234,7 +301,7 @@ class Checks:
             if reply.status != 403:
                 node = msgspec.json.decode(reply.body)
                 present = node and alias.check.definition.alias_service in node["Services"]
-                self._set(alias, of_node if present else _MISSING)
+                self.report(alias, of_node if present else _MISSING)
 
     def _follow_node(self, alias: Running, view: str) -> AsyncIterator[Reply]:
         def token() -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import time
 import uuid
 from collections.abc import Mapping
 from pathlib import Path
@@ -11,15 +10,23 @@ from pathlib import Path
 import msgspec
 
 from coordinator.agent.registry import Registry
-from coordinator.catalog.instances import InstanceState
 from coordinator.errors import ConfigError
 from coordinator.gateways.consul.durations import Duration
 from coordinator_common.files import private
 
 SAVE_PERIOD_S = 20.0
 """The results are saved this often, so the age of their file shows when the agent last ran."""
-RESULTS_AGE_S_MAX = 40.0
-"""An agent that was stopped for longer begins its checks anew. For a TTL check, the limit is its TTL."""
+
+
+class SavedResult(msgspec.Struct, frozen=True):
+    """The result of a check, as it is kept for a restart. Earlier releases only wrote the status and the note."""
+
+    status: str
+    note: str = ""
+    basis: str | None = None
+    """A digest of what the result applies to."""
+    expires_at: float | None = None
+    """The result's deadline in Unix time, if it has one."""
 
 
 class Folder:
@@ -77,20 +84,15 @@ class Folder:
         tokens = {name: each for name, each in (self.tokens() | {kind: token}).items() if each}
         private.replace(self._tokens, msgspec.json.encode(tokens))
 
-    def results(self, registry: Registry) -> dict[str, InstanceState]:
-        """Returns the results of those checks for which they are recent enough."""
+    def results(self) -> tuple[dict[str, SavedResult], float]:
+        """Returns the saved results by the ids of their checks, and the Unix time at which they were saved."""
         try:
-            stopped_s = abs(time.time() - self._results.stat().st_mtime) - SAVE_PERIOD_S
-            saved = msgspec.json.decode(self._results.read_bytes(), type=dict[str, InstanceState])
+            saved = msgspec.json.decode(self._results.read_bytes(), type=dict[str, SavedResult])
+            return saved, self._results.stat().st_mtime
         except (OSError, msgspec.DecodeError):
-            return {}
-        return {
-            id: saved[id]
-            for id, check in registry.checks.items()
-            if id in saved and stopped_s < (check.definition.ttl.seconds or RESULTS_AGE_S_MAX)
-        }
+            return {}, 0.0
 
-    def save_results(self, results: Mapping[str, InstanceState]) -> None:
+    def save_results(self, results: Mapping[str, SavedResult]) -> None:
         """If that fails, the old ones must not be taken for current."""
         try:
             private.replace(self._results, msgspec.json.encode(results), durable=False)

@@ -15,7 +15,7 @@ import structlog
 from msgspec.structs import asdict
 
 from coordinator.agent import watches
-from coordinator.agent.checks import Checks
+from coordinator.agent.checks import Checks, Running
 from coordinator.agent.config import ADVERTISED, RELOADED, Config
 from coordinator.agent.events import Events
 from coordinator.agent.folder import SAVE_PERIOD_S, Folder
@@ -27,6 +27,9 @@ from coordinator.errors import ConfigError
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import host_protocol as protocol
 from coordinator.gateways.consul.services.requests import CatalogService
+
+RENEWALS_SAVE_S = 1.0
+"""The deadlines of reports that change no result are saved after this time, so that many share one write."""
 
 log = structlog.get_logger()
 
@@ -47,7 +50,9 @@ class AgentHost:
         self.options, self.registry = config.options, config.registry
         self.nodes = nodes
         self.sync = Sync(nodes, identity, self)
-        self.checks = Checks(identity.name, self._follow, self._results_changed, self._remove)
+        self.checks = Checks(
+            identity.name, identity.address, self._follow, self._results_changed, self._remove
+        )
         self.checks.output_delay_s = self.options.check_update_interval.seconds
         self.changed = asyncio.Event()
         """Is set and replaced when the registry changes."""
@@ -61,14 +66,17 @@ class AgentHost:
         self._events = Events(identity.name, lambda: self.registry, lambda: self.sync.began)
         self._removals: set[asyncio.Task[None]] = set()
         self._unsaved = asyncio.Event()
+        self._renewals: asyncio.TimerHandle | None = None
+        self._saving: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
         """Begins the checks and watches, and joins the cluster if it can be reached."""
         if self._ignored:
             log.info("these settings of Consul have no effect", names=" ".join(self._ignored))
-        self.checks.update(self.registry, self._folder.results(self.registry))
+        self.checks.restore(self.registry, *self._folder.results())
+        self._unsaved.set()
         await self.nodes.cluster.choose()
-        await self.sync.start()
+        await self.sync.start(if_lost=self.checks.expire_restored)
         self._watch(self._first.watches)
 
     async def close(self) -> None:
@@ -76,7 +84,9 @@ class AgentHost:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, self.checks.close(), return_exceptions=True)
-        self._folder.save_results(self._results())
+        if self._saving is not None:
+            await self._saving  # Its older results must not replace the last ones.
+        self._folder.save_results(self.checks.saved())
 
     # --- changes ----------------------------------------------------------------------------------------
 
@@ -117,11 +127,17 @@ class AgentHost:
             elif entry is not None:  # A removal is left to the repair.
                 await self.sync.write(id, entry._replace(token=caller))
 
-    async def publish(self, id: str) -> None:
-        """Writes a service now, if it has changed. A failure is left to the repair."""
-        async with self.sync.lock:
-            with contextlib.suppress(ConsulError):
-                await self.sync.write(id, self.entry(id))
+    async def report(self, running: Running, result: InstanceState) -> None:
+        """Takes a program's report for a TTL check. A new status is written now; a failure is left to the repair."""
+        id, changes = running.check.service_id, result.status != running.result.status
+        self.checks.report(running, result)
+        if self._renewals is None:
+            loop = asyncio.get_running_loop()
+            self._renewals = loop.call_later(RENEWALS_SAVE_S, self._unsaved.set)
+        if changes:
+            async with self.sync.lock:
+                with contextlib.suppress(ConsulError):
+                    await self.sync.write(id, self.entry(id))
 
     async def reload(self) -> None:
         """Applies the files. Raises ConsulError, and changes nothing, if one is invalid."""
@@ -175,15 +191,18 @@ class AgentHost:
         self.changed.set()
         self.changed = asyncio.Event()
 
-    def _remove(self, id: str) -> None:
+    def _remove(self, id: str, is_called_off: Callable[[], bool]) -> None:
         def edit(registry: Registry) -> None:
-            registry.remove_service(id)
-            self.sync.failed.add(id)
+            # While this change waited for others, the service may have recovered, or a new run may have taken its id.
+            if not is_called_off():
+                registry.remove_service(id)
+                self.sync.failed.add(id)
 
         async def remove() -> None:
             try:
                 await self.change(edit)
-                log.info("removed a service whose check failed for too long", id=id)
+                if id not in self.registry.services:
+                    log.info("removed a service whose check failed for too long", id=id)
             except ConsulError as error:
                 log.error("a failing service can't be removed", id=id, reason=error.message)
 
@@ -202,10 +221,10 @@ class AgentHost:
                 async with asyncio.timeout(SAVE_PERIOD_S):
                     await self._unsaved.wait()
             self._unsaved.clear()
-            await asyncio.to_thread(self._folder.save_results, self._results())
-
-    def _results(self) -> dict[str, InstanceState]:
-        return {id: running.published for id, running in self.checks.running.items()}
+            self._renewals = None
+            save = asyncio.to_thread(self._folder.save_results, self.checks.saved())
+            self._saving = asyncio.create_task(save)
+            await asyncio.shield(self._saving)
 
     # --- watches ----------------------------------------------------------------------------------------
 
@@ -249,7 +268,8 @@ class AgentHost:
     def _entry_in(self, registry: Registry, id: str) -> Entry | None:
         checks, maintenance = [], registry.maintenance.get(id)
         for check in registry.checks_of(id):
-            type, result = self.checks.published(check)
+            running = self.checks.prepared(registry, check)
+            result = running.published
             checks.append(
                 protocol.HostedCheck(
                     check_id=check.id,
@@ -257,7 +277,7 @@ class AgentHost:
                     notes=check.definition.notes,
                     status=result.status,
                     output="" if self.options.discard_check_output else result.note,
-                    type=type,
+                    type=running.type,
                 )
             )
         if id == HOST:

@@ -67,7 +67,8 @@ GROUPS = (
     Group(HONOURED, "enable_local_script_checks enable_script_checks", "both allow scripts in files only"),
     Group(HONOURED, "leave_on_terminate skip_leave_on_interrupt",
           "unlike Consul's, the agent does not leave at a signal by default"),
-    Group(HONOURED, "auto_reload_config check_update_interval discard_check_output log_level log_json", ""),
+    Group(HONOURED, "check_update_interval", "a new output of a check that does not pass may be written sooner"),
+    Group(HONOURED, "auto_reload_config discard_check_output log_level log_json", ""),
 
     Group(REFUSED, "server", "an agent is no server: run `coordinator serve` instead"),
     Group(REFUSED, "ports.https", "the agent serves only HTTP, to the programs on its host"),

@@ -16,6 +16,7 @@ from coordinator.gateways.consul.services import declared_checks, requests
 from coordinator.gateways.consul.services.replies import is_reserved
 from coordinator.settings.core import Limits
 from coordinator_common.check_definitions import Check, InvalidCheck, parse_check
+from coordinator_common.runs import program_of
 from coordinator_common.service_rules import CHECKS_MAX, id_fault
 
 HOST = ""
@@ -96,6 +97,14 @@ class Registry(msgspec.Struct):
     def checks_of(self, id: str) -> list[LocalCheck]:
         """Returns the checks of a service, or of the host."""
         return [check for check in self.checks.values() if check.service_id == id]
+
+    def subject_of(self, check: LocalCheck, host_address: str) -> tuple[object, ...]:
+        """Returns what a check's result is about, which is the host or one run of a service."""
+        if check.service_id == HOST:
+            return (host_address,)
+        given = self.services[check.service_id].definition
+        program = program_of(given.address or host_address, given.port, given.meta)
+        return given.name, given.id, *program
 
     def add_service(
         self,

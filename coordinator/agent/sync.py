@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import random
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple, Protocol
 from urllib.parse import quote, urlencode
 
@@ -23,6 +24,10 @@ FORMER_BEATS_MAX = 20
 """For this many heartbeats, a new agent waits for the end of another host with its id."""
 
 log = structlog.get_logger()
+
+
+class _NotJoined(Unavailable):
+    """The catalog does not have the host, or has it from another agent."""
 
 
 class Identity(NamedTuple):
@@ -148,9 +153,11 @@ class Sync:
             )
         return reply.checked()
 
-    async def start(self) -> None:
-        """Joins the cluster, if it can be reached now."""
+    async def start(self, if_lost: Callable[[], None]) -> None:
+        """Joins the cluster, if it can be reached now. First calls `if_lost`, unless the host is still alive there."""
         if await self._beat():
+            if HOST not in self._marks:
+                if_lost()
             await self._repair([HOST])
 
     async def beat(self) -> None:
@@ -271,8 +278,11 @@ class Sync:
             return
         if self._left or self._written.get(id) == (entry, mark):
             return
-        if self._nodes.down or (id != HOST and entry is not None and HOST not in self._marks):
+        is_new_service = id != HOST and entry is not None and mark is None
+        if self._nodes.down or (is_new_service and HOST not in self._marks):
             raise Unavailable("the host has not joined")
+        if id == HOST and mark is None:
+            await self._update_listed()
         # Until the reply, either version may be there.
         written = self._written.pop(id, None)
         if written is not None and entry is not None and mark is None:
@@ -291,8 +301,23 @@ class Sync:
             path = protocol.SERVICE if id else protocol.HOST
             self._marks[id] = int(await self.ask("PUT", path, *entry, hold_s=hold_s))
         except ConsulError as error:
-            raise Unavailable(error.message) if error.code == CONFLICT else error from None
+            raise _NotJoined(error.message) if error.code == CONFLICT else error from None
         self._written[id] = entry, self._marks[id]
+
+    async def _update_listed(self) -> None:
+        """Updates the listed services before the host returns, as their old results would then count again."""
+        for id in self._marks.keys() - {HOST}:
+            entry = self._wanted.entry(id)
+            try:
+                await self.write(id, entry)
+            except _NotJoined:
+                return
+            except Unavailable:
+                raise
+            except ConsulError:
+                # The repair tries this service again, and logs why it is refused.
+                with contextlib.suppress(ConsulError):
+                    await self.report(id, entry)
 
     async def stop(self) -> None:
         """Sends a last heartbeat, so that a restart has the whole TTL."""

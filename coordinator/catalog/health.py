@@ -34,6 +34,14 @@ def is_lost(record: Instance) -> bool:
     return has_agent(record) and record.checks[HOST_CHECK].status == "critical"
 
 
+def keeps_result(old_kind: object, kind: object, *, new_run: bool) -> bool:
+    """Returns whether a check that is registered again through Consul's API keeps its result, at a node or an agent.
+
+    In Consul it always does. Here, the result of a probe applies neither to a new run nor to another kind of probe.
+    """
+    return kind == TTL or (kind == old_kind and (kind == ALIAS or not new_run))
+
+
 def with_health(
     instance: Instance, own: InstanceState, results: Mapping[str, CheckResult]
 ) -> Instance:

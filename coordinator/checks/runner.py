@@ -15,18 +15,19 @@ from typing import Any
 
 import structlog
 
+from coordinator.catalog.health import CheckResult
 from coordinator.catalog.instances import Instance, parse_state
 from coordinator.catalog.interface import CheckedServices
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.checks import transactions
 from coordinator.checks.aliases import Aliases, mirror
-from coordinator.checks.http_probe import Warned
 from coordinator.checks.lost_hosts import LostHosts
 from coordinator.checks.probes import NotRun, Prober
 from coordinator.checks.scheduled_check import ScheduledCheck, result_to_write
 from coordinator.checks.scheduling import ConcurrencyLimit, Schedule
 from coordinator.checks.settings import CheckSettings
 from coordinator.checks.startup import StartupProbes
+from coordinator.checks.verdicts import outcome_of, verdict
 from coordinator.errors import RequestError
 from coordinator.gateways.interface import Background, Host
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
@@ -223,10 +224,12 @@ class CheckRunner:
             self._forget(checks.pop(name))
         for name, seen in instance.checks.items():
             scheduled = checks.get(name)
-            if scheduled is None or not scheduled.matches(instance):
+            known = self._catalog.result(*pair, name)
+            if scheduled is None or not scheduled.matches(instance) or scheduled.was_reset(known):
                 if scheduled is not None:
                     self._forget(scheduled)
-                scheduled = checks[name] = self._new_check(instance, name, now)
+                scheduled = checks[name] = self._new_check(instance, name, known, now)
+            scheduled.had_result = scheduled.periodic and known is not None
             # An instance in maintenance is not removed, however long its checks fail.
             maintained = instance.state.status == MAINTENANCE
             scheduled.note_status("" if maintained else seen.status, now)
@@ -235,17 +238,21 @@ class CheckRunner:
                 scheduled.hurry(now)
             self._plan(scheduled)
 
-    def _new_check(self, instance: Instance, name: str, now: float) -> ScheduledCheck:
-        known = self._catalog.result(instance.service, instance.id, name)
+    def _new_check(
+        self, instance: Instance, name: str, known: CheckResult | None, now: float
+    ) -> ScheduledCheck:
         scheduled = ScheduledCheck(instance, name, known, self._limits)
         self._next_first_run = max(now, self._next_first_run)
-        scheduled.plan_first(now, self._next_first_run, scheduled.counter.status is not None)
+        # A result that is older than the definition may be that of another target, so it is verified soon.
+        recent = known is not None and known.mod_revision >= instance.mod_revision
+        trusted = recent and scheduled.counter.status is not None
+        scheduled.plan_first(now, self._next_first_run, trusted)
         if scheduled.due == self._next_first_run:
             self._next_first_run += 1 / FIRST_RUNS_PER_S
         probed = scheduled.check is not None and scheduled.alias is None
         if probed and scheduled.counter.status != "passing":
             scheduled.startup = StartupProbes(now - self._age_s(instance))
-            if scheduled.counter.status is not None:
+            if trusted:
                 self._plan_startup_probe(scheduled, now)
         return scheduled
 
@@ -373,29 +380,29 @@ class CheckRunner:
         return None
 
     async def _write_result(self, scheduled: ScheduledCheck, failure: str | None) -> None:
-        """Counts the result of a run, and writes the status of the check if it has changed."""
+        """Counts the result of a run, and writes the result of the check if it has changed."""
         instance = self._catalog.instance(*scheduled.pair)
         revision = self._assignment.held.get(slot_of(*scheduled.pair))
         if instance is None or revision is None or not scheduled.matches(instance):
             return
-        passed = failure is None or isinstance(failure, Warned)
-        status = scheduled.counter.observe(passed) if scheduled.startup.observe(passed) else None
-        if status is None:
-            return
-        if status == "passing" and isinstance(failure, Warned):
-            status = "warning"
         known = self._catalog.result(*scheduled.pair, scheduled.name)
+        result = verdict(outcome_of(failure), scheduled.counter, scheduled.startup)
+        if result is None or scheduled.was_reset(known):
+            return
+        status, now = result.status, self._loop.time()
         of_node = scheduled.alias is not None and not scheduled.alias.id
-        guarded = (
-            of_node and status == "critical" and self._lost.guards(instance, self._loop.time())
+        guarded = of_node and status == "critical" and self._lost.guards(instance, now)
+        note_is_due = now >= scheduled.pace.due(status)
+        state = result_to_write(
+            scheduled, instance, known, status, result.note, guarded, note_is_due
         )
-        state = result_to_write(scheduled, instance, known, status, str(failure or ""), guarded)
         scheduled.settled = of_node and status == "passing" and state is None
         if state is not None:
             slot = slot_of(*scheduled.pair)
-            await self._write(
-                transactions.write_result(instance, slot, revision, scheduled.name, state)
-            )
+            txn = transactions.write_result(instance, slot, revision, scheduled.name, state)
+            if await self._write(txn):
+                new_status = known is None or known.state.status != status
+                scheduled.pace.record_write(now, new_status=new_status)
 
     async def _remove(self, scheduled: ScheduledCheck) -> None:
         """Removes an instance because one of its checks failed for too long."""

@@ -9,8 +9,10 @@ from typing import Any
 from coordinator.catalog.health import TTL, CheckResult, is_current
 from coordinator.catalog.instances import Instance, InstanceState
 from coordinator.checks.startup import StartupProbes
+from coordinator.checks.verdicts import NotePace, ResultCounter
 from coordinator.settings.core import Limits
 from coordinator_common.check_definitions import Alias, Check, InvalidCheck, parse_check
+from coordinator_common.runs import program_of
 
 RECHECK_S = 10.0
 """How often the result of a check that can't be run is verified, and written again if it is missing."""
@@ -20,49 +22,6 @@ SETTLED_FACTOR = 10
 
 JITTER = 0.05
 """The share of the interval by which runs vary, so that checks that began together drift apart."""
-
-
-class ResultCounter:
-    """Counts consecutive failures and successes; the status changes when there are enough of them."""
-
-    __slots__ = (
-        "_failures",
-        "_failures_needed",
-        "_successes",
-        "_successes_needed",
-        "_warning_at",
-        "status",
-    )
-
-    def __init__(
-        self,
-        failures_before_critical: int,
-        successes_before_passing: int,
-        status: str | None,
-        failures_before_warning: int = 0,
-    ) -> None:
-        self._warning_at = failures_before_warning
-        self._failures_needed = failures_before_critical
-        self._successes_needed = successes_before_passing
-        self._failures = self._successes = 0
-        self.status = status
-        """`passing`, `warning` or `critical`; None: there have not been enough runs."""
-
-    def observe(self, passed: bool) -> str | None:
-        """Counts the result of a run; returns the new status."""
-        if passed:
-            self._failures = 0
-            self._successes += 1
-            if self._successes >= self._successes_needed:
-                self.status = "passing"
-        else:
-            self._successes = 0
-            self._failures += 1
-            if self._failures >= self._failures_needed:
-                self.status = "critical"
-            elif self._failures == self._warning_at and self.status == "passing":
-                self.status = "warning"
-        return self.status
 
 
 class ScheduledCheck:
@@ -78,8 +37,10 @@ class ScheduledCheck:
         "due",
         "error",
         "failed",
+        "had_result",
         "id",
         "name",
+        "pace",
         "removable_from",
         "running",
         "service",
@@ -103,7 +64,11 @@ class ScheduledCheck:
             )
         except InvalidCheck as error:
             self.error = str(error)
-        self.counter = self._counter(instance, known)
+        current = known is not None and is_current(fields, instance, known)
+        self.counter = ResultCounter.of(self.check, known.state if known and current else None)
+        self.had_result = False
+        """Whether the catalog had a result of this periodic check when the instance last changed."""
+        self.pace = NotePace()
         self.startup = StartupProbes()
         self.due: float | None = None
         """When the next run begins; None: this check is not run."""
@@ -121,20 +86,6 @@ class ScheduledCheck:
         self.removable_from = 0.0
         """When the next attempt to remove the instance may begin."""
 
-    def _counter(self, instance: Instance, known: CheckResult | None) -> ResultCounter:
-        status = None
-        if known is not None and is_current(instance.check_definitions[self.name], instance, known):
-            status = known.state.status if known.state.status in ("passing", "critical") else None
-        check = self.check
-        if check is None:
-            return ResultCounter(1, 1, status)
-        return ResultCounter(
-            check.failures_before_critical,
-            check.successes_before_passing,
-            status,
-            check.failures_before_warning,
-        )
-
     @property
     def pair(self) -> tuple[str, str]:
         """Service and id of the instance."""
@@ -151,8 +102,12 @@ class ScheduledCheck:
         return None if self.check is None else self.check.alias
 
     def matches(self, instance: Instance) -> bool:
-        """Whether the instance still declares exactly this check."""
+        """Whether the instance is still the same run of its program, and declares exactly this check."""
         return self.basis == _basis(instance, self.name)
+
+    def was_reset(self, known: CheckResult | None) -> bool:
+        """Whether the stored result was deleted. Only that shows a new run that has the same fields and session."""
+        return self.had_result and known is None
 
     def note_status(self, status: str, now: float) -> None:
         """Records the status of the check as clients see it."""
@@ -200,7 +155,8 @@ class ScheduledCheck:
 def _basis(instance: Instance, name: str) -> tuple[object, ...]:
     """Returns all that the check depends on."""
     definition = instance.check_definitions.get(name)
-    return definition, instance.address, instance.port, instance.session
+    program = program_of(instance.address, instance.port, instance.metadata, instance.version)
+    return definition, program, instance.session, instance.create_revision
 
 
 def result_to_write(
@@ -210,10 +166,11 @@ def result_to_write(
     status: str,
     note: str,
     guarded: bool = False,
+    note_is_due: bool = False,
 ) -> InstanceState | None:
-    """Returns the result to write after a run; None: the stored result is the same.
+    """Returns the result to write after a run, or None if the stored result stays.
 
-    A stored result that is older than the present definition is also replaced if only its note differs.
+    If only the note differs, the stored result is replaced if `note_is_due`, or if it is older than the definition.
     """
     definition = instance.check_definitions[scheduled.name]
     state = InstanceState(status, note, guarded)
@@ -222,6 +179,6 @@ def result_to_write(
         return None
     if known is None or not is_current(definition, instance, known):
         return state
-    older = known.mod_revision < instance.mod_revision
-    same = known.state.status == status and (not older or known.state.note == note)
+    note_counts = note_is_due or known.mod_revision < instance.mod_revision
+    same = known.state.status == status and (not note_counts or known.state.note == note)
     return None if same and known.state.guarded == guarded else state

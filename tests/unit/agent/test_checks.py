@@ -7,7 +7,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from coordinator.checks.scheduled_check import ResultCounter
+from coordinator.checks.verdicts import ResultCounter
 from tests.support.certificates import Authority
 from tests.support.waiting import until
 from tests.unit.agent.conftest import shows

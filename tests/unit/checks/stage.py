@@ -168,3 +168,26 @@ async def target(silent: bool = False) -> AsyncIterator[Target]:
         yield made
     finally:
         await made.shut()
+
+
+class ScriptedProbes:
+    """Replaces all probes by ones that wait until the test gives them their outcome."""
+
+    def __init__(self, monkeypatch: Any) -> None:
+        self._runs: list[asyncio.Future[str | None]] = []
+        monkeypatch.setattr("coordinator.checks.probes.Prober.probe", self._probe)
+
+    async def _probe(self, check: object) -> str | None:
+        self._runs.append(asyncio.get_running_loop().create_future())
+        return await self._runs[-1]
+
+    async def waiting(self) -> asyncio.Future[str | None]:
+        """Returns the outcome for which the latest probe waits."""
+        await until(lambda: self._runs and not self._runs[-1].done(), WAIT_S)
+        return self._runs[-1]
+
+    async def answer(self, *failures: str | None) -> None:
+        """Ends one probe with each of these outcomes, and returns when the next probe has begun."""
+        for failure in failures:
+            (await self.waiting()).set_result(failure)
+        await self.waiting()

@@ -12,7 +12,7 @@ from coordinator.node.serving.slots import SLOTS, slot_key, slot_of
 from coordinator.state.commands import DeleteRange, Put, Selector
 from coordinator.state.model import Cause, Event
 from tests.support.waiting import idle
-from tests.unit.checks.stage import FAST, SESSION, stage, target
+from tests.unit.checks.stage import FAST, SESSION, ScriptedProbes, stage, target
 
 TCP = {"kind": "tcp", "failures_before_critical": 1} | FAST
 RESULT = b"/services/pay/checks/i/tcp"
@@ -309,3 +309,18 @@ async def test_a_slow_target_delays_no_other() -> None:
         asked = aim.asked
         await on.wait(lambda: aim.asked > asked + 5)
         assert on.status("slow") == "starting" and silent.asked > 0
+
+
+async def test_a_check_whose_result_was_deleted_begins_anew(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    probes = ScriptedProbes(monkeypatch)
+    async with stage() as on:
+        await on.register("i", 1, tcp=TCP | {"failures_before_critical": 3})
+        await probes.answer(None)
+        in_flight = await probes.waiting()
+        await on.propose(DeleteRange(Selector(RESULT)))
+        await on.wait_status("i", "starting")
+        in_flight.set_result(None)
+        await probes.answer("refused")
+        assert on.status("i") == "starting"

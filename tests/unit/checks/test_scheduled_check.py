@@ -14,10 +14,10 @@ from coordinator.catalog.index import Index
 from coordinator.catalog.instances import Instance, InstanceState
 from coordinator.checks.scheduled_check import (
     RECHECK_S,
-    ResultCounter,
     ScheduledCheck,
     result_to_write,
 )
+from coordinator.checks.verdicts import ResultCounter
 from coordinator.settings.core import Limits
 from coordinator.state.model import KeyValue
 

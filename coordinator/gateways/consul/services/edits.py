@@ -26,7 +26,7 @@ from coordinator.catalog.encoding import (
     is_successor,
     state_key,
 )
-from coordinator.catalog.health import ALIAS, TTL
+from coordinator.catalog.health import ALIAS, TTL, keeps_result
 from coordinator.catalog.instances import NODES, Instance, InstanceState, portable_id
 from coordinator.catalog.instances import portable_service as portable
 from coordinator.catalog.registration import Port, Registration
@@ -113,10 +113,13 @@ class Draft:
 
         As in Consul, a replaced check keeps its status, with two exceptions. A check without a type, which nobody runs,
         takes the status from the request. A check that gets a new type other than TTL loses its stored result.
+        If the TTL gets shorter, the result is written again, so that it does not last for the old TTL.
         """
         name = check_name(check.own.id)
         old, initial = self.own.checks.get(name), check.initial
-        if old is None or not check.own.type or old.type != check.own.type:
+        old_ttl_ms = self.checks.get(name, {}).get("ttl_ms")
+        shorter = isinstance(old_ttl_ms, int) and check.fields.get("ttl_ms", 0) < old_ttl_ms
+        if old is None or not check.own.type or old.type != check.own.type or shorter:
             if old is not None and check.own.type and self.before is not None:
                 initial = self.before.checks.get(name, initial)
             self.start(name, check.fields["kind"], initial)
@@ -128,9 +131,8 @@ class Draft:
 
         A new run has another address, port or version. Raises RequestError.
         """
-        probes = {
-            name for name, check in self.checks.items() if check.get("kind") not in (TTL, ALIAS)
-        }
+        kinds = {name: check.get("kind") for name, check in self.checks.items()}
+        probes = {n for n, kind in kinds.items() if not keeps_result(kind, kind, new_run=True)}
         draining = self.state.status == "draining"
         with field_errors():
             if (probes or draining) and is_successor(self.fields.definition(), fields.definition()):

@@ -101,8 +101,8 @@ const checksOf = (checks) =>
       title: "Last output",
       cell: ({ output, time, target }) => [
         output && h("pre", null, visible(output)),
-        // A probe's result is only stored when its state changes.
-        time && below(target ? "when its state last changed, " : "first reported ", ago(time)),
+        // A probe's result is only stored when its state or its cause changes.
+        time && below(target ? "when its result last changed, " : "first reported ", ago(time)),
       ],
     },
   ]);

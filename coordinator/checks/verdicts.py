@@ -1,0 +1,119 @@
+"""Decides which result a check has after a run, and when a changed note is written. Nodes and agents both use this."""
+
+from __future__ import annotations
+
+import math
+from typing import Self
+
+from coordinator.catalog.instances import InstanceState
+from coordinator.checks.http_probe import Warned
+from coordinator.checks.startup import StartupProbes
+from coordinator_common.check_definitions import Check
+from coordinator_common.service_rules import NOTE_SIZE_MAX, RESULTS
+
+NOTE_PAUSE_S_MIN = 10.0
+NOTE_PAUSE_S_MAX = 300.0
+
+
+class ResultCounter:
+    """Counts consecutive failures and successes; the status changes when there are enough of them."""
+
+    __slots__ = (
+        "_failures",
+        "_failures_needed",
+        "_successes",
+        "_successes_needed",
+        "_warning_at",
+        "status",
+    )
+
+    def __init__(
+        self,
+        failures_before_critical: int,
+        successes_before_passing: int,
+        status: str | None,
+        failures_before_warning: int = 0,
+    ) -> None:
+        self._warning_at = failures_before_warning
+        self._failures_needed = failures_before_critical
+        self._successes_needed = successes_before_passing
+        self._failures = self._successes = 0
+        self.status = status
+        """`passing`, `warning` or `critical`; None: there have not been enough runs."""
+
+    @classmethod
+    def of(cls, check: Check | None, known: InstanceState | None) -> Self:
+        """Returns a counter that continues from the result `known`. An invalid check is given as None."""
+        status = known.status if known is not None and known.status in RESULTS else None
+        if check is None:
+            return cls(1, 1, status)
+        return cls(
+            check.failures_before_critical,
+            check.successes_before_passing,
+            status,
+            check.failures_before_warning,
+        )
+
+    def observe(self, passed: bool) -> str | None:
+        """Counts the result of a run; returns the new status."""
+        if passed:
+            self._failures = 0
+            self._successes += 1
+            if self._successes >= self._successes_needed:
+                self.status = "passing"
+        else:
+            self._successes = 0
+            self._failures += 1
+            if self._failures >= self._failures_needed:
+                self.status = "critical"
+            elif self._failures == self._warning_at and self.status == "passing":
+                self.status = "warning"
+        return self.status
+
+
+def outcome_of(failure: str | None) -> InstanceState:
+    """Converts what a probe has returned to the outcome of its run."""
+    if failure is None:
+        return InstanceState("passing")
+    status = "warning" if isinstance(failure, Warned) else "critical"
+    return InstanceState(status, str(failure)[:NOTE_SIZE_MAX])
+
+
+def verdict(
+    outcome: InstanceState, counter: ResultCounter, startup: StartupProbes
+) -> InstanceState | None:
+    """Counts the outcome of a run, and returns the check's result, or None if the last result stays.
+
+    A run that contradicts the status changes nothing until it reaches its threshold, not even the note.
+    """
+    passed = outcome.status != "critical"
+    status = counter.observe(passed) if startup.observe(passed) else None
+    if status is None or passed != (status == "passing"):
+        return None
+    return outcome if passed else InstanceState(status, outcome.note)
+
+
+class NotePace:
+    """Limits how often a check's result is written if only its note has changed.
+
+    The pause doubles with each such write, because some notes differ in every run.
+    """
+
+    __slots__ = ("_pause_s", "_written_at")
+
+    def __init__(self) -> None:
+        self._pause_s, self._written_at = 0.0, -math.inf
+
+    def due(self, status: str, pause_s_max: float = NOTE_PAUSE_S_MAX) -> float:
+        """Returns when a new note may be written. A passing check has no cause to report, so it waits longest."""
+        pause_s = pause_s_max if status == "passing" else min(self._pause_s, pause_s_max)
+        return self._written_at + pause_s
+
+    def record_write(self, now: float, *, new_status: bool) -> None:
+        """Begins the next pause. It is the shortest one after a new status, or after a note that has lasted long."""
+        waited_s = now - self._written_at
+        if new_status or waited_s > self._pause_s + NOTE_PAUSE_S_MAX:
+            self._pause_s = NOTE_PAUSE_S_MIN
+        else:
+            self._pause_s = max(NOTE_PAUSE_S_MIN, 2 * min(self._pause_s, waited_s))
+        self._written_at = now

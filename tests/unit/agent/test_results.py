@@ -1,0 +1,222 @@
+"""A result belongs to one run at one address, and ends at its deadline, at an agent as at a node."""
+
+import asyncio
+import json
+import os
+import time
+
+import pytest
+
+from coordinator.catalog.health import is_lost
+from coordinator.catalog.instances import NODES
+from coordinator.checks.http_probe import Warned
+from coordinator.gateways.consul.services import declared_checks
+from coordinator.gateways.consul.services.records import check_name
+from tests.support.clocks import freeze
+from tests.support.ports import NOWHERE
+from tests.support.waiting import idle, until
+from tests.unit.agent.conftest import Agent, shows
+from tests.unit.agent.test_host import machine_user
+from tests.unit.checks.stage import LIMITS, ScriptedProbes
+from tests.unit.gateways.consul.conftest import serving
+
+pytestmark = pytest.mark.ci
+
+PROBE = {"TCP": NOWHERE, "Interval": "10ms"}
+WEB = {"Name": "web", "Port": 80}
+NEW_RUNS = [{"Port": 81}, {"Address": "127.0.0.9"}, {"Meta": {"version": "2"}}]
+
+
+@pytest.fixture
+async def consul():
+    async with serving(gateways=["health checks"], limits=LIMITS) as consul:
+        yield consul
+
+
+@pytest.fixture
+def agent(consul, tmp_path):
+    return Agent(tmp_path, consul.port, ttl_s=600)
+
+
+@pytest.fixture
+def probes(monkeypatch):
+    monkeypatch.setattr("coordinator.agent.checks.FIRST_RUN_S", 0)
+    monkeypatch.setattr("coordinator.agent.registry._LIMITS", LIMITS)
+    return ScriptedProbes(monkeypatch)
+
+
+@pytest.fixture(params=["agent", "node"])
+def api(request, agent, consul):
+    return agent if request.param == "agent" else consul
+
+
+async def register(api, check, **fields):
+    assert (await api.put("agent/service/register", WEB | {"Check": check} | fields)).status == 200
+
+
+async def status(api):
+    return (await api.get("agent/checks")).json["service:web"]["Status"]
+
+
+async def listed(consul, *wanted):
+    async def holds():
+        (check,) = (await consul.get("health/checks/web")).json
+        return (check["Status"], check["Output"])[: len(wanted)] == wanted
+
+    await until(holds, 3)
+
+
+@pytest.mark.parametrize("change", NEW_RUNS, ids=str)
+async def test_a_new_run_gets_no_result_of_the_old_one(agent, api, probes, change):
+    check = PROBE | {"FailuresBeforeCritical": 3}
+    async with agent.running():
+        await register(api, check)
+        await probes.answer(None)
+        await register(api, check, Tags=["updated"])
+        assert await status(api) == "passing"
+        in_flight = await probes.waiting()
+        await register(api, check, **change)
+        if not in_flight.cancelled():
+            in_flight.set_result(None)
+        await probes.answer("refused")
+        assert await status(api) == "critical"
+
+
+async def test_a_changed_check_runs_at_once(agent, consul, api, probes):
+    async with agent.running():
+        for interval, failure, wanted in ("23h", None, "passing"), ("24h", "refused", "critical"):
+            await register(api, PROBE | {"Interval": interval})
+            (await probes.waiting()).set_result(failure)
+            await listed(consul, wanted)
+
+
+async def test_a_failure_does_not_end_a_warning(agent, api, probes):
+    async with agent.running():
+        await register(api, PROBE | {"FailuresBeforeCritical": 3})
+        await probes.answer(Warned("status 429"), "refused")
+        assert await status(api) == "warning"
+
+
+async def test_a_changed_cause_is_written_after_a_pause(agent, consul, api, probes):
+    async with agent.running():
+        await register(api, PROBE | {"SuccessBeforePassing": 2})
+        await probes.answer("refused", "status 500", "status 404")
+        await listed(consul, "critical", "refused")
+        for _ in range(22):
+            # In one step, the node would lose the session with which it runs checks.
+            freeze(0.5)
+            await idle(0.005)
+        await probes.answer(None, "status 404")
+        await listed(consul, "critical", "status 404")
+
+
+@pytest.mark.parametrize("first_ttl", ["1s", "1h"])
+async def test_registrations_do_not_prolong_a_report(agent, api, first_ttl):
+    async def expired():
+        await register(api, {"TTL": "1s", "Notes": str(time.time())})
+        freeze(0.1)
+        return await status(api) == "critical"
+
+    async with agent.running():
+        await register(api, {"TTL": first_ttl})
+        await api.put("agent/check/pass/service:web")
+        await until(expired, 5)
+
+
+@pytest.mark.parametrize(
+    ("stopped_s", "wanted"), [(2, "passing"), (6, "critical"), (-60, "critical")]
+)
+async def test_a_report_keeps_its_deadline_in_a_restart(
+    agent, consul, monkeypatch, stopped_s, wanted
+):
+    async with agent.running():
+        await register(agent, {"TTL": "25s", "Status": "passing"})
+        freeze(20)
+    now = time.time() + stopped_s
+    monkeypatch.setattr(time, "time", lambda: now)
+    async with agent.running():
+        assert await status(agent) == wanted
+        freeze(5)
+        await listed(consul, "critical", "TTL expired")
+
+
+async def test_a_renewed_deadline_is_saved_for_a_crash(agent, tmp_path):
+    def deadline():
+        return json.loads((tmp_path / "data/results.json").read_text())["service:web"]["expires_at"]
+
+    async with agent.running():
+        await register(agent, {"TTL": "60s", "Status": "passing"})
+        await idle(0.2)
+        first = deadline()
+        await agent.put("agent/check/pass/service:web")
+        await until(lambda: deadline() > first + 0.1, 3)
+
+
+@pytest.mark.parametrize(("age_s", "wanted"), [(1, "passing"), (61, "critical")])
+async def test_the_results_of_an_earlier_release_are_read(agent, tmp_path, age_s, wanted):
+    async with agent.running():
+        await register(agent, {"TTL": "60s"})
+    file = tmp_path / "data/results.json"
+    file.write_text('{"service:web": {"status": "passing", "note": "", "guarded": false}}')
+    os.utime(file, (time.time() - age_s,) * 2)
+    async with agent.running():
+        assert await status(agent) == wanted
+
+
+@pytest.mark.parametrize(
+    "change", [{}, *NEW_RUNS, {"Check": PROBE | {"TCPUseTLS": True}}], ids=range(5)
+)
+async def test_a_restart_keeps_only_results_of_the_same_probe(agent, consul, probes, change):
+    agent.write("web", service=WEB | {"Check": PROBE})
+    async with agent.running():
+        await probes.answer(None)
+        await listed(consul, "passing")
+    agent.write("web", service=WEB | {"Check": PROBE} | change)
+    async with agent.running():
+        assert await status(agent) == ("critical" if change else "passing")
+        freeze(61)
+        await listed(consul, "critical")
+
+
+@pytest.mark.parametrize("authentication", [False, True])
+async def test_a_lost_host_returns_without_its_old_results(
+    consul, tmp_path, probes, authentication
+):
+    agent, catalog, root = Agent(tmp_path, consul.port), consul.hosted.catalog, {}
+    if authentication:
+        root, owner = await consul.user("root"), await machine_user(consul, "db1")
+        tokens = {"agent": owner["X_Consul_Token"], "default": root["X_Consul_Token"]}
+        agent.write("acl", acl={"tokens": tokens})
+    agent.write("web", service=WEB | {"Check": PROBE})
+    async with agent.running():
+        await probes.answer(None)
+        await until(shows(consul, {"service:web": "passing"}, **root))
+    await until(lambda: is_lost(catalog.instance(NODES, "db1")))
+    if authentication:
+        agent.write("acl", acl={"tokens": tokens | {"default": "revoked"}})
+    async with agent.running():
+        await until(shows(consul, {"service:web": "critical"}, **root))
+    (web,) = catalog.service("web")
+    failed = catalog.result("web", web.id, check_name("service:web"))
+    assert failed.mod_revision < catalog.result(NODES, "db1", "serfHealth").mod_revision
+
+
+async def test_a_removal_that_waits_spares_a_service_that_recovers(agent, monkeypatch):
+    monkeypatch.setattr(declared_checks, "DEREGISTER_MS_MIN", 1)
+    async with agent.running():
+        await register(agent, {"TTL": "1h", "DeregisterCriticalServiceAfter": "1s"})
+        async with agent.host.sync.lock:
+            freeze(1)
+            await idle(0.01)
+            report = asyncio.create_task(agent.put("agent/check/pass/service:web"))
+            await until(lambda: agent.host.checks.running["service:web"].result.status == "passing")
+        await report
+        assert await status(agent) == "passing"
+
+
+async def test_an_agent_removes_a_failing_service_during_its_maintenance(agent, consul):
+    async with agent.running():
+        await register(agent, {"TTL": "1h", "DeregisterCriticalServiceAfter": "1m"})
+        assert (await agent.put("agent/service/maintenance/web?enable=true")).status == 200
+        freeze(60)
+        await until(lambda: not consul.hosted.catalog.service("web"))
