@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from tests.cluster.registrants import (
+    AtAgent,
     Consul,
     Etcd,
     Eureka,
@@ -38,7 +39,8 @@ class Row(NamedTuple):
     `no-state`: it can't report a state either.
     `overrides`: only an operator ends an operator's state, and a successor inherits maintenance and reports.
     `believed`: while it says that it can't serve, that is listed in place of an operator's state.
-    `no-session`: it stays listed in a break, and only its TTL check fails."""
+    `no-session`: it stays listed in a break, and only its TTL check fails.
+    `hosted`: a break is the loss of its host, and the guard marks it while nothing else keeps calls away."""
 
     def has(self, trait: str) -> bool:
         return trait in self.traits.split()
@@ -54,6 +56,7 @@ ROWS = {
     HttpPut:        Row("rest/instances", "begun", "renewal", "break"),
     GrpcRegister:   Row("registry/service", "named", f"{UPDATES} break"),
     Consul:         Row("services/edits", "fields", UPDATES, "", "retries overrides no-session"),
+    AtAgent:        Row("services/edits", "fields", "renewal", "", "retries overrides no-session hosted"),
     Eureka:         Row("eureka/leases", "begun", "renewal", "changed", "retries overrides believed no-checks"),
     Spring:         Row("zookeeper/instances", "named", RECONNECTS, "", "waits presumed retries no-checks"),
     Etcd:           Row("etcd/registries", "fields", RECONNECTS, "break", "waits presumed no-checks no-state"),
@@ -92,6 +95,10 @@ class Run:
     def listed_decision(self) -> str:
         hidden = self.row.has("believed") and self.spoke_last and self.state != "passing"
         return "" if hidden else self.decision
+
+    @property
+    def marked(self) -> bool:
+        return self.kept and (self.serves or not self.row.has("hosted"))
 
     @property
     def registered(self) -> bool:
@@ -151,7 +158,7 @@ class Model:
     def lose(self, run: Run) -> None:
         keeps = self.spares and (run.serves or run.listed_decision) and self.listed() is run
         run.away = True
-        run.kept = bool(keeps) and self.listed() is None
+        run.kept = bool(keeps) and (self.listed() is None or run.row.has("hosted"))
 
     def come_back(self, run: Run, *, changed: bool) -> None:
         if run.decision == "draining" and run.row.drain_ends_by in ("break", changed and "changed"):

@@ -11,6 +11,7 @@ import uuid
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, closing, suppress
 from itertools import cycle
+from pathlib import Path
 from typing import Any
 
 import aiohttp
@@ -23,6 +24,7 @@ from coordinator_client.pb.registry_pb2_grpc import RegistryStub
 from coordinator_client.pb.session_pb2 import SessionKeepAliveRequest
 from coordinator_client.pb.session_pb2_grpc import SessionStub
 from tests.faults.links import Direction, Link
+from tests.unit.agent.conftest import Agent
 from tests.zookeeper import messages
 
 SERVICE = "pay"
@@ -94,8 +96,13 @@ class Program:
         timeout_s: float = 5,
         check: dict[str, Any] | None = None,
         metadata: dict[str, str] | None = None,
+        folder: Path | None = None,
     ) -> None:
-        """`check` defines the health check CHECK, as in the keys. `timeout_s` is for the library's calls."""
+        """`check` defines the health check CHECK, as in the keys. `timeout_s` is for the library's calls.
+
+        `folder` has the files of the program's host, which outlast the run.
+        """
+        self.folder = folder
         self.stack = AsyncExitStack()
         self.id, self.port, self.first_state = id, port, state
         self.service, self.ttl_s, self.timeout_s = service, ttl_s, timeout_s
@@ -459,6 +466,21 @@ class Consul(Renewing):
                 await self.send("PUT", f"/v1/agent/service/deregister/{self.id}")
 
         await insist(attempt)
+
+
+class AtAgent(Consul):
+    """It registers at an agent, which starts and ends with it. A break cuts the agent off from the nodes."""
+
+    async def run(self) -> None:
+        ports = (int(address.rpartition(":")[2]) for address in self.addresses)
+        agent = Agent(self.folder, *ports, name=self.service, ttl_s=self.ttl_s)
+        self.node = f"{HOST}:{agent.port}"
+        async with agent.running():
+            await in_turn([self.node], lambda _: self.stay())
+
+    async def register_again(self) -> None:
+        await super().register_again()
+        await self.send("PUT", "/v1/agent/reload")
 
 
 class Eureka(Renewing):

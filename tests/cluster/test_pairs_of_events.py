@@ -130,9 +130,9 @@ class Elections:
 class Stage(AsyncExitStack):
     """What the cells share."""
 
-    def __init__(self, cluster: Cluster, operator: aio.Client) -> None:
+    def __init__(self, cluster: Cluster, operator: aio.Client, folder: Path) -> None:
         super().__init__()
-        self.cluster, self.operator = cluster, operator
+        self.cluster, self.operator, self.folder = cluster, operator, folder
         self.elections, self.probes, self.numbers = Elections(operator), Probes(), count(1)
         self.stalls = 0
 
@@ -282,6 +282,7 @@ class Play(AsyncExitStack):
             timeout_s=2 if "timeout" in self.cell else 5,
             check=check,
             metadata={"edition": str(edition)},
+            folder=self.stage.folder / self.service,
         )
         self.stage.push_async_callback(program.stack.aclose)
         await program.start(random.sample(self.stage.cluster.nodes, 3))
@@ -390,7 +391,9 @@ class Play(AsyncExitStack):
                 ):
                     pass
         await self.on_break(run)
-        await self.let_guard_keep(0)
+        # The mark for a lost host only lasts as long as the window.
+        if not run.row.has("hosted"):
+            await self.let_guard_keep(0)
 
     async def let_guard_keep(self, window_ms: int) -> None:
         settings = json.dumps({"guard": {"share_percent": 1, "window_ms": window_ms}})
@@ -411,6 +414,7 @@ class Play(AsyncExitStack):
         await (self.resume() if away else self.judge())
         if self.model.spares:
             self.model.spares = set()
+            await self.let_guard_keep(0)
             with suppress(errors.NotFound):
                 await self.operator.deregister(self.service, PEER)
 
@@ -543,7 +547,7 @@ class Play(AsyncExitStack):
         called = self.model.called() or {NOBODY}
         wanted = "nothing listed"
         if run:
-            wanted = listing(run.name, run.edition, run.listed_decision, run.kept)
+            wanted = listing(run.name, run.edition, run.listed_decision, run.marked)
         if not calls:
             return await self.expect(wanted, listed)
         right_calls = f"{wanted} and calls to {' and '.join(sorted(called))}"
@@ -595,7 +599,9 @@ def cluster(
         pytest.param(None, id="all", marks=[pytest.mark.full, pytest.mark.timeout(3600)]),
     ],
 )
-async def test_pairs_of_events_follow_the_rule(cluster: Cluster, limit: int | None) -> None:
+async def test_pairs_of_events_follow_the_rule(
+    cluster: Cluster, tmp_path: Path, limit: int | None
+) -> None:
     seed = int(os.environ.get("SEED") or random.randrange(1 << 30))
     print(f"SEED={seed}")
     chance, began_at = random.Random(seed), time.monotonic()
@@ -607,7 +613,7 @@ async def test_pairs_of_events_follow_the_rule(cluster: Cluster, limit: int | No
     cells = chance.sample(cells, len(cells))[:limit]
     async with (
         aio.connect(cluster.endpoints, timeout_s=SETTLE_S) as operator,
-        Stage(cluster, operator) as stage,
+        Stage(cluster, operator, tmp_path) as stage,
     ):
         wrong = await stage.play(cells)
     print(f"{len(cells)} cells took {time.monotonic() - began_at:.0f} s")

@@ -29,7 +29,7 @@ class Agent:
     def __init__(self, folder: Path, *nodes: int, name: str = "db1", ttl_s: float = 1.0) -> None:
         self.port, self.dns_port = find_free_ports(2)
         self.folder = folder / "consul.d"
-        self.folder.mkdir(parents=True)
+        self.folder.mkdir(parents=True, exist_ok=True)
         self.link = Link(",".join(f"127.0.0.1:{port}" for port in nodes), False, ttl_s)
         self.left = asyncio.Event()
         self.write(
