@@ -21,9 +21,9 @@ DAY_MS = 86_400_000
 TIMEOUT_MS_MAX = 60_000
 COUNT_MAX = 100
 HEADERS_MAX = 32
-HEADER_SIZE_MAX = 1024
 TEXT_SIZE_MAX = 1024
-URL_SIZE_MAX = 2048
+REQUEST_PART_SIZE_MAX = 16_384
+"""The limit in characters for the URL of an HTTP check, for its body, and for the value of each header."""
 ALIAS_INTERVAL_S = 30.0
 """The interval of an alias check.
 
@@ -164,7 +164,7 @@ def parse_check(fields: Mapping[str, Any], address: str, port: int, interval_ms_
 
 
 def _http(fields: Mapping[str, Any], address: str, port: int) -> Target:
-    url = _text(fields, "url", "/", URL_SIZE_MAX)
+    url = _text(fields, "url", "/", REQUEST_PART_SIZE_MAX)
     if not url or not _URL.fullmatch(url):
         raise InvalidCheck("url is neither http://…, https://… nor a path")
     tls, host, path = url.startswith("https:"), address, url
@@ -185,7 +185,7 @@ def _http(fields: Mapping[str, Any], address: str, port: int) -> Target:
         status=status,
         body_contains=_text(fields, "body_contains", "", TEXT_SIZE_MAX),
         tls_verify=_flag(fields, "tls_verify", True),
-        body=_text(fields, "body", "", URL_SIZE_MAX),
+        body=_text(fields, "body", "", REQUEST_PART_SIZE_MAX),
         warning_status=_number(fields, "warning_status", 0, 100, 599) or 0,
         redirects=_flag(fields, "redirects", False),
         server_name=_server_name(fields),
@@ -283,6 +283,8 @@ def _headers(value: object) -> tuple[tuple[str, str], ...]:
     for name, text in value.items():
         if not _HEADER_NAME.fullmatch(name) or name.lower() in _FRAMING:
             raise InvalidCheck(f"headers has the name {name[:128]!r}, which a check can't send")
-        if not isinstance(text, str) or len(text) > HEADER_SIZE_MAX or not text.isprintable():
+        if not isinstance(text, str) or not text.replace("\t", " ").isprintable():
             raise InvalidCheck(f"headers: the value of {name} is not one line of text")
+        if len(text) > REQUEST_PART_SIZE_MAX:
+            raise InvalidCheck(f"headers: {name} has more than {REQUEST_PART_SIZE_MAX} characters")
     return tuple(value.items())

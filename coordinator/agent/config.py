@@ -248,7 +248,7 @@ def load(sources: Sequence[Source], remembered: Registry) -> Config:
             _add_service(registry, source, block, scripts)
     registry.add_remembered_services(remembered)
     for source in sources:
-        for block in _blocks(source, "check", "checks"):
+        for block in _checks(source, "check", "checks"):
             check = _converted(ServiceCheck, source, block, *_names(block))
             try:
                 registry.add_check(LocalCheck.of(check, from_file=True), scripts=scripts)
@@ -266,13 +266,18 @@ def options_in(sources: Sequence[Source], ignored: set[str]) -> Options:
 
 
 def _add_service(registry: Registry, source: Source, block: dict[str, Any], scripts: bool) -> None:
-    block = {name.lower(): value for name, value in block.items()}
+    block = _given(block)
     checks = [
         # In files, the id of a check may have either name.
-        {"check_id" if name.lower() == "id" else name: value for name, value in check.items()}
-        for check in _blocks(source._replace(content=block), "check", "checks")
+        {"check_id" if name == "id" else name: value for name, value in check.items()}
+        # Consul numbers the checks in this order, wherever they stand in the file.
+        for key in ("checks", "check")
+        for check in _checks(source._replace(content=block), key)
     ]
     whole = block | {"check": None, "checks": checks}
+    if isinstance(weights := block.get("weights"), dict):
+        # Consul has these defaults only in files. In a request, an omitted weight is 0.
+        whole["weights"] = {"passing": 1, "warning": 1} | _given(weights)
     service = _converted(AgentService, source, whole, *_names(block))
     try:
         check_token(service.token)
@@ -281,6 +286,16 @@ def _add_service(registry: Registry, source: Source, block: dict[str, Any], scri
         raise source.error(error.message, *_names(block)) from None
     except ValueError as error:
         raise source.error(str(error), *_names(block)) from None
+
+
+def _given(block: dict[str, Any]) -> dict[str, Any]:
+    """Returns the fields that have a value, with names in lower case. An empty list may stand for an omitted block."""
+    return {name.lower(): value for name, value in block.items() if value not in (None, [])}
+
+
+def _checks(source: Source, *names: str) -> Iterator[dict[str, Any]]:
+    """Yields the blocks of checks, except the empty ones that templates write for a service without a check."""
+    return filter(None, map(_given, _blocks(source, *names)))
 
 
 def _names(block: dict[str, Any]) -> list[str]:

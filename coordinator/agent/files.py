@@ -110,7 +110,7 @@ def _read_hcl(text: str) -> Any:
 
 
 def _normalised(block: dict[str, Any], lists: Sequence[str] = LISTS) -> dict[str, Any]:
-    """HCL makes no difference between a block and a list of blocks."""
+    """Consul makes no difference between a block and a list of blocks, or between 80 and 80.0."""
     found = {}
     for name, value in block.items():
         items = value if isinstance(value, list) else [value]
@@ -118,6 +118,8 @@ def _normalised(block: dict[str, Any], lists: Sequence[str] = LISTS) -> dict[str
             listed = name.lower() in lists
             blocks = [_normalised(item, INNER_LISTS if listed else LISTS) for item in items]
             value = blocks if listed else merged(blocks)
+        elif isinstance(value, float) and value.is_integer():
+            value = int(value)
         found[name] = value
     return found
 

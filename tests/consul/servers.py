@@ -6,7 +6,7 @@ import http.client
 import json
 import os
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -94,7 +94,9 @@ def consul(address, *arguments, given=None, status=0):
 
 
 @contextmanager
-def real_consul(folder: Path, more: str = "", token: str = "") -> Iterator[Api]:
+def real_consul(
+    folder: Path, more: str = "", token: str = "", options: Sequence[str] = ()
+) -> Iterator[Api]:
     """Runs one Consul server in memory, on loopback. `more`: further configuration, in HCL.
 
     With a `token`, ACLs deny everything to others, and the result sends it.
@@ -119,7 +121,7 @@ def real_consul(folder: Path, more: str = "", token: str = "") -> Iterator[Api]:
 
     with (
         (folder / "log").open("wb") as log,
-        subprocess.Popen(command, cwd=folder, stdout=log, stderr=log) as process,
+        subprocess.Popen([*command, *options], cwd=folder, stdout=log, stderr=log) as process,
     ):
         try:
             wait_until(serves, TIMEOUT_S, lambda: (folder / "log").read_text())

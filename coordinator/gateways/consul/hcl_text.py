@@ -13,6 +13,7 @@ from coordinator_common.configuration.text import InvalidDocument
 _BACKSLASH = "\0"
 """Stands for two backslashes: the library leaves most escapes in, so that it could not be told from their beginning."""
 _ESCAPE = re.compile(r"\\([abfnrtv]|[0-7]{3}|x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8})")
+_WORD = re.compile(r"[\w.-]+")
 _PLACE = re.compile(r"Line (\d+), column -?\d+(?:, index \d+)?: ([^;]*)")
 
 
@@ -52,14 +53,29 @@ class _Tokens:
             self._open.append(token.type)
         elif token.type in ("RIGHTBRACKET", "RIGHTBRACE"):
             del self._open[-1:]
+        elif token.type == "BOOL":
+            # The library also takes the beginning of a name such as `true_client_ip` for a boolean.
+            if rest := _WORD.match(self._text, self._lexer.lex.lexpos):
+                token.type, token.value = "IDENTIFIER", self._text[token.lexpos : rest.end()]
+                self._lexer.lex.lexpos = rest.end()
         elif token.type == "STRING":
             if self._text[self._lexer.lex.lexpos - 1] != '"':
                 # Text between two markers has no escapes, and keeps its last line break.
-                token.value = token.value.replace(_BACKSLASH, "\\\\") + "\n"
+                token.value = self._heredoc().replace(_BACKSLASH, "\\\\")
             else:
                 plain = _ESCAPE.sub(lambda e: e[0].encode().decode("unicode_escape"), token.value)
                 token.value = plain.replace(_BACKSLASH, "\\")
         return token
+
+    def _heredoc(self) -> str:
+        """Returns the text between the last two markers. After `<<-`, it loses the indentation of the closing one."""
+        lex = self._lexer.lex
+        lines = (
+            self._text[lex.here_start : lex.lexpos].rpartition(lex.here_identifier)[0].split("\n")
+        )
+        if lex.is_tabbed and not (indent := lines[-1]).strip():
+            lines = [line.removeprefix(indent) for line in lines]
+        return "\n".join(lines)
 
 
 def read_hcl(text: str) -> Any:

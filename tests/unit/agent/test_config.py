@@ -149,3 +149,25 @@ def test_a_remembered_check_runs_no_script():
     check = LocalCheck.of(Check(name="a", args=["true"], interval=Duration(SECOND)))
     with pytest.raises(ConsulError, match="Scripts are disabled"):
         check.plan()
+
+
+def test_services_have_the_defaults_of_consuls_files(tmp_path):
+    content = """
+    service { name = "a" port = 80.0 weights { warning = 0 } meta = [] check {} }
+    service {
+      name = "b"
+      weights { passing = 5 }
+      meta { true_client_ip = <<-END
+        on
+        END
+      }
+      check { ttl = "1s" }
+      checks = [{ http = "http://localhost" interval = "1s" header { A = ["TOKEN"] } }]
+    }
+    """
+    registry = load(tmp_path, a_hcl=content.replace("TOKEN", "x" * 16_384)).registry
+    a, b = (each.definition for each in registry.services.values())
+    assert [(each.weights.passing, each.weights.warning) for each in (a, b)] == [(1, 0), (5, 1)]
+    assert (a.port, b.meta) == (80, {"true_client_ip": "on\n"})
+    types = {id: check.plan()[0] for id, check in registry.checks.items()}
+    assert types == {"service:b:1": "http", "service:b:2": "ttl"}

@@ -82,10 +82,10 @@ WRONG: list[tuple[Callable[..., Any], dict[str, Any], str]] = [
     *(
         (HttpCheck, {name: value}, name)
         for name, value in (
-            ("url", ""), ("url", "health"), ("url", "ftp://a/"), ("url", "/a b"), ("url", "/" * 3000), ("url", 3),
+            ("url", ""), ("url", "health"), ("url", "ftp://a/"), ("url", "/a b"), ("url", "/" * 16_385), ("url", 3),
             ("url", "http://"), ("url", "http://a:0/"), ("url", "http://u:p@a/"), ("url", "http://ä/"), ("url", "http://[::1/"),
             ("headers", {"Content-Length": "1"}), ("method", "DELETE"), ("method", "get"), ("headers", {"a b": "x"}),
-            ("headers", {"a": "x\r\ny: z"}), ("headers", {"a": "x" * 2000}), ("headers", [("a", "b")]),
+            ("headers", {"a": "x\r\ny: z"}), ("headers", {"a": "x" * 16_385}), ("headers", [("a", "b")]),
             ("headers", {"a": 3}), ("headers", {f"h{n}": "" for n in range(33)}), ("status", "2xx"), ("status", 200),
             ("status", "299-200"),
             ("status", "200,"), ("status", "600"), ("body_contains", "x" * 2000), ("body_contains", b"x"),
