@@ -33,6 +33,7 @@ from coordinator.catalog.instances import (
     Instance,
     node_name,
     pack_address,
+    portable_id,
     portable_service,
 )
 from coordinator.catalog.interface import CheckedServices
@@ -297,7 +298,11 @@ class ConsulZone(Zone):
 
     def _placed_in_family(self, type: int, instance: Instance) -> Instance:
         """Like `_placed`, but prefers a tagged address: that of the service, or of the host whose address it uses."""
-        placed, own = self._placed(instance), own_of(instance)
+        placed = self._placed(instance)
+        record = self._host_records.instance(NODES, portable_id(instance.node))
+        if not (_may_have_other(type, instance) or (record and _may_have_other(type, record))):
+            return placed
+        own = own_of(instance)
         packed = _tagged(type, own)
         if not packed and own is not None and (not own.address or placed is not instance):
             packed = self._tagged_of_host(type, instance.node, [instance])
@@ -324,6 +329,12 @@ class ConsulZone(Zone):
     def _weight_of(self, instance: Instance) -> int | None:
         passing, warning = weights_of(instance, own_of(instance))
         return warning if instance.state.status == "warning" else passing
+
+
+def _may_have_other(type: int, instance: Instance) -> bool:
+    """Returns False if the tagged address is surely missing or the main one, which saves decoding most instances."""
+    tag, own = _FAMILIES[type][0], instance.own
+    return tag.encode() in own and f'"{tag}":{{"Address":"{instance.address}"'.encode() not in own
 
 
 def _tagged(type: int, own: Own | None) -> bytes:
