@@ -264,6 +264,8 @@ class Mirror:
             node = self._node_of(author)
             if changes := self._changes(node.user, layout, source, wanted, present):
                 write = node, self._if_unchanged(key, present, changes)
+            elif (txn := self._completion(source, wanted, present)) and not rights.missing(txn):
+                write = node, txn
             if write and rights.missing(write[1]):
                 why = (
                     f"its author may not read it, or may not register the service {wanted.service}"
@@ -281,6 +283,23 @@ class Mirror:
             why = "its last author may not register the service, so its former value stays listed"
             self._skip(key, why, refusal="PERMISSION_DENIED")
         return write
+
+    def _completion(self, source: KeyValue, wanted: Registration, keys: _Keys) -> Txn | None:
+        """Returns the transaction that adds a missing weight or version to a current copy, and keeps its state.
+
+        Earlier releases left these out for some sources. A copy without its weight would get far fewer calls than the
+        newer copies of the same service.
+        """
+        old = self._node.state.get(keys[0])
+        if not old or old.session != source.session or self._source_of(old.value) != source.key:
+            return None
+        stored = parse_object(old.value) or {}
+        lacks_weight = wanted.weight is not None and "weight" not in stored
+        lacks_version = wanted.version and "version" not in stored
+        if not (lacks_weight or lacks_version):
+            return None
+        value = runs.with_rank(wanted.definition(), runs.rank_of(old))
+        return self._if_unchanged(source.key, keys, (Put(keys[0], value, source.session),))
 
     def _removal_needs_right(self, source: KeyValue | None, keys: _Keys) -> bool:
         """Returns whether the keys of a source's former copy may only be removed with the rights of its last author.

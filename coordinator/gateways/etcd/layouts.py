@@ -6,6 +6,7 @@ key's value. If these don't describe an instance, it raises ValueError with the 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Annotated, Any, NamedTuple, TypeVar
 from urllib.parse import urlsplit
@@ -14,11 +15,14 @@ import msgspec
 
 from coordinator.catalog.conventions import weight_in, word_in
 from coordinator.catalog.registration import Port, Registration
+from coordinator_common.service_rules import WEIGHT_MAX, is_label
 
 SIZE_BYTES_MAX = 256 * 1024
 """A larger value is no instance. Those of go-micro describe all methods of their service."""
 ADDRESS_LENGTH_MAX = 2_048
 ENDPOINTS_MAX = 32
+VERSION_LENGTH_MAX = 128
+KRATOS_WEIGHT_DEFAULT = 100
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 
@@ -73,7 +77,11 @@ def _endpoints(service: str, id: str, value: bytes) -> Registration:
 def _kratos(service: str, id: str, value: bytes) -> Registration:
     found = _decode(value, _Kratos)
     addresses = [_split(each) for each in found.endpoints]
-    return _instance(service, id, addresses, found.metadata or {}, found.version)
+    instance = _instance(service, id, addresses, found.metadata or {}, found.version)
+    # Kratos reads the weight as a signed 64-bit number, and takes its default for any other text.
+    text = instance.metadata.get("weight", "")
+    weight = int(text) if re.fullmatch(r"[+-]?[0-9]{1,19}", text) else KRATOS_WEIGHT_DEFAULT
+    return msgspec.structs.replace(instance, weight=min(max(weight, 0), WEIGHT_MAX))
 
 
 def _micro(service: str, id: str, value: bytes) -> Registration:
@@ -131,6 +139,10 @@ def _instance(
     """The first address is the instance's. Each scheme on the same host names a port."""
     main = addresses[0]
     named = (each for each in reversed(addresses) if each.scheme and each.host == main.host)
+    if version and not is_label(version):
+        # The catalog's field can't hold a version such as 1.2.0+build5, so the metadata keeps the exact text.
+        metadata = {"version": version, **metadata}
+        version = "".join(each if is_label(each) else "_" for each in version[:VERSION_LENGTH_MAX])
     return Registration(
         service=service,
         id=id,
@@ -140,5 +152,5 @@ def _instance(
         metadata=metadata,
         weight=weight_in(metadata),
         zone=word_in(metadata, "zone"),
-        version=word_in({"version": version} if version else metadata, "version"),
+        version=version or word_in(metadata, "version"),
     )

@@ -237,12 +237,35 @@ MICRO = """{"name":"pay","version":"v2","metadata":null,"endpoints":[{"name":"Pa
         ("endpoints", '{"Addr":"h:1","Metadata":{"weight":3,"x":[]}}', {"weight": 3}),
         ("kratos", KRATOS, {"port": 1, "ports": {"grpc": (1, ""), "https": (2, "")}}),
         ("kratos", KRATOS, {"version": "v2", "zone": "eu"}),
+        ("kratos", KRATOS, {"weight": 100}),
+        *(
+            ("kratos", KRATOS.replace('"zone":"eu"', f'"weight":"{text}"'), {"weight": weight})
+            for text, weight in {"+10": 10, "0": 0, "-1": 0, "100000": 65_535, "1.5": 100}.items()
+        ),
+        ("kratos", KRATOS.replace("v2", "2+b"), {"metadata": {"version": "2+b", "zone": "eu"}}),
+        ("micro", MICRO.replace("v2", "2+b"), {"version": "2_b", "weight": None}),
         ("micro", MICRO, {"address": "h", "port": 1, "version": "v2", "zone": "eu"}),
     ],
 )
 def test_the_fields_of_each_layout(layout, value, fields) -> None:
     found = registration_of(layout, "pay/", "1", value.encode())
     assert {name: getattr(found, name) for name in fields} == fields
+
+
+async def test_a_copy_of_an_earlier_release_gets_its_weight_and_version(place) -> None:
+    key, value = b"kratos/pay/1", KRATOS.replace("v2", "2+b")
+    await place.put(b"/system/registries/kratos", entry("kratos", "kratos/"))
+    await place.put(key, value, 1)
+    await place.lists((1, 1, "passing"))
+    (copy,) = place.keys("pay/instances/")
+    fields = parse_object(copy.value)
+    await registration.set_state(place.node, "pay", "1", "maintenance", "", soon())
+    for missing in "weight", "version":
+        await place.put(copy.key, json.dumps({k: fields[k] for k in fields.keys() - {missing}}), 1)
+        await until(lambda: fields.items() <= parse_object(place.keys("pay/")[0].value).items())
+    assert place.listed() == [(1, 1, "maintenance")]
+    await place.put(key, value, 2)
+    await place.lists((1, 2, "maintenance"))
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
