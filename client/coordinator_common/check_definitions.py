@@ -60,7 +60,7 @@ class HttpTarget(msgspec.Struct, frozen=True):
     warning_status: int = 0
     """The status code that means `warning`; 0 if no code does."""
     redirects: bool = False
-    """Whether redirects to the same host are followed."""
+    """Whether redirects are followed."""
     server_name: str = ""
     """The name that the server's certificate must have; empty means the same as `host`."""
 

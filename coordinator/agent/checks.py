@@ -102,7 +102,7 @@ class Checks:
         self._changed = changed
         self._overdue = overdue
         self._loop = asyncio.get_running_loop()
-        self._prober = Prober(Resolver(AllowedNetworks(())), 0)
+        self._prober = Prober(Resolver(AllowedNetworks(())), 0, quotes=True)
         self._registry = Registry()
         self._tasks: set[asyncio.Task[None]] = set()
         self._aliases: list[Running] = []

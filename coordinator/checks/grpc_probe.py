@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import os
 import socket
+import ssl
+from pathlib import Path
 
 from grpc_health.v1 import health_pb2
 
@@ -35,8 +38,30 @@ def _options(authority: str, timeout_s: float) -> list[tuple[str, str | int]]:
     ]
 
 
+@functools.cache
+def _system_authorities() -> bytes:
+    """Returns the CA certificates in `SSL_CERT_FILE` or the system's bundle, unless the operator has chosen gRPC's."""
+    file = ssl.get_default_verify_paths().cafile
+    if file is None or os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH"):
+        return b""
+    return Path(file).read_bytes()
+
+
 async def probe_grpc(target: GrpcTarget, address: Address, timeout_s: float) -> str | None:
     """Runs the check once; returns why it failed, or None if it passed. Raises OSError if it can't connect."""
+    try:
+        return await _ask(target, address, timeout_s, None)
+    except ConnectionError:
+        # gRPC only trusts its own list of authorities. The system's come second, because gRPC parses them anew for
+        # each connection.
+        if not target.tls or not (authorities := await asyncio.to_thread(_system_authorities)):
+            raise
+    return await _ask(target, address, timeout_s, authorities)
+
+
+async def _ask(
+    target: GrpcTarget, address: Address, timeout_s: float, authorities: bytes | None
+) -> str | None:
     import grpc.aio  # It takes 9 MiB, and most nodes run no such check.
 
     # The address that was found to be allowed; the name may have another one by now.
@@ -46,7 +71,7 @@ async def probe_grpc(target: GrpcTarget, address: Address, timeout_s: float) -> 
     if target.tls and target.server_name:
         options = _options(target.server_name, timeout_s)
         options.append(("grpc.ssl_target_name_override", target.server_name))
-    credentials = grpc.ssl_channel_credentials() if target.tls else None
+    credentials = grpc.ssl_channel_credentials(authorities) if target.tls else None
     channel = open_channel(server, credentials, options, aio=True)
     try:
         check = channel.unary_unary(

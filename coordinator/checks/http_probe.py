@@ -3,21 +3,34 @@
 from __future__ import annotations
 
 import asyncio
-import dataclasses
+import base64
+import contextlib
+import string
 from functools import partial
+from types import SimpleNamespace
+from urllib.parse import quote, unquote_to_bytes
 
 import aiohttp
 import msgspec
 from yarl import URL
 
+from coordinator.checks.dialer import LOOPBACK_HOSTS, Dialer, certified_name
 from coordinator.checks.response_head import HEAD_BYTES_MAX, TolerantHandler
-from coordinator.net.outbound.resolver import Address
+from coordinator.net.outbound.resolver import Address, Unreachable
 from coordinator.net.outbound.tls import client_context
 from coordinator_common.check_definitions import HttpTarget
+from coordinator_common.service_rules import ADDRESS_PATTERN
 
 USER_AGENT = "coordinator-check"
 REDIRECTS = (301, 302, 303, 307, 308)
 REDIRECTS_MAX = 10
+DRAINED_BYTES_MAX = 4 * 1024 * 1024
+"""How much of a body is read only so that the server can finish its response, instead of logging a broken pipe."""
+
+_BROKEN_BODY = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, RuntimeError)
+"""aiohttp raises RuntimeError if it has closed the connection because of a malformed chunk."""
+_CREDENTIALS = {"authorization", "cookie", "cookie2", "proxy-authorization", "www-authenticate"}
+_ABOUT_BODY = {"content-encoding", "content-language", "content-location", "content-type"}
 
 
 class Warned(str):
@@ -42,27 +55,76 @@ def explain(error: aiohttp.ClientError | ValueError) -> str:
     return f"no answer in HTTP: {error or type(error).__name__}"
 
 
-def _redirected(target: HttpTarget, response: aiohttp.ClientResponse) -> HttpTarget | None:
-    """Returns where a response redirects to; None if it doesn't, or to another host. Raises ValueError."""
-    if response.status not in REDIRECTS or "Location" not in response.headers:
-        return None
-    asked = URL(f"{response.url.scheme}://{target.authority}{target.path}", encoded=True)
-    url = asked.join(URL(response.headers["Location"]))
-    if url.scheme not in ("http", "https") or url.host != asked.host or not url.port:
-        return None
-    moved = msgspec.structs.replace(
-        target, tls=url.scheme == "https", port=url.port, path=url.raw_path_qs
+def _is_within(host: str, target: HttpTarget) -> bool:
+    """Returns whether a host is the one in a check's URL or in its header Host, or a subdomain of either."""
+    named = (text.partition(":")[0] for name, text in target.headers if name.lower() == "host")
+    return any(f".{host}".endswith(f".{own.lower()}") for own in (target.host, *named) if own)
+
+
+def _redirected(first: HttpTarget, last: HttpTarget, status: int, location: str) -> HttpTarget:
+    """Returns the request that follows a redirect, by the rules of Go's client, which Consul uses.
+
+    `first` is the check's own request, and `last` is the one that was redirected. Raises Unreachable.
+    """
+    try:
+        given = URL(quote(location, string.punctuation, errors="surrogateescape"), encoded=True)
+        asked = URL(
+            f"{'https' if last.tls else 'http'}://{last.authority}{last.path}", encoded=True
+        )
+        url = asked.join(given)
+        host = (url.raw_host or "").lower()
+        if (
+            url.scheme not in ("http", "https")
+            or not ADDRESS_PATTERN.fullmatch(host)
+            or not url.port
+        ):
+            raise ValueError
+    except ValueError:
+        raise Unreachable(f"status {status}, but the location is not an HTTP URL") from None
+    dropped = {"host"} if given.scheme else set()
+    # The loopback counts as the check's own host, because a node replaces it in the URL with the program's address.
+    if host not in LOOPBACK_HOSTS and not _is_within(host, first):
+        dropped |= _CREDENTIALS
+    if status < 307:
+        dropped |= _ABOUT_BODY
+        last = msgspec.structs.replace(
+            last, method="HEAD" if last.method == "HEAD" else "GET", body=""
+        )
+    headers = {name: text for name, text in last.headers if name.lower() not in dropped}
+    if url.raw_user and "authorization" not in map(str.lower, headers):
+        login = unquote_to_bytes(f"{url.raw_user}:{url.raw_password or ''}")
+        headers["Authorization"] = f"Basic {base64.b64encode(login).decode()}"
+    return msgspec.structs.replace(
+        last,
+        tls=url.scheme == "https",
+        host=host,
+        port=url.port,
+        path=url.raw_path_qs,
+        headers=tuple(headers.items()),
     )
-    if response.status < 307 and target.method != "HEAD":
-        return msgspec.structs.replace(moved, method="GET", body="")
-    return moved
+
+
+async def _drain(response: aiohttp.ClientResponse, ends_at: float, kept_bytes: int = 0) -> bytes:
+    """Reads the rest of a body, and returns its start. A body that is too long, too slow or broken is no error."""
+    start, left = b"", DRAINED_BYTES_MAX
+    with contextlib.suppress(*_BROKEN_BODY, OSError):
+        async with asyncio.timeout_at(ends_at):
+            while left > 0 and (chunk := await response.content.readany()):
+                start += chunk[: kept_bytes - len(start)]
+                left -= len(chunk)
+    return start
+
+
+async def _connected(session: object, context: SimpleNamespace, details: object) -> None:
+    context.trace_request_ctx["dialer"].commit()
 
 
 class HttpProbe:
-    """Sends one request for each run, over a new connection. aiohttp repeats an idempotent one once if that breaks."""
+    """Sends each request over a new connection. aiohttp repeats an idempotent one once if that breaks."""
 
-    def __init__(self, body_bytes_max: int) -> None:
+    def __init__(self, body_bytes_max: int, quoted_bytes_max: int) -> None:
         self._body_bytes_max = body_bytes_max
+        self._quoted_bytes_max = quoted_bytes_max
         self._session: aiohttp.ClientSession | None = None
 
     def _open(self) -> aiohttp.ClientSession:
@@ -71,41 +133,68 @@ class HttpProbe:
             connector = aiohttp.TCPConnector(limit=0, force_close=True, use_dns_cache=False)
             # aiohttp has no public way to choose the protocol.
             connector._factory = partial(TolerantHandler, loop=asyncio.get_running_loop())  # type: ignore[assignment]  # a subclass
+            trace = aiohttp.TraceConfig()
+            trace.on_connection_create_end.append(_connected)
             self._session = aiohttp.ClientSession(
                 connector=connector,
                 cookie_jar=aiohttp.DummyCookieJar(),
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=None),
                 headers={"User-Agent": USER_AGENT, "Accept": "*/*", "Accept-Encoding": "identity"},
+                skip_auto_headers=("Content-Type",),
+                trace_configs=[trace],
                 auto_decompress=False,
                 trust_env=False,
                 max_field_size=HEAD_BYTES_MAX,
             )
         return self._session
 
-    async def probe(self, target: HttpTarget, address: Address) -> str | None:
-        """Runs the check once; returns why it failed, or None if it passed. Raises OSError if it can't connect."""
-        try:
-            for _ in range(REDIRECTS_MAX + 1):
-                async with await self._request(target, address) as response:
-                    moved = _redirected(target, response) if target.redirects else None
-                    if moved is None:
-                        return await self._evaluate(target, response)
-                target, address = moved, dataclasses.replace(address, port=moved.port)
-        except (aiohttp.ClientError, ValueError) as error:
-            return f"{address}: {explain(error)}"
+    async def probe(self, first: HttpTarget, dialer: Dialer) -> str | None:
+        """Runs the check once; returns why it failed, or None if it passed. Raises the errors of `Dialer.dial`."""
+        target = first
+        for _ in range(REDIRECTS_MAX + 1):
+            request = partial(self._request, target, dialer)
+            async with await dialer.dial(target.host, target.port, request) as response:
+                location = response.headers.get("Location")
+                if not (target.redirects and response.status in REDIRECTS and location):
+                    return await self._finish(target, response, dialer.ends_at)
+                # The bodies of all redirects together get less than half of the time.
+                now = asyncio.get_running_loop().time()
+                await _drain(response, now + (dialer.ends_at - now) / (2 * REDIRECTS_MAX))
+            target = _redirected(first, target, response.status, location)
         return f"more than {REDIRECTS_MAX} redirects"
 
-    async def _request(self, target: HttpTarget, address: Address) -> aiohttp.ClientResponse:
-        return await self._open().request(
-            target.method,
-            # The address that was found to be allowed; the name may have another one by now.
-            URL(f"{'https' if target.tls else 'http'}://{address}{target.path}", encoded=True),
-            headers={"Host": target.authority, **dict(target.headers)},
-            data=target.body.encode() or None,
-            allow_redirects=False,
-            ssl=await client_context(verify=target.tls_verify) if target.tls else True,
-            server_hostname=(target.server_name or target.host) if target.tls else None,
-        )
+    async def _request(
+        self, target: HttpTarget, dialer: Dialer, address: Address
+    ) -> aiohttp.ClientResponse:
+        context = target.tls and await client_context(verify=target.tls_verify, legacy=True)
+        try:
+            return await self._open().request(
+                target.method,
+                # The address that was found to be allowed; the name may have another one by now.
+                URL(f"{'https' if target.tls else 'http'}://{address}{target.path}", encoded=True),
+                headers={"Host": target.authority, **dict(target.headers)},
+                data=target.body.encode() or None,
+                allow_redirects=False,
+                ssl=context or True,
+                server_hostname=certified_name(target) if target.tls else None,
+                trace_request_ctx={"dialer": dialer},
+            )
+        except (aiohttp.ClientError, ValueError) as error:
+            raise Unreachable(f"{address}: {explain(error)}") from error
+
+    async def _finish(
+        self, target: HttpTarget, response: aiohttp.ClientResponse, ends_at: float
+    ) -> str | None:
+        try:
+            async with asyncio.timeout_at(ends_at):
+                failure = await self._evaluate(target, response)
+        except _BROKEN_BODY:
+            return f"status {response.status}, but the body is incomplete"
+        start = await _drain(response, ends_at, self._quoted_bytes_max)
+        if failure is None or not start:
+            return failure
+        note = f"{failure}: {start.decode(errors='replace')}"
+        return Warned(note) if isinstance(failure, Warned) else note
 
     async def _evaluate(self, target: HttpTarget, response: aiohttp.ClientResponse) -> str | None:
         if response.status == target.warning_status:

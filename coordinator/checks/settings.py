@@ -27,7 +27,10 @@ class CheckSettings(Section):
     )
     checks_concurrent_max: int = limit(
         256,
-        "Health checks that one node runs at the same time; others wait. Each takes a file descriptor.",
+        "Health checks that one node runs at the same time; others wait. Each takes a file descriptor, or two "
+        "while an address of its host does not answer.",
         descriptors=True,
     )
-    check_body_bytes_max: int = limit(64 * KIB, "How much of a response body a health check reads.")
+    check_body_bytes_max: int = limit(
+        64 * KIB, "How much of a response body a health check searches for its text."
+    )

@@ -183,9 +183,9 @@ MUTATIONS = [
     ),
     Mutation(
         "the-check-of-a-remote-caller-stays-off-the-loopback",
-        "coordinator/checks/probes.py",
-        "if not check.loopback and address.loopback:",
-        "if False:",
+        "coordinator/checks/dialer.py",
+        " if self._loopback or not address.loopback]",
+        "]",
         "tests/unit/checks/test_consul_features.py",
     ),
     Mutation(

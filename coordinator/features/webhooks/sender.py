@@ -18,8 +18,9 @@ from email.utils import parsedate_to_datetime
 import aiohttp
 from yarl import URL
 
+from coordinator.checks.dialer import describe
 from coordinator.checks.http_probe import explain
-from coordinator.checks.probes import describe, one_line
+from coordinator.checks.probes import one_line
 from coordinator.features.webhooks.definitions import Sent
 from coordinator.features.webhooks.requests import Request
 from coordinator.net.outbound.resolver import Address, Resolver, Unreachable

@@ -18,8 +18,8 @@ from typing import Protocol
 LOOKUPS_MAX = 32
 """Host names that are looked up at the same time, each in a thread."""
 
-ADDRESSES_MAX = 4
-"""Addresses of a host that are tried, one after the other."""
+ADDRESSES_MAX = 16
+"""How many addresses of a host are tried."""
 
 EXHAUSTED = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS})
 """Errors of a connection because this machine lacks resources, not because of the target."""
@@ -118,6 +118,9 @@ class Resolver:
             found = look_up(host, port, socket.AI_NUMERICHOST)
         except (OSError, UnicodeError):
             found = await self._resolve_name(host, port)
+        if host == "::":
+            # Programs in Go report this address for "all interfaces", and Go's dialer then also tries IPv4.
+            found = [*found, Address(socket.AF_INET, "0.0.0.0", port)]
         admitted = [address for address in found if self._networks.admit(address)]
         if not admitted:
             outside = ", ".join(address.host for address in found[:ADDRESSES_MAX]) or host

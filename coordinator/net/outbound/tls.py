@@ -10,20 +10,26 @@ import threading
 
 AUTHORITIES_VARIABLE = "SSL_CERT_FILE"
 
-_contexts: dict[tuple[bool, bool], ssl.SSLContext] = {}
+_contexts: dict[tuple[bool, bool, bool], ssl.SSLContext] = {}
 _loading = threading.Lock()
 
 
-async def client_context(*, verify: bool = True, http: bool = True) -> ssl.SSLContext:
-    """Returns the shared context for connections to other programs. `http`: it offers HTTP/1.1 in the handshake."""
-    if (verify, http) in _contexts:
-        return _contexts[verify, http]
-    return await asyncio.to_thread(_load, verify, http)
+async def client_context(
+    *, verify: bool = True, http: bool = True, legacy: bool = False
+) -> ssl.SSLContext:
+    """Returns the shared context for connections to other programs.
+
+    With `http`, it offers HTTP/1.1 in the handshake. With `legacy`, it also accepts the older ciphers and shorter keys
+    of TLS 1.2 that Python refuses and Consul's checks accept.
+    """
+    if (verify, http, legacy) in _contexts:
+        return _contexts[verify, http, legacy]
+    return await asyncio.to_thread(_load, verify, http, legacy)
 
 
-def _load(verify: bool, http: bool) -> ssl.SSLContext:
+def _load(verify: bool, http: bool, legacy: bool) -> ssl.SSLContext:
     with _loading:  # Many checks may begin at once.
-        if (verify, http) not in _contexts:
+        if (verify, http, legacy) not in _contexts:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             if verify:
                 # The rules of `ssl.create_default_context` depend on Python's version. These are curl's: an authority
@@ -32,10 +38,12 @@ def _load(verify: bool, http: bool) -> ssl.SSLContext:
                 context.load_default_certs()
             else:
                 context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+            if legacy:
+                context.set_ciphers("DEFAULT:@SECLEVEL=1")
             if http:
                 context.set_alpn_protocols(["http/1.1"])
-            _contexts[verify, http] = context
-        return _contexts[verify, http]
+            _contexts[verify, http, legacy] = context
+        return _contexts[verify, http, legacy]
 
 
 def import_aiohttp_without_authorities() -> None:

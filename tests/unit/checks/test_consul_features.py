@@ -41,7 +41,7 @@ async def port():
         yield server.port
 
 
-async def test_redirects_are_followed_on_the_same_host(port):
+async def test_redirects_are_followed(port):
     async def follow(query, **fields):
         return await probe(port, kind="http", url=f"/?{query}", redirects=True, **fields)
 
@@ -49,7 +49,12 @@ async def test_redirects_are_followed_on_the_same_host(port):
     assert await follow("status=307&to=/", body_contains="POST x.", **posted) is None
     assert await follow("status=302&to=/", body_contains="GET .", **posted) is None
     assert await follow("status=301&to=") == "more than 10 redirects"
-    assert await follow(f"status=301&to=http://localhost:{port}/") == "status 301, not 200-299"
+    assert await follow(f"status=301&to=http://localhost:{port}/") is None
+    for location in "ftp://localhost/", "http://[secret/", "http://localhost:secret/":
+        assert (
+            await follow(f"status=301&to={location}")
+            == "status 301, but the location is not an HTTP URL"
+        )
     assert await probe(port, kind="http", url="/?status=301&to=/") == "status 301, not 200-299"
 
 

@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 import ssl
 import subprocess
 from collections.abc import AsyncIterator
 
 import pytest
 
-from coordinator.checks.http_probe import HttpProbe
+from coordinator.checks.http_probe import DRAINED_BYTES_MAX, Warned
+from coordinator.checks.probes import Prober
 from coordinator.checks.response_head import HEAD_BYTES_MAX
-from coordinator.net.outbound.resolver import Address, look_up
+from coordinator.net.outbound import resolver
+from coordinator.net.outbound.resolver import AllowedNetworks, Resolver, look_up
 from coordinator.settings.core import Limits
-from coordinator_common.check_definitions import HttpTarget, parse_check
+from coordinator_common.check_definitions import parse_check
 from tests.support.ports import NOWHERE
+from tests.unit.checks.stage import target
 
 BODY_MAX = 4096
 
@@ -53,20 +57,22 @@ class Web:
             server.close()
 
 
-async def ask(answer: bytes, **fields: object) -> tuple[str | None, bytes]:
-    web = Web(answer)
-    probe = HttpProbe(BODY_MAX)
+async def run(port: int, *, quotes: bool = False, **fields: object) -> str | None:
+    prober = Prober(Resolver(AllowedNetworks(())), BODY_MAX, quotes=quotes)
+    fields = {"kind": "http", "timeout_ms": 60_000, **fields}
     try:
-        async with web.serving() as port:
-            check = parse_check(
-                {"kind": "http", **fields}, "127.0.0.1", port, Limits().check_interval_ms_min
-            )
-            assert isinstance(check.target, HttpTarget)
-            (address,) = look_up("127.0.0.1", port)
-            wrong = await probe.probe(check.target, address)
-            return wrong, web.asked.replace(b":%d" % port, b":PORT")
+        return await prober.probe(
+            parse_check(fields, "127.0.0.1", port, Limits().check_interval_ms_min)
+        )
     finally:
-        await probe.close()
+        await prober.close()
+
+
+async def ask(answer: bytes, *, quotes: bool = False, **fields: object) -> tuple[str | None, bytes]:
+    web = Web(answer)
+    async with web.serving() as port:
+        wrong = await run(port, quotes=quotes, **fields)
+        return wrong, web.asked.replace(b":%d" % port, b":PORT")
 
 
 def answer(status: int = 200, body: bytes = b"", headers: bytes = b"") -> bytes:
@@ -88,19 +94,46 @@ async def test_the_request_follows_the_definition() -> None:
     assert "user-agent: me" in lines
 
 
-async def test_the_host_name_is_sent_but_not_resolved_again() -> None:
+async def test_the_host_name_is_sent_but_not_resolved_again(monkeypatch) -> None:
+    monkeypatch.setattr(resolver, "look_up", lambda host, port, flags: look_up("127.0.0.1", port))
     web = Web(answer())
-    probe = HttpProbe(BODY_MAX)
     async with web.serving() as port:
-        url = f"http://nobody.invalid:{port}/"
-        check = parse_check(
-            {"kind": "http", "url": url}, "10.0.0.1", 1, Limits().check_interval_ms_min
-        )
-        assert isinstance(check.target, HttpTarget)
-        (address,) = look_up("127.0.0.1", port)
-        assert await probe.probe(check.target, address) is None
+        assert await run(port, url=f"http://nobody.invalid:{port}/") is None
         assert f"Host: nobody.invalid:{port}\r\n".encode() in web.asked
-    await probe.close()
+
+
+async def test_a_body_is_read_to_its_end_or_to_a_limit() -> None:
+    finished: asyncio.Queue[bool] = asyncio.Queue()
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        size = int((await reader.readuntil(b"\r\n\r\n")).split()[1][1:])
+        writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 65_536)
+        writer.write(b"HTTP/1.1 200 x\r\n\r\n")
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            while size > 0:
+                writer.write(bytes(65_536))
+                await writer.drain()
+                size -= 65_536
+        finished.put_nowait(size <= 0)
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        for size, whole in (DRAINED_BYTES_MAX, True), (20 * DRAINED_BYTES_MAX, False):
+            assert await run(server.sockets[0].getsockname()[1], url=f"/{size}") is None
+            assert await finished.get() == whole
+
+
+async def test_a_body_that_is_broken_or_endless_does_not_change_the_result() -> None:
+    assert (await ask(answer(200, b"nonsense\r\n", CHUNKED)))[0] is None
+    assert (await ask(answer(body=b"good")[:-1], timeout_ms=500))[0] is None
+
+
+async def test_a_failing_reply_is_only_quoted_on_request() -> None:
+    full = answer(503, b"disk\r\nfull\x1b")
+    assert (await ask(full))[0] == "status 503, not 200-299"
+    assert (await ask(full, quotes=True))[0] == "status 503, not 200-299: disk full?"
+    warning, _ = await ask(full, quotes=True, warning_status=503)
+    assert isinstance(warning, Warned) and warning == "status 503: disk full?"
+    assert (await ask(answer(body=b"good"), quotes=True))[0] is None
 
 
 @pytest.mark.parametrize(
@@ -140,15 +173,14 @@ async def test_other_protocols_are_reported(junk: bytes) -> None:
     assert wrong is not None and "no answer in HTTP: " in wrong and "\n" not in wrong
 
 
-async def test_a_failed_connection_raises() -> None:
-    probe = HttpProbe(BODY_MAX)
-    for tls in (False, True):
-        target = HttpTarget("127.0.0.1", 1, tls, "/", "GET", (), "200", "", True)
-        with pytest.raises(OSError):
-            await probe.probe(target, Address(2, "127.0.0.1", 1))
+async def test_a_failed_connection_is_reported() -> None:
+    async with target() as closed:
+        await closed.shut()
+        for scheme in ("http", "https"):
+            wrong = await run(closed.port, url=f"{scheme}://127.0.0.1:{closed.port}/")
+            assert wrong == f"127.0.0.1:{closed.port}: Connection refused"
     wrong, _ = await ask(b"junk\r\n\r\n\r\n\r\n")
     assert wrong is not None
-    await probe.close()
 
 
 @pytest.fixture(scope="module")
@@ -178,24 +210,13 @@ async def test_certificates_are_verified_by_default(certified: ssl.SSLContext) -
 
     server = await asyncio.start_server(serve, "127.0.0.1", 0, ssl=certified)
     port = server.sockets[0].getsockname()[1]
-    (address,) = look_up("127.0.0.1", port)
-    probe = HttpProbe(BODY_MAX)
     for verify in (False, True):
-        url = f"https://localhost:{port}/"
-        check = parse_check(
-            {"kind": "http", "url": url, "tls_verify": verify},
-            "127.0.0.1",
-            1,
-            Limits().check_interval_ms_min,
-        )
-        assert isinstance(check.target, HttpTarget)
-        wrong = await probe.probe(check.target, address)
+        wrong = await run(port, url=f"https://localhost:{port}/", tls_verify=verify)
         if verify:
             assert wrong is not None and "the certificate is not valid" in wrong
         else:
             assert wrong is None
     assert names == ["localhost", "localhost"]
-    await probe.close()
     server.close()
 
 
@@ -208,11 +229,8 @@ async def test_errors_of_tls_are_reported() -> None:
 
     server = await asyncio.start_server(end, "127.0.0.1", 0)
     port = server.sockets[0].getsockname()[1]
-    probe = HttpProbe(BODY_MAX)
-    target = HttpTarget("127.0.0.1", port, True, "/", "GET", (), "200", "", True)
-    wrong = await probe.probe(target, Address(2, "127.0.0.1", port))
+    wrong = await run(port, url=f"https://127.0.0.1:{port}/")
     assert wrong is not None and "TLS failed" in wrong
-    await probe.close()
     server.close()
 
 

@@ -15,13 +15,15 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.records import OwnCheck, full_id
 from coordinator.gateways.consul.services.requests import CatalogCheck, Check
 from coordinator.settings.core import Limits
-from coordinator_common.check_definitions import COUNT_MAX, DAY_MS, TIMEOUT_MS_MAX
+from coordinator_common.check_definitions import COUNT_MAX, DAY_MS, HEADERS_MAX, TIMEOUT_MS_MAX
 from coordinator_common.service_rules import NOTE_SIZE_MAX, RESULTS
 
 TIMEOUT_MS_DEFAULT = 10_000
 DEREGISTER_MS_MIN = 60_000
 """As in Consul. Checks begin as critical, so a shorter time would remove programs that are starting."""
 TOO_MANY_REQUESTS = 429
+DEFAULT_HEADERS = {"User-Agent": "Consul Health Check", "Accept": "text/plain, text/*, */*"}
+"""Consul's checks send these headers. Services recognize a check by them, for example to let it in without a login."""
 
 
 class Declared(NamedTuple):
@@ -111,12 +113,12 @@ def _probe(check: Check, origin: Origin, limits: Limits) -> dict[str, Any]:
         if check.http:
             fields = _http(check, origin)
         elif check.tcp:
-            fields = {"kind": "tcp", **_place(check.tcp, origin)}
+            fields = {"kind": "tcp", **_place(check.tcp, origin, tls=check.tcp_use_tls)}
             if check.tcp_use_tls:
                 fields |= {"tls": True, "tls_verify": not check.tls_skip_verify}
         else:
             place, _, service = check.grpc.partition("/")
-            fields = {"kind": "grpc", **_place(place, origin)}
+            fields = {"kind": "grpc", **_place(place, origin, tls=check.grpc_use_tls)}
             fields |= {"service": service, "tls": check.grpc_use_tls}
     except ValueError:
         target = (check.http or check.tcp or check.grpc)[:200]
@@ -142,9 +144,10 @@ def _http(check: Check, origin: Origin) -> dict[str, Any]:
     if url.scheme not in ("http", "https") or not url.netloc:
         raise ValueError
     headers = {
-        name: ", ".join(values)
+        name: ("; " if name.lower() == "cookie" else ", ").join(values)
         for name, values in check.header.items()
         if name.lower() not in ("connection", "content-length")
+        and (any(values) if name.lower() in ("host", "user-agent", "accept") else values)
     }
     named = set(map(str.lower, headers))
     host = _host(url.hostname or "", origin)
@@ -153,8 +156,13 @@ def _http(check: Check, origin: Origin) -> dict[str, Any]:
     if url.username is not None and "authorization" not in named:
         credentials = unquote_to_bytes(f"{url.username}:{url.password or ''}")
         headers["Authorization"] = f"Basic {base64.b64encode(credentials).decode()}"
+    for name, text in DEFAULT_HEADERS.items():
+        if name.lower() not in named and len(headers) < HEADERS_MAX:
+            headers[name] = text
     authority = (f"[{host}]" if ":" in host else host) + (f":{url.port}" if url.port else "")
-    path = quote(url.path + (f"?{url.query}" if url.query else ""), safe=string.punctuation)
+    path = quote(
+        f"{url.path or '/'}?{url.query}" if url.query else url.path, safe=string.punctuation
+    )
     return {
         "kind": "http",
         "url": f"{url.scheme}://{authority}{path}",
@@ -164,14 +172,21 @@ def _http(check: Check, origin: Origin) -> dict[str, Any]:
         "tls_verify": not check.tls_skip_verify,
         "warning_status": TOO_MANY_REQUESTS,
         "redirects": not check.disable_redirects,
+        **_server_name(url.hostname, host, tls=url.scheme == "https"),
     }
 
 
-def _place(text: str, origin: Origin) -> dict[str, Any]:
+def _place(text: str, origin: Origin, *, tls: bool) -> dict[str, Any]:
     url = urlsplit(f"//{text.strip()}")
     if not url.port or url.path:
         raise ValueError
-    return {"host": _host(url.hostname or "", origin), "port": url.port}
+    host = _host(url.hostname or "", origin)
+    return {"host": host, "port": url.port, **_server_name(url.hostname, host, tls=tls)}
+
+
+def _server_name(given: str | None, host: str, *, tls: bool) -> dict[str, str]:
+    """Returns the field that keeps the given name for the certificate, if the check connects to another `host`."""
+    return {"server_name": given} if tls and given and given != host else {}
 
 
 def _host(host: str, origin: Origin) -> str:

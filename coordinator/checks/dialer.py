@@ -1,0 +1,115 @@
+"""Finds the address at which the target of a check answers. Every connection of a check is admitted here."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import os
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
+
+from coordinator.net.outbound.resolver import EXHAUSTED, Address, Resolver, Unreachable
+from coordinator_common.check_definitions import Target
+
+NEXT_ADDRESS_S = 0.3
+"""If an address has not answered after this time, the next one is tried beside it (Happy Eyeballs, RFC 8305)."""
+ATTEMPTS_MAX = 2
+"""How many addresses are tried at the same time. Each attempt takes a file descriptor."""
+LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
+
+ResultT = TypeVar("ResultT")
+
+
+class NotRun(Exception):
+    """The check could not be run, for a reason that lies in this node, so its result is unknown."""
+
+
+class Dialer:
+    """Makes the connections of one run of a check, which ends when the event loop's clock reaches `ends_at`."""
+
+    def __init__(self, resolver: Resolver, ends_at: float, *, loopback: bool) -> None:
+        self.ends_at = ends_at
+        self._resolver = resolver
+        self._loopback = loopback
+        self._attempts: dict[asyncio.Task[Any], Address] = {}
+        self._committed: asyncio.Task[Any] | None = None
+        self._answered: Address | None = None
+
+    async def dial(
+        self, host: str, port: int, attempt: Callable[[Address], Coroutine[Any, Any, ResultT]]
+    ) -> ResultT:
+        """Calls `attempt` with the allowed addresses of a host, and returns the first result.
+
+        An attempt raises OSError if another address may work. This method raises Unreachable, TimeoutError or NotRun.
+        """
+        try:
+            async with asyncio.timeout_at(self.ends_at):
+                return await self._race(await self._addresses(host, port), attempt)
+        except TimeoutError:
+            if self._resolver.is_queued(host, port):
+                raise NotRun(
+                    "the host name could not be looked up: too many other look-ups are under way"
+                ) from None
+            raise
+        finally:
+            losers, self._attempts = self._attempts, {}
+            for task in losers:
+                task.cancel()
+            await asyncio.gather(*losers, return_exceptions=True)
+
+    def commit(self) -> None:
+        """Cancels all attempts but the calling one, which has connected, so that only one address gets its request."""
+        self._committed = asyncio.current_task()
+        for task in self._attempts:
+            if task is not self._committed:
+                task.cancel()
+
+    async def _addresses(self, host: str, port: int) -> list[Address]:
+        if self._answered and not self._loopback and host in LOOPBACK_HOSTS:
+            # A server that redirects to the loopback means its own machine, not this node's.
+            return [dataclasses.replace(self._answered, port=port)]
+        found = await self._resolver.resolve(host, port)
+        allowed = [address for address in found if self._loopback or not address.loopback]
+        if not allowed:
+            raise Unreachable(f"{found[0]}: this check may not connect to a node's loopback")
+        return allowed
+
+    async def _race(
+        self, waiting: list[Address], attempt: Callable[[Address], Coroutine[Any, Any, ResultT]]
+    ) -> ResultT:
+        attempts: dict[asyncio.Task[ResultT], Address] = self._attempts
+        failure = ""
+        while waiting or attempts:
+            if waiting and self._committed not in attempts:
+                if len(attempts) < ATTEMPTS_MAX:
+                    address = waiting.pop(0)
+                    attempts[asyncio.create_task(attempt(address))] = address
+                else:
+                    # The newest attempt makes room, so that the oldest one has the whole timeout.
+                    next(reversed(attempts)).cancel()
+            done, _ = await asyncio.wait(
+                attempts,
+                timeout=NEXT_ADDRESS_S if waiting else None,
+                return_when=asyncio.FIRST_COMPLETED,
+            )
+            for task in done:
+                address = attempts.pop(task)
+                if task.cancelled():
+                    continue
+                if not isinstance(error := task.exception(), OSError):
+                    self._answered = address
+                    return task.result()
+                if error.errno in EXHAUSTED:
+                    raise NotRun(f"this node can't connect: {describe(error)}") from error
+                failure = f"{address}: {describe(error)}"
+        raise Unreachable(failure)
+
+
+def certified_name(target: Target) -> str:
+    """Returns the name that the target's certificate must have. Certificates omit the last dot of an absolute name."""
+    return (target.server_name or target.host).removesuffix(".")
+
+
+def describe(error: OSError) -> str:
+    """Returns why a connection failed, without details that differ each time: only changed results are written."""
+    return os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
