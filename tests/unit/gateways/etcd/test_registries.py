@@ -258,7 +258,7 @@ async def test_a_copy_of_an_earlier_release_gets_its_weight_and_version(place) -
     await place.put(key, value, 1)
     await place.lists((1, 1, "passing"))
     (copy,) = place.keys("pay/instances/")
-    fields = parse_object(copy.value)
+    fields = parse_object(copy.value) | {"weight": 100, "version": "2_b"}
     await registration.set_state(place.node, "pay", "1", "maintenance", "", soon())
     for missing in "weight", "version":
         await place.put(copy.key, json.dumps({k: fields[k] for k in fields.keys() - {missing}}), 1)
