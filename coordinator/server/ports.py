@@ -58,7 +58,7 @@ class UdpPort:
         """While `closed` returns True, datagrams only get the result of `refusal`."""
         self._purpose = purpose
         self._address = address
-        self._make = lambda: _Datagrams(make(), closed, refusal)
+        self._make: Callable[[], _Datagrams] = lambda: _Datagrams(make(), closed, refusal)
         self._open: list[socket.socket | asyncio.BaseTransport] = []
 
     def bind(self) -> None:
