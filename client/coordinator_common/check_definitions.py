@@ -24,6 +24,8 @@ HEADERS_MAX = 32
 TEXT_SIZE_MAX = 1024
 REQUEST_PART_SIZE_MAX = 16_384
 """The limit in characters for the URL of an HTTP check, for its body, and for the value of each header."""
+LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
+"""The names by which a checked program usually refers to its own machine."""
 ALIAS_INTERVAL_S = 30.0
 """The interval of an alias check.
 

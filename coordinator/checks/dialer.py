@@ -9,13 +9,12 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from coordinator.net.outbound.resolver import EXHAUSTED, Address, Resolver, Unreachable
-from coordinator_common.check_definitions import Target
+from coordinator_common.check_definitions import LOOPBACK_HOSTS, Target
 
 NEXT_ADDRESS_S = 0.3
 """If an address has not answered after this time, the next one is tried beside it (Happy Eyeballs, RFC 8305)."""
 ATTEMPTS_MAX = 2
 """How many addresses are tried at the same time. Each attempt takes a file descriptor."""
-LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
 
 ResultT = TypeVar("ResultT")
 

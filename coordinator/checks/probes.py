@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from contextlib import suppress
 from functools import partial
 
 import structlog
+from msgspec.structs import replace
 
 from coordinator.checks.dialer import Dialer, certified_name
 from coordinator.checks.dialer import NotRun as NotRun
@@ -14,7 +16,14 @@ from coordinator.checks.grpc_probe import probe_grpc
 from coordinator.checks.http_probe import HttpProbe, Warned
 from coordinator.net.outbound.resolver import Address, Resolver, Unreachable
 from coordinator.net.outbound.tls import client_context
-from coordinator_common.check_definitions import Check, GrpcTarget, HttpTarget, TcpTarget
+from coordinator_common.check_definitions import (
+    LOOPBACK_HOSTS,
+    Check,
+    GrpcTarget,
+    HttpTarget,
+    Target,
+    TcpTarget,
+)
 
 NOTE_SIZE_MAX = 512
 
@@ -57,15 +66,27 @@ class Prober:
         return failure and one_line(failure)
 
     async def _probe(self, check: Check, ends_at: float) -> str | None:
+        if (target := check.target) is None:
+            return None
+        try:
+            return await self._probe_target(check, target, ends_at)
+        except Unreachable:
+            if target.tls and target.server_name in LOOPBACK_HOSTS:
+                # That name means the target's own machine, so a certificate for the machine's address is valid too.
+                with suppress(Unreachable):
+                    return await self._probe_target(check, replace(target, server_name=""), ends_at)
+            raise
+
+    async def _probe_target(self, check: Check, target: Target, ends_at: float) -> str | None:
         dialer = Dialer(self._resolver, ends_at, loopback=check.loopback)
-        match target := check.target:
+        match target:
             case HttpTarget():
                 return await self._http.probe(target, dialer)
             case GrpcTarget():
                 attempt = partial(probe_grpc, target, timeout_s=check.timeout_s)
                 return await dialer.dial(target.host, target.port, attempt)
             case TcpTarget(tls=True):
-                return await dialer.dial(target.host, target.port, partial(probe_tls, target))
+                await dialer.dial(target.host, target.port, partial(probe_tls, target))
             case TcpTarget():
                 await dialer.dial(target.host, target.port, probe_tcp)
         return None
@@ -82,8 +103,8 @@ def one_line(text: str) -> str:
     return "".join(letter if letter.isprintable() else "?" for letter in line)
 
 
-async def probe_tls(target: TcpTarget, address: Address) -> str | None:
-    """Returns why a TLS handshake failed, or None if it passed. Raises OSError if it can't connect."""
+async def probe_tls(target: TcpTarget, address: Address) -> None:
+    """Makes a TLS handshake. Raises Unreachable if that fails, and OSError if it can't connect."""
     loop, name = asyncio.get_running_loop(), certified_name(target)
     context = await client_context(verify=target.tls_verify, http=False, legacy=True)
     with socket.socket(address.family, socket.SOCK_STREAM) as connection:
@@ -94,9 +115,9 @@ async def probe_tls(target: TcpTarget, address: Address) -> str | None:
                 asyncio.Protocol, sock=connection, ssl=context, server_hostname=name
             )
         except OSError as error:
-            return f"{address}: TLS failed: {error.strerror or 'the connection was closed'}"
+            reason = error.strerror or "the connection was closed"
+            raise Unreachable(f"{address}: TLS failed: {reason}") from error
         transport.abort()
-    return None
 
 
 async def probe_tcp(address: Address) -> None:

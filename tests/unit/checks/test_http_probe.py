@@ -220,6 +220,35 @@ async def test_certificates_are_verified_by_default(certified: ssl.SSLContext) -
     server.close()
 
 
+@pytest.mark.parametrize("kind", ["http", "tcp"])
+@pytest.mark.parametrize(
+    ("host", "name", "passes"),
+    [
+        ("127.0.0.1", "localhost", True),
+        ("localhost", "::1", True),
+        ("127.0.0.1", "::1", False),
+        ("localhost", "web.example", False),
+    ],
+)
+async def test_a_name_of_the_loopback_also_accepts_the_certificate_of_the_host(
+    certified, tmp_path, monkeypatch, kind, host, name, passes
+) -> None:
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            if await reader.read(4096):
+                writer.write(answer())
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0, ssl=certified) as server:
+        address = server.sockets[0].getsockname()
+        trusted = tmp_path / "trusted.pem"
+        trusted.write_text(await asyncio.to_thread(ssl.get_server_certificate, address))
+        monkeypatch.setenv("SSL_CERT_FILE", str(trusted))
+        monkeypatch.setattr("coordinator.net.outbound.tls._contexts", {})
+        url = f"https://{host}:{address[1]}/"
+        place = {"url": url} if kind == "http" else {"host": host, "tls": True}
+        assert (await run(address[1], kind=kind, server_name=name, **place) is None) == passes
+
+
 async def test_errors_of_tls_are_reported() -> None:
     # This server closes the connection after the first bytes, which are not HTTP.
     async def end(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

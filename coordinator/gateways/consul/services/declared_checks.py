@@ -15,7 +15,13 @@ from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.records import OwnCheck, full_id
 from coordinator.gateways.consul.services.requests import CatalogCheck, Check
 from coordinator.settings.core import Limits
-from coordinator_common.check_definitions import COUNT_MAX, DAY_MS, HEADERS_MAX, TIMEOUT_MS_MAX
+from coordinator_common.check_definitions import (
+    COUNT_MAX,
+    DAY_MS,
+    HEADERS_MAX,
+    LOOPBACK_HOSTS,
+    TIMEOUT_MS_MAX,
+)
 from coordinator_common.service_rules import NOTE_SIZE_MAX, RESULTS
 
 TIMEOUT_MS_DEFAULT = 10_000
@@ -186,7 +192,7 @@ def _place(text: str, origin: Origin, *, tls: bool) -> dict[str, Any]:
 
 def _server_name(given: str | None, host: str, *, tls: bool) -> dict[str, str]:
     """Returns the field that keeps the given name for the certificate, if the check connects to another `host`."""
-    return {"server_name": given} if tls and given and given != host else {}
+    return {"server_name": given} if tls and given in LOOPBACK_HOSTS and given != host else {}
 
 
 def _host(host: str, origin: Origin) -> str:
