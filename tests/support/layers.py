@@ -242,7 +242,8 @@ PACKAGES = {
     "settings": allow("settings.core errors net.naming", "coordinator_common.configuration.text"),
     "agent": allow(
         "errors access.browsers catalog checks gateways.consul gateways.dns gateways.interface net.naming "
-        "net.http.listener.server_log net.outbound server.logs server.readiness settings.core work.process",
+        "net.datagrams net.http.listener.server_log net.outbound server.logs server.readiness settings.core "
+        "work.process",
         "aiohttp click msgspec structlog yarl coordinator_common coordinator_client.errors",
     ),
     "tools": allow("", ""),
