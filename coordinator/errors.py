@@ -158,6 +158,16 @@ def invalid(field: str, message: str) -> RequestError:
     )
 
 
+def outdated() -> RequestError:
+    """Returns the error for a conditional request whose data has changed since the client read it."""
+    return RequestError(
+        Status.FAILED_PRECONDITION,
+        "OUTDATED",
+        "the data has changed since it was read: read it again",
+        {"applied": "no"},
+    )
+
+
 def too_large(what: str, size: int, size_max: int) -> RequestError:
     """Returns the error for a request that exceeds a limit."""
     return _exceeded(f"{what} is {size}, the limit is {size_max}", size_max)

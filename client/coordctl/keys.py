@@ -24,11 +24,14 @@ from coordctl.transaction import TransactionError, parse
 from coordinator_client import (
     Client,
     CoordinatorError,
+    Delete,
     DeleteResult,
     EventBatch,
     KeyValue,
     KeyVersion,
+    LimitExceeded,
     PermissionDenied,
+    Prefix,
     PutResult,
     RangeResult,
     RequestRefused,
@@ -293,15 +296,54 @@ def on_terminal() -> bool:
     return sys.stdin.isatty() and sys.stderr.isatty()
 
 
-def confirm_deleting_everything(client: Client, prefix: bytes) -> None:
-    """Raises RequestRefused unless the user agrees."""
+def confirm_deleting_everything(client: Client, prefix: bytes) -> int | None:
+    """Raises RequestRefused unless the user agrees.
+
+    Returns the revision at which the question counted the keys, or None if the user may not read them.
+    """
     try:
-        count = f" {client.range(prefix, prefix=True, count_only=True).count:,}"
+        found = client.range(prefix, prefix=True, count_only=True)
+        count, revision = f" {found.count:,}", found.revision
     except PermissionDenied:
-        count = ""
+        count, revision = "", None
     where = f"{' below /' if prefix else ''} of the cluster at {options().endpoints}"
     if not click.confirm(visible(f"Delete ALL{count} keys{where}?"), err=True):
         raise RequestRefused("nothing was deleted")
+    return revision
+
+
+def delete_if_confirmed(
+    client: Client, prefix: bytes, prev: bool, *, atomic: bool
+) -> DeleteResult | None:
+    """Asks until no key is written between the question and its answer, and deletes the keys on that condition.
+
+    Without `atomic`, or if one transaction can't both check and delete the keys, it returns None, and the caller has to
+    delete them.
+    """
+    while (revision := confirm_deleting_everything(client, prefix)) is not None:
+        if atomic:
+            txn = client.txn().when(Prefix(prefix).mod_revision <= revision)
+            try:
+                done = txn.then(Delete(prefix, prefix=True, prev=prev)).commit()
+            except LimitExceeded:
+                atomic = False
+            else:
+                if done:
+                    assert isinstance(done.responses[0], DeleteResult)
+                    return done.responses[0]
+        if not atomic and not written_since(client, prefix, revision):
+            break
+        click.echo(
+            "keys were written meanwhile, so nothing was deleted; --yes skips this check", err=True
+        )
+    return None
+
+
+def written_since(client: Client, prefix: bytes, revision: int) -> bool:
+    """Returns whether any key with a prefix was written after a revision, however many keys there are."""
+    return any(
+        kv.mod_revision > revision for kv in client.range_all(prefix, prefix=True, keys_only=True)
+    )
 
 
 @click.command("del")
@@ -320,16 +362,18 @@ def confirm_deleting_everything(client: Client, prefix: bytes) -> None:
 def delete(key: bytes, prefix: bool, prev: bool, in_parts: bool, yes: bool) -> None:
     """Deletes a key. Exits with 3 if there was nothing to delete.
 
-    On a terminal, it asks before it deletes the prefix '' or /. With --prefix, it prints the command that undoes it to
-    standard error.
+    On a terminal, it asks before it deletes the prefix '' or /, and asks again if keys were written meanwhile. With
+    --prefix, it prints the command that undoes it to standard error.
     """
     with options().connect() as client:
+        result = None
         if prefix and key in EVERYTHING and not yes and on_terminal():
-            confirm_deleting_everything(client, key)
+            result = delete_if_confirmed(client, key, prev, atomic=not in_parts)
         if in_parts:
             result, revisions = delete_in_parts(client, key, prefix, prev)
         else:
-            result = client.delete(key, prefix=prefix, prev=prev)
+            if result is None:
+                result = client.delete(key, prefix=prefix, prev=prev)
             revisions = [result.revision]
     printer = options().printer
     if printer.as_json:

@@ -12,15 +12,15 @@ import msgspec
 from coordinator.access.changes import change, change_of_keys
 from coordinator.audit.entries import host_of
 from coordinator.audit.log import Record
+from coordinator.catalog import writes
 from coordinator.errors import RequestError, Status, invalid, too_large
 from coordinator.net.rpc import CLIENT
 from coordinator.node.interface import UncheckedNode
-from coordinator.node.serving.failures import error_of
 from coordinator.node.serving.requests import check_key_size
 from coordinator.shares import quotas
-from coordinator.state.commands import DeleteRange, Put, Range, Selector, Write
+from coordinator.state.commands import Compare, DeleteRange, Put, Range, Selector, Txn
 from coordinator.state.model import DELETED, SYSTEM
-from coordinator.state.results import DeleteResult, Failure, Outcome
+from coordinator.state.results import DeleteResult
 from coordinator.state.view import with_prefix
 from coordinator_common import quota_keys
 from coordinator_common.quota_keys import PrefixQuota, UserQuota
@@ -53,6 +53,11 @@ class Usage(NamedTuple):
     subscriptions: int = 0
     streams: int = 0
     connections: int = 0
+
+
+def key_of(prefix: bytes, user: str) -> bytes:
+    """Returns the key that stores the quota of a prefix, or else that of a user."""
+    return quota_keys.PREFIXES + prefix if prefix else quota_keys.USERS + user.encode()
 
 
 class UserQuotas:
@@ -115,9 +120,14 @@ class UserQuotas:
         return self._shares.quotas.refusals, self._shares.refusals
 
     async def put(
-        self, prefix: bytes, user: str, limits: Mapping[str, int], deadline: float
+        self,
+        prefix: bytes,
+        user: str,
+        limits: Mapping[str, int],
+        deadline: float,
+        conditions: tuple[Compare, ...] = (),
     ) -> int:
-        """Sets a quota, or replaces all of its limits; returns the revision."""
+        """Sets a quota, or replaces all of its limits; returns the revision. See `writes.run` for `conditions`."""
         key = self._key(prefix, user)
         kind, state = PrefixQuota if prefix else UserQuota, self._shares.state
         names = kind.__struct_fields__
@@ -143,15 +153,20 @@ class UserQuotas:
         count = len(self._shares.quotas.prefixes if prefix else self._shares.quotas.users)
         if count >= quotas.QUOTAS_MAX and state.get(key) is None:
             raise too_large("the number of such quotas", count + 1, quotas.QUOTAS_MAX)
-        outcome = await self._write(Put(key, msgspec.json.encode(kind(**limits))), deadline)
+        txn = Txn((), (Put(key, msgspec.json.encode(kind(**limits))),))
+        outcome = await writes.run(self._user, txn, None, deadline, conditions)
         self._note("set quota", prefix, user, limits)
         return outcome.revision
 
-    async def delete(self, prefix: bytes, user: str, deadline: float) -> int:
-        """Deletes a quota; returns the revision."""
-        outcome = await self._write(DeleteRange(Selector(self._key(prefix, user))), deadline)
-        assert isinstance(outcome.result, DeleteResult)
-        if not outcome.result.deleted:
+    async def delete(
+        self, prefix: bytes, user: str, deadline: float, conditions: tuple[Compare, ...] = ()
+    ) -> int:
+        """Deletes a quota; returns the revision. See `writes.run` for `conditions`."""
+        txn = Txn((), (DeleteRange(Selector(self._key(prefix, user))),))
+        outcome = await writes.run(self._user, txn, None, deadline, conditions)
+        (result,) = outcome.result.responses
+        assert isinstance(result, DeleteResult)
+        if not result.deleted:
             raise RequestError(Status.NOT_FOUND, "QUOTA_NOT_FOUND", "there is no such quota")
         self._note("delete quota", prefix, user, {})
         return outcome.revision
@@ -160,15 +175,9 @@ class UserQuotas:
         self._user.require_root()
         if bool(prefix) == bool(user):
             raise invalid("prefix", "either it or user must be given, and not be empty")
-        key = quota_keys.PREFIXES + prefix if prefix else quota_keys.USERS + user.encode()
+        key = key_of(prefix, user)
         check_key_size(self._user.limits, "prefix" if prefix else "user", key)
         return key
-
-    async def _write(self, op: Put | DeleteRange, deadline: float) -> Outcome:
-        outcome = await self._user.propose(Write(op), deadline)
-        if isinstance(outcome.result, Failure):
-            raise error_of(outcome.result)
-        return outcome
 
     def _note(self, action: str, prefix: bytes, user: str, limits: Mapping[str, int]) -> None:
         details = {name: str(amount) for name, amount in sorted(limits.items())}

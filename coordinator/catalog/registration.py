@@ -38,7 +38,7 @@ from coordinator.catalog.results import Results, may
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.node.interface import Node
 from coordinator.node.serving.requests import check_key, check_request_size, size_of_put
-from coordinator.state.commands import Put, Range, RequestId, Selector, Txn
+from coordinator.state.commands import Compare, Put, Range, RequestId, Selector, Txn
 from coordinator.state.model import Access, signed_id
 from coordinator.state.results import DeleteResult
 from coordinator.state.view import with_prefix
@@ -237,16 +237,17 @@ async def deregister(
     *,
     session: int = 0,
     request: RequestId | None = None,
+    conditions: tuple[Compare, ...] = (),
 ) -> Written:
     """Deletes an instance: its definition, its state and the results of its checks.
 
-    If `session` is not 0, the request fails unless that session owns the instance.
+    If `session` is not 0, the request fails unless that session owns the instance. See `writes.run` for `conditions`.
     """
     _check_session(session)
     with field_errors():
         others = Selector(state_key(service, id)), with_prefix(checks_prefix(service, id))
         txn = writes.removal(definition_key(service, id), others, session)
-    written = await writes.run(node, txn, request, deadline)
+    written = await writes.run(node, txn, request, deadline, conditions)
     if not written.result.succeeded:
         (found,) = written.found
         if found is None:
@@ -267,10 +268,11 @@ async def set_state(
     *,
     session: int = 0,
     request: RequestId | None = None,
+    conditions: tuple[Compare, ...] = (),
 ) -> int:
     """Writes the state of an instance, under the session that owns its definition; returns the revision.
 
-    If `session` is not 0, the request fails unless that session owns the instance.
+    If `session` is not 0, the request fails unless that session owns the instance. See `writes.run` for `conditions`.
     """
     _check_session(session)
     with field_errors():
@@ -280,7 +282,7 @@ async def set_state(
         encode_state(status, note)
     check_key(node.limits, "key", state)
     write = writes.change_of_state(definition, state, status, note, session)
-    written = await writes.run_optimistic(node, write, request, deadline)
+    written = await writes.run_optimistic(node, write, request, deadline, conditions)
     if written is None:
         raise _not_found(service, id)
     return written.revision

@@ -10,9 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from coordinator.catalog.encoding import encode_state
 from coordinator.catalog.instances import PASSING, parse_state
-from coordinator.errors import RequestError, Status
+from coordinator.errors import RequestError, Status, outdated
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.node.serving.numbered_writes import check_window
@@ -73,23 +75,40 @@ class Committed:
         return tuple(range.kvs[0] if range.kvs else None for range in ranges)
 
 
-async def run(node: Node, txn: Txn, request_id: RequestId | None, deadline: float) -> Committed:
-    """Runs a transaction. Raises RequestError."""
+async def run(
+    node: Node,
+    txn: Txn,
+    request_id: RequestId | None,
+    deadline: float,
+    conditions: tuple[Compare, ...] = (),
+) -> Committed:
+    """Runs a transaction. Raises RequestError.
+
+    `conditions` are further comparisons that the client has asked for. If there are any, a transaction that does not
+    succeed is refused as outdated.
+    """
+    txn = replace(txn, compares=txn.compares + conditions)
     check_window(node, request_id)
     outcome = await node.propose(Write(txn, request_id), deadline)
     if isinstance(outcome.result, Failure):
         raise error_of(outcome.result)
     assert isinstance(outcome.result, TxnResult)
+    if conditions and not outcome.result.succeeded:
+        raise outdated()
     return Committed(outcome.revision, outcome.result)
 
 
 async def run_optimistic(
-    node: Node, write: OptimisticWrite, request_id: RequestId | None, deadline: float
+    node: Node,
+    write: OptimisticWrite,
+    request_id: RequestId | None,
+    deadline: float,
+    conditions: tuple[Compare, ...] = (),
 ) -> Committed | None:
     """Runs a write, and repeats it if its keys have changed.
 
     Returns None if `write.needed` is set and the write's first key does not exist. A write with a `request_id` is tried
-    only once, because the cluster stores only one result for each request id.
+    only once, because the cluster stores only one result for each request id. See `run` for `conditions`.
     """
     # A local read, which may be stale, is good enough if the write can be repeated: stale values only make the first
     # attempt fail.
@@ -97,7 +116,7 @@ async def run_optimistic(
     await node.read(local=local, min_revision=0, deadline=deadline)
     found = tuple(map(node.state.get, write.keys))
     for _ in range(1 if request_id else ATTEMPTS_MAX):
-        written = await run(node, write.make(found), request_id, deadline)
+        written = await run(node, write.make(found), request_id, deadline, conditions)
         if written.result.succeeded:
             return written
         # The failure branch of the transaction has read the current values, so the next attempt needs no separate read.

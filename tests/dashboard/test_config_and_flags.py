@@ -85,6 +85,8 @@ def test_new_version_goes_to_some_programs_first(page, client):
     assert client.get("/config/mail/default.yaml").text == "port: 25\n"
     client.put("/config/mail/default.yaml", "port: 27\n")
     page.get_by_role("dialog").get_by_role("button", name="Give it to all").click()
+    page.get_by_role("dialog").locator(".removed").get_by_text("port: 27").wait_for()
+    confirm(page, "Give it to all")
     page.get_by_role("dialog").get_by_text("has changed since the rollout began").wait_for()
     confirm(page, "Overwrite it")
     page.get_by_text("10 % of the instances").wait_for(state="detached")

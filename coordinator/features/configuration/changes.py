@@ -10,11 +10,18 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
+from coordinator.catalog.writes import as_found
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.configuration.endpoints import ApplicationName, ApplicationPath
 from coordinator.features.configuration.jobs import check_document
 from coordinator.features.configuration.reading import check_size, run
 from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.conditions import (
+    IF_MATCH,
+    Conditions,
+    ETag,
+    etag_of_keys,
+)
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.many_keys import (
     ATTEMPTS_MAX,
@@ -138,6 +145,7 @@ class Differences(Struct, kw_only=True):
     """What differs between two revisions."""
 
     differences: list[Difference]
+    etag: ETag
 
 
 async def compare(call: HttpCall, query: DifferenceQuery) -> Differences:
@@ -155,7 +163,7 @@ async def compare(call: HttpCall, query: DifferenceQuery) -> Differences:
         difference.before = UNSET if old is None else text_of(old)[0]
         difference.after = UNSET if new is None else text_of(new)[0]
         found.append(difference)
-    return Differences(differences=found)
+    return Differences(differences=found, etag=etag_of_keys(after))
 
 
 def _values(kvs: Sequence[KeyValue]) -> dict[bytes, bytes]:
@@ -183,13 +191,14 @@ class RolledBack(Struct, kw_only=True):
 async def roll_back(call: HttpCall, query: ApplicationPath, body: Rollback) -> RolledBack:
     """Restores an application, or one document, as it was at a revision, in one transaction.
 
-    Deleted documents of sessions don't return.
+    Deleted documents of sessions don't return. `If-Match` takes the `etag` of the diff from that revision.
     """
     selector = _selector(query.application, body.key)
     for _ in range(ATTEMPTS_MAX):
         await call.read()
         revision = call.node.state.revision
         now = read_all(call.node, selector)
+        Conditions.of(call.request).require(etag_of_keys(now))
         # A document of a session would return without it, and never end.
         present = {kv.key for kv in now}
         then = [
@@ -260,13 +269,14 @@ async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) 
     """Gives the next version of a document to some programs first, then to more, and to all.
 
     If the document has changed since the rollout began, and the next version lacks that change, 100 % is refused with
-    `DOCUMENT_CHANGED`.
+    `DOCUMENT_CHANGED`. `If-Match` takes the `etag` of the document's `next`.
     """
     place = _document_place(query.application, body.key)
     call.node.require(Put((body.key + NEXT).encode(), b""))
     if not isinstance(body.value, UnsetType):
         await run(call, check_document, place.format, body.value.encode())
     key, next_key = body.key.encode(), (body.key + NEXT).encode()
+    conditions = Conditions.of(call.request)
     for _ in range(ATTEMPTS_MAX):
         await call.read()
         kv = call.node.state.get(next_key)
@@ -274,6 +284,10 @@ async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) 
         ended = body.cancel or following.percent == 100
         operations: list[Put | DeleteRange] = [DeleteRange(Selector(next_key))]
         same = [unchanged(next_key, 0 if kv is None else kv.mod_revision)]
+        if conditions.match is not None:
+            now = call.node.state.get(key)
+            conditions.require(etag_of_keys([each for each in (now, kv) if each is not None]))
+            same.append(as_found(key, now))
         if not ended:
             operations = [Put(next_key, following.encode())]
         elif not body.cancel:
@@ -382,7 +396,15 @@ def read_faults(node: Node, application: str) -> list[Fault]:
 CHANGES = (
     Endpoint("GET", "/config/{application}/history", read_history),
     Endpoint("GET", "/config/{application}/diff", compare),
-    Endpoint("POST", "/config/{application}/rollback", roll_back, authorise=_may_change),
-    Endpoint("POST", "/config/{application}/rollout", change_rollout, authorise=_may_change),
+    Endpoint(
+        "POST", "/config/{application}/rollback", roll_back, authorise=_may_change, headers=IF_MATCH
+    ),
+    Endpoint(
+        "POST",
+        "/config/{application}/rollout",
+        change_rollout,
+        authorise=_may_change,
+        headers=IF_MATCH,
+    ),
     Endpoint("GET", "/config/{application}/faults", list_faults),
 )

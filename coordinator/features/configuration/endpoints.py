@@ -17,6 +17,10 @@ from coordinator.features.configuration.reading import (
     run,
 )
 from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.conditions import (
+    ETag,
+    etag_of_keys,
+)
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.values import Base64Value, TextValue, signature, text_of
 from coordinator.state.model import KeyValue
@@ -98,6 +102,7 @@ class NextReply(Struct, kw_only=True):
     percent: Annotated[float, Meta(description="The share of all instances that have it.")]
     labels: Annotated[dict[str, str], Meta(description="Instances with all these have it, too.")]
     revision: int
+    etag: ETag
 
 
 class Document(Struct, kw_only=True):
@@ -148,6 +153,7 @@ async def list_documents(call: HttpCall, query: ApplicationPath) -> Documents:
                 percent=found.percent,
                 labels=found.labels,
                 revision=following.mod_revision,
+                etag=etag_of_keys((kv, following)),
             )
         key = schema_key(kv.key)
         if may_read(call.node, key) and call.node.state.get(key) is not None:

@@ -10,6 +10,11 @@ from coordinator.audit.entries import format_time
 from coordinator.catalog.departures import Fault
 from coordinator.features.dead_services.recorder import Recorder
 from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.conditions import (
+    IF_MATCH,
+    Conditions,
+    ETag,
+)
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.services import catch_up
@@ -24,6 +29,7 @@ class DeadService(Struct, kw_only=True):
     cause: Annotated[Fault, Meta(description="Of the last failure.")]
     failed: Annotated[int, Meta(description="The number of instances that failed.")]
     may_dismiss: Annotated[bool, Meta(description="Whether the user may do that.")]
+    etag: ETag
 
 
 class DeadServiceList(Struct, kw_only=True):
@@ -59,7 +65,7 @@ class DeadServiceApi:
         self._recorder = recorder
         self.endpoints = (
             Endpoint("GET", "/dead-services", self.list_dead_services),
-            Endpoint("DELETE", "/dead-services/{service}", self.dismiss_service),
+            Endpoint("DELETE", "/dead-services/{service}", self.dismiss_service, headers=IF_MATCH),
         )
 
     async def list_dead_services(self, call: HttpCall) -> DeadServiceList:
@@ -76,6 +82,7 @@ class DeadServiceApi:
                     cause=death.cause,
                     failed=death.failed,
                     may_dismiss=catalog.lacks_to_operate(name) is None,
+                    etag=str(death.revision),
                 )
             )
             await slicer.step()
@@ -89,6 +96,10 @@ class DeadServiceApi:
         It needs the rights to discover and to register the service.
         """
         done = await self._recorder.dismiss(
-            call.caller, call.peer, query.service, call.deadline_s()
+            call.caller,
+            call.peer,
+            query.service,
+            call.deadline_s(),
+            Conditions.of(call.request).require,
         )
         return Dismissal(dismissed=done)

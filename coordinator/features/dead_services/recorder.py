@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable
 
 import structlog
 from msgspec.structs import replace
@@ -61,8 +62,18 @@ class Recorder:
                         revision=death.revision,
                     )
 
-    async def dismiss(self, user: User, peer: str, name: str, deadline: float) -> bool:
-        """Stops reporting a service as dead; returns whether it was. Raises RequestError."""
+    async def dismiss(
+        self,
+        user: User,
+        peer: str,
+        name: str,
+        deadline: float,
+        check: Callable[[int], None] = lambda revision: None,
+    ) -> bool:
+        """Stops reporting a service as dead; returns whether it was. Raises RequestError.
+
+        `check` gets the revision of the death, and raises an error to refuse the dismissal.
+        """
         user.node.require_user()
         if not (service := check_service_field(name)):
             raise invalid("service", "is empty")
@@ -70,8 +81,9 @@ class Recorder:
         user.catalog.require_operator(service)
         while self._catalog.dead_records().is_new(service):
             await self._write(deadline)
-        if service not in user.catalog.dead():
+        if (death := user.catalog.dead().get(service)) is None:
             return False
+        check(death.revision)
         key = record_key(service)
         txn = Txn((writes.as_found(key, self._node.state.get(key)),), (DeleteRange(Selector(key)),))
         dismissed = (await writes.run(self._node, txn, None, deadline)).result.succeeded

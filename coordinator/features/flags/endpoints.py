@@ -7,6 +7,7 @@ directly.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Annotated, Any
 
@@ -196,6 +197,15 @@ class FlagDetails(FlagSummary, kw_only=True):
     off_variant: (
         Annotated[str, Meta(description="What everybody gets when it is switched off.")] | UnsetType
     ) = UNSET
+    default_if_on: (
+        Annotated[
+            str | None,
+            Meta(
+                description="Its default variant once it is switched on. It is missing if that would be refused."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
     groups: (
         Annotated[list[Group], Meta(description="Who gets what while it is enabled.")] | UnsetType
     ) = UNSET
@@ -345,6 +355,8 @@ class FlagApi:
             details.groups = groups_of(stored.flag)
             details.rule = switch.own_rule(definition) or UNSET
             details.off_variant = switch.off_variant(definition) or UNSET
+            with suppress(Fault):
+                details.default_if_on = switch.switch_on(definition).default_variant
         return Reply(details, headers={"ETag": f'"{stored.kv.mod_revision}"'})
 
     async def explain_flag(self, call: HttpCall, query: FlagPath, body: Context) -> Explanation:

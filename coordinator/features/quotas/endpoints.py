@@ -7,9 +7,16 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from coordinator.access.user_quotas import key_of
 from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.conditions import (
+    IF_MATCH,
+    Conditions,
+    ETag,
+)
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.values import text_of
+from coordinator.state.commands import Compare, unchanged
 from coordinator_common.quota_keys import Amount
 
 HERE = "On the node that replies."
@@ -40,6 +47,7 @@ class Quota(Struct, kw_only=True):
     user: str | UnsetType = UNSET
     limits: QuotaAmounts
     used: QuotaAmounts
+    etag: ETag | UnsetType = UNSET
 
 
 class Quotas(Struct, kw_only=True):
@@ -87,21 +95,43 @@ async def list_quotas(call: HttpCall) -> Quotas:
             quota.prefix, quota.prefix_base64 = text_of(each.prefix)
         else:
             quota.user = each.user
+        if call.node.rights.root:
+            quota.etag = str(_revision_of(call, key_of(each.prefix, each.user)))
         found.append(quota)
     return Quotas(quotas=found)
 
 
 async def set_quota(call: HttpCall, query: QuotaName, body: QuotaAmounts) -> QuotaChanged:
-    """Sets a quota, or replaces all of its limits. Needs the role root."""
+    """Sets a quota, or replaces all of its limits. Needs the role root. With `If-Match: 0`, it must be new."""
     limits = msgspec.to_builtins(body)
-    revision = await call.node.quotas.put(query.prefix, query.user, limits, call.deadline_s())
+    conditions = await _conditions(call, query)
+    revision = await call.node.quotas.put(
+        query.prefix, query.user, limits, call.deadline_s(), conditions
+    )
     return QuotaChanged(revision=revision)
 
 
 async def delete_quota(call: HttpCall, query: QuotaName) -> QuotaChanged:
     """Deletes a quota. Needs the role root."""
-    revision = await call.node.quotas.delete(query.prefix, query.user, call.deadline_s())
+    conditions = await _conditions(call, query)
+    revision = await call.node.quotas.delete(
+        query.prefix, query.user, call.deadline_s(), conditions
+    )
     return QuotaChanged(revision=revision)
+
+
+def _revision_of(call: HttpCall, key: bytes) -> int:
+    return 0 if (kv := call.node.state.get(key)) is None else kv.mod_revision
+
+
+async def _conditions(call: HttpCall, query: QuotaName) -> tuple[Compare, ...]:
+    """Checks `If-Match` for a quota, and returns the comparisons for its transaction. Raises RequestError."""
+    if (conditions := Conditions.of(call.request)).match is None:
+        return ()
+    await call.read()
+    key = key_of(query.prefix, query.user)
+    conditions.require(revision := _revision_of(call, key))
+    return (unchanged(key, revision),)
 
 
 async def show_usage(call: HttpCall) -> Usage:
@@ -112,7 +142,9 @@ async def show_usage(call: HttpCall) -> Usage:
 
 ENDPOINTS = (
     Endpoint("GET", "/quotas", list_quotas),
-    Endpoint("PUT", "/quotas", set_quota, authorise=lambda node, _: node.require_root()),
-    Endpoint("DELETE", "/quotas", delete_quota),
+    Endpoint(
+        "PUT", "/quotas", set_quota, authorise=lambda node, _: node.require_root(), headers=IF_MATCH
+    ),
+    Endpoint("DELETE", "/quotas", delete_quota, headers=IF_MATCH),
     Endpoint("GET", "/usage", show_usage),
 )

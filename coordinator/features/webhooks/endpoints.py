@@ -11,6 +11,11 @@ from coordinator.audit.entries import format_time
 from coordinator.features.webhooks.definitions import DELIVERIES_MAX, Sent
 from coordinator.features.webhooks.management import Client, Report, WebhookManager
 from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.conditions import (
+    IF_MATCH,
+    Conditions,
+    ETag,
+)
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.values import (
     Base64Key,
@@ -97,6 +102,7 @@ class WebhookReply(Struct, kw_only=True):
         list[WebhookDelivery],
         Meta(description=f"The last {DELIVERIES_MAX} requests, newest first."),
     ]
+    etag: ETag
 
 
 class CreatedWebhook(WebhookReply, kw_only=True):
@@ -145,7 +151,7 @@ class WebhookApi:
             Endpoint("POST", "/webhooks", self.create_webhook),
             Endpoint("GET", "/webhooks/{id}", self.show_webhook),
             Endpoint("PATCH", "/webhooks/{id}", self.change_webhook),
-            Endpoint("DELETE", "/webhooks/{id}", self.delete_webhook),
+            Endpoint("DELETE", "/webhooks/{id}", self.delete_webhook, headers=IF_MATCH),
             Endpoint("POST", "/webhooks/{id}/test", self.test_webhook),
         )
 
@@ -179,7 +185,8 @@ class WebhookApi:
 
     async def delete_webhook(self, call: HttpCall, query: WebhookPath) -> Deleted:
         """Ends a webhook. A request that is under way may still arrive."""
-        return Deleted(revision=await self._manager.delete(_client(call), query.id))
+        check = Conditions.of(call.request).require
+        return Deleted(revision=await self._manager.delete(_client(call), query.id, check))
 
     async def test_webhook(self, call: HttpCall, query: WebhookPath) -> WebhookDelivery:
         """Sends one request of the type `test`, also while the webhook is paused, and returns the result."""
@@ -206,6 +213,7 @@ def _reply(report: Report) -> WebhookReply:
         since=format_time(progress.failing_since_ms) if progress.error else UNSET,
         retry=format_time(report.retry_ms) if report.retry_ms else UNSET,
         deliveries=list(map(_delivery, progress.deliveries)),
+        etag=str(webhook.changed),
     )
     if definition.prefix is not None:
         reply.prefix, reply.prefix_base64 = text_of(definition.prefix)

@@ -172,14 +172,24 @@ class WebhookManager:
             self._testing.discard(id)
             await sender.close()
 
-    async def delete(self, client: Client, id: str) -> int:
-        """Deletes a webhook; returns the revision."""
+    async def delete(
+        self, client: Client, id: str, check: Callable[[int], None] = lambda revision: None
+    ) -> int:
+        """Deletes a webhook; returns the revision.
+
+        `check` gets the revision of the webhook's definition, and raises an error to refuse the deletion.
+        """
         await _read(client)
-        definition = self._find(client, id).definition
-        keys = definition_key(id), progress_key(id)
-        await self._run(client, Txn((), tuple(DeleteRange(Selector(key)) for key in keys)))
-        self._record(client, "delete webhook", id, definition.url, paused=definition.paused)
-        return self._node.state.revision
+        for _ in range(ATTEMPTS_MAX):
+            webhook = self._find(client, id)
+            check(webhook.changed)
+            definition, keys = webhook.definition, (definition_key(id), progress_key(id))
+            condition = unchanged(definition_key(id), webhook.changed)
+            deletes = tuple(DeleteRange(Selector(key)) for key in keys)
+            if (await self._run(client, Txn((condition,), deletes))).succeeded:
+                self._record(client, "delete webhook", id, definition.url, paused=definition.paused)
+                return self._node.state.revision
+        raise _busy(_CHANGED)
 
     def _find(self, client: Client, id: str) -> Webhook:
         """Returns a webhook that the user may see."""

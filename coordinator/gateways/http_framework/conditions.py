@@ -1,19 +1,41 @@
-"""Conditional requests (RFC 9110, section 13): the entity tag of a key is the revision of its last write."""
+"""Conditional requests (RFC 9110, section 13): the entity tag of a key is the revision of its last write.
+
+Other data has its entity tag in the field `etag` of the reply that describes it.
+"""
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Annotated
 
+import msgspec
 from aiohttp import web
 
-from coordinator.errors import invalid
+from coordinator.errors import invalid, outdated
+from coordinator.state.model import KeyValue
+
+IF_MATCH = ("If-Match",)
+ETag = Annotated[
+    str, msgspec.Meta(description="Send it in `If-Match` to change only what this reply shows.")
+]
 
 _TAG = re.compile(
     r'[ \t,]*(?:(W/)?"([!\x23-\x7e\x80-\U0010ffff]*)"|([0-9]+))[ \t]*(?=,|$)', re.ASCII
 )
 """A tag in a list. Revisions without quotes are accepted, as quotes within quotes are difficult in a shell."""
+
+
+def etag_of(*facts: object) -> str:
+    """Returns an entity tag that changes whenever one of the facts does."""
+    return hashlib.blake2b(msgspec.msgpack.encode(facts), digest_size=12).hexdigest()
+
+
+def etag_of_keys(kvs: Sequence[KeyValue]) -> str:
+    """Returns the entity tag of some keys. A write raises their newest revision, and a deletion lowers their number."""
+    return f"{max((kv.mod_revision for kv in kvs), default=0)}-{len(kvs)}"
 
 
 @dataclass(frozen=True)
@@ -25,7 +47,7 @@ class Tags:
     every: bool = False
     """`*`: whatever exists."""
 
-    def match(self, revision: int, *, weakly: bool) -> bool:
+    def match(self, revision: int | str, *, weakly: bool) -> bool:
         """Returns whether a key at this revision matches; 0: it does not exist, which a client may expect, too."""
         if self.every:
             return revision != 0
@@ -82,6 +104,11 @@ class Conditions:
     def matches(self, revision: int) -> bool:
         """Returns whether `If-Match` holds; 0: the key does not exist."""
         return self.match is None or self.match.match(revision, weakly=False)
+
+    def require(self, etag: int | str) -> None:
+        """Raises RequestError unless `If-Match` is missing, or allows this entity tag or revision."""
+        if self.match is not None and not self.match.match(etag, weakly=False):
+            raise outdated()
 
     def known(self, revision: int) -> bool:
         """Returns whether `If-None-Match` names this revision, so that the client knows the value."""

@@ -20,7 +20,7 @@ REFERENCE = "#/components/schemas/{name}"
 JSON = "application/json"
 
 _HEADERS = {
-    "If-Match": 'Only if the key is at one of these revisions: `"7"`, `"7", "8"`, or `*` for any.',
+    "If-Match": 'Only if the revision or `etag` is one of these: `"7"`, `"7", "8"`, or `*` for any.',
     "If-None-Match": "Only if the key is at none of these revisions; `*`: only if it does not exist.",
     "Last-Event-ID": "Continue after this event, in place of `from`.",
     PAGE_TOKEN: "Only for requests of browsers: the `page_token` of `/api/v1/me`.",

@@ -19,9 +19,13 @@ from coordinator.catalog.health import is_current
 from coordinator.catalog.instance_sessions import metadata_of, session_with
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.conditions import (
+    ETag,
+)
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.values import signature
 from coordinator.gateways.rest.instances import Which
+from coordinator.gateways.rest.last_healthy import impact_of
 from coordinator.gateways.rest.services import Instance, catch_up, check_id, describe
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range
@@ -82,6 +86,10 @@ class InstanceDetails(Struct, kw_only=True):
             "`native` or `http`, and its session is gone."
         ),
     ]
+    last_healthy: Annotated[
+        bool, Meta(description="Whether it is the only healthy instance of its service.")
+    ]
+    etag: ETag
     checks: list[CheckDetails]
     changes: Annotated[
         list[InstanceChange], Meta(description="The last 50 since compaction, the newest first.")
@@ -115,11 +123,14 @@ class InstanceReader:
         described = describe(call, found, None if live is None else node.may_use_session)
         if live is None:
             described.state, described.healthy = "removed", False
+        impact = await impact_of(call, [] if live is None else [live])
         return InstanceDetails(
             instance=described,
             key=key.decode(),
             machine=None if service == instances.NODES else machines.place_of(found)[0],
             interface=interface_of(self._system, found),
+            last_healthy=bool(impact.stranded),
+            etag=impact.etag,
             checks=[_check(call, found, name) for name in found.checks],
             changes=[
                 _change(node, found, each)

@@ -16,8 +16,12 @@ from coordinator.catalog.declared_checks import stored_check
 from coordinator.catalog.encoding import definition_key, field_errors, is_successor
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.conditions import (
+    IF_MATCH,
+)
 from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
 from coordinator.gateways.http_framework.values import Id, session_of
+from coordinator.gateways.rest.last_healthy import conditions_for
 from coordinator.gateways.rest.sessions import Alive, TtlSeconds, renew, ttl_ms_of
 from coordinator.state.model import Access, KeyValue, signed_id
 
@@ -220,6 +224,7 @@ async def set_state(call: HttpCall, query: WhoseInstance, body: StateChange) -> 
         body.reason,
         call.deadline_s(),
         session=query.owner(),
+        conditions=await conditions_for(call, query.service, query.instance),
     )
     return Changed(revision=revision)
 
@@ -227,7 +232,10 @@ async def set_state(call: HttpCall, query: WhoseInstance, body: StateChange) -> 
 async def deregister(call: HttpCall, query: WhoseInstance) -> Changed:
     """Removes an instance."""
     node, service, id, session = call.node, query.service, query.instance, query.owner()
-    removed = await registration.deregister(node, service, id, call.deadline_s(), session=session)
+    conditions = await conditions_for(call, service, id)
+    removed = await registration.deregister(
+        node, service, id, call.deadline_s(), session=session, conditions=conditions
+    )
     metadata = instance_sessions.metadata_of(service, id)
     await instance_sessions.close_if_unused(node, metadata, removed.session, call.deadline_s())
     return Changed(revision=removed.revision)
@@ -242,6 +250,12 @@ ENDPOINTS = (
         statuses=(200, 201),
     ),
     Endpoint("POST", "/services/{service}/{instance}/keepalive", keep_alive),
-    Endpoint("POST", "/services/{service}/{instance}/state", set_state, authorise=may_change),
-    Endpoint("DELETE", "/services/{service}/{instance}", deregister),
+    Endpoint(
+        "POST",
+        "/services/{service}/{instance}/state",
+        set_state,
+        authorise=may_change,
+        headers=IF_MATCH,
+    ),
+    Endpoint("DELETE", "/services/{service}/{instance}", deregister, headers=IF_MATCH),
 )

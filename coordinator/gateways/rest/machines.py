@@ -14,8 +14,14 @@ from coordinator.catalog import machines
 from coordinator.catalog.encoding import state_key
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.conditions import (
+    IF_MATCH,
+    Conditions,
+    ETag,
+)
 from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.instance_details import interface_of
+from coordinator.gateways.rest.last_healthy import impact_of
 from coordinator.gateways.rest.overview import Partial, position_in
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
@@ -58,6 +64,10 @@ class Machine(Struct, kw_only=True):
     ]
     drained: Annotated[int, Meta(description="How many were drained with the machine.")]
     may_drain: Annotated[bool, Meta(description="Whether the user may write the state of any.")]
+    last_healthy_of: Annotated[
+        list[str], Meta(description="The services whose only healthy instances run on it.")
+    ]
+    etag: ETag
     partial: Partial
     instances: list[MachineInstance]
     display_names: DisplayNames | UnsetType = UNSET
@@ -106,7 +116,14 @@ class MachineApi:
         self.endpoints = (
             Endpoint("GET", "/machines/{machine}", self.read_machine),
             *(
-                Endpoint("POST", path, handler, authorise=_may_change, statuses=(200, 409))
+                Endpoint(
+                    "POST",
+                    path,
+                    handler,
+                    authorise=_may_change,
+                    headers=IF_MATCH,
+                    statuses=(200, 409),
+                )
                 for path, handler in (
                     ("/machines/{machine}/drain", drain_machine),
                     ("/machines/{machine}/undrain", undrain_machine),
@@ -118,6 +135,7 @@ class MachineApi:
         """Returns the instances that run on a machine, through whichever interface they registered."""
         start, node = position_in(query.next), call.node
         found = await _find(call, query)
+        impact = await impact_of(call, found.instances)
         machine = Machine(
             address=found.address,
             names=found.names,
@@ -125,6 +143,8 @@ class MachineApi:
             in_service=0,
             drained=0,
             may_drain=False,
+            last_healthy_of=impact.stranded,
+            etag=impact.etag,
             partial=not call.caller.catalog.shows(EVERY),
             instances=[],
         )
@@ -176,6 +196,8 @@ async def _drain(
     call: HttpCall, query: WhichMachine, body: Undrain, *, off: bool, reason: str
 ) -> Reply[Drained]:
     machine = await _find(call, query)
+    if (conditions := Conditions.of(call.request)).match is not None:
+        conditions.require((await impact_of(call, machine.instances)).etag)
     results, error = await machines.drain(
         call.node,
         call.caller.catalog,

@@ -34,6 +34,7 @@ from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 from coordinator.state.model import KeyValue, signed_id
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
+from coordinator_common.runs import is_final
 
 VALUES_COUNTED_MAX = 10_000
 """Different zones, and different tags, that are counted of one service."""
@@ -148,6 +149,13 @@ class Instance(Struct, kw_only=True):
     state_author: Annotated[str | None, Meta(description="The user who set its state last.")]
     may_set_state: (
         Annotated[bool, Meta(description="With `overview`: whether the user may set its state.")]
+        | UnsetType
+    ) = UNSET
+    stopping: (
+        Annotated[
+            bool,
+            Meta(description="With `overview`: its program is stopping, so it can't be resumed."),
+        ]
         | UnsetType
     ) = UNSET
     may_remove: (
@@ -380,6 +388,7 @@ def describe(
         # The state belongs to the session of the instance.
         put = Put(state_key(*names), b"")
         described.may_set_state = missing(put) is None and may_use(found.session)
+        described.stopping = is_final(found.own_state) or UNSET
     return described
 
 

@@ -11,6 +11,12 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.conditions import (
+    IF_MATCH,
+    Conditions,
+    ETag,
+    etag_of,
+)
 from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
 from coordinator.gateways.http_framework.selection import Local, Search
 from coordinator.gateways.http_framework.values import Entry, Id, entry, session_of, shown
@@ -77,6 +83,7 @@ class SessionDetails(Session, kw_only=True):
     ]
     owned: Annotated[list[Entry], Meta(description="Its first 100 keys, without values.")]
     may_close: Annotated[bool, Meta(description="Whether the user may end it.")]
+    etag: ETag
     display_names: DisplayNames | UnsetType = UNSET
 
 
@@ -174,8 +181,13 @@ class SessionReader:
             left_s=left_s,
             owned=[entry(kv, keys_only=True) for kv in owned if kv is not None],
             may_close=node.may_use_session(id),
+            etag=_etag(call, id),
             display_names=await _services(call, [session]),
         )
+
+
+def _etag(call: HttpCall, id: int) -> str:
+    return etag_of(list(call.node.readable_keys_of(id)))
 
 
 async def _services(call: HttpCall, sessions: list[Session]) -> dict[str, str] | UnsetType:
@@ -254,6 +266,9 @@ async def keep_session_alive(call: HttpCall, query: WhichSession) -> Alive:
 
 async def close_session(call: HttpCall, query: WhichSession) -> Closed:
     """Ends a session, and deletes its keys."""
+    if (conditions := Conditions.of(call.request)).match is not None:
+        await call.read()
+        conditions.require(_etag(call, session_id(session_of(query.id))))
     closed = await client_sessions.close_session(call.node, session_of(query.id), call.deadline_s())
     return Closed(revision=closed.revision, deleted=closed.deleted)
 
@@ -288,5 +303,5 @@ def ttl_ms_of(call: HttpCall, ttl_s: float) -> int:
 ENDPOINTS = (
     Endpoint("POST", "/sessions", open_session, statuses=(201,)),
     Endpoint("POST", "/sessions/{id}/keepalive", keep_session_alive),
-    Endpoint("DELETE", "/sessions/{id}", close_session),
+    Endpoint("DELETE", "/sessions/{id}", close_session, headers=IF_MATCH),
 )

@@ -11,7 +11,7 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
-from coordinator.errors import RequestError, Status, invalid, permission_denied, too_large
+from coordinator.errors import RequestError, Status, invalid, outdated, permission_denied, too_large
 from coordinator.gateways.http_framework.calls import HttpCall
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.failures import key_not_found, revision_mismatch
@@ -28,6 +28,7 @@ from coordinator.gateways.subtrees.reading import Reader
 from coordinator.gateways.subtrees.store import Store
 from coordinator.gateways.subtrees.writing import TEXT_LEFT_OUT, Change, Mode, Plan
 from coordinator.node.interface import Node
+from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import (
     Compare,
     DeleteRange,
@@ -38,15 +39,19 @@ from coordinator.state.commands import (
     unchanged,
 )
 from coordinator.state.model import Access, KeyValue, signed_id
+from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.subtrees.formats import ExportReader, ExportWriter
 from coordinator_common.subtrees.items import Item
-from coordinator_common.subtrees.kinds import TABLE, copy_of
+from coordinator_common.subtrees.kinds import TABLE, Kind, copy_of
 from coordinator_common.subtrees.reach import Coverage, in_consul
 
 JSON_LINES, CSV = "application/jsonl", "text/csv"
+
+SUMMARY_PAGE = 500
+"""The number of keys that a summary takes from the state at a time."""
 
 _BLIND = Mode(overwrite=True, blind=True)
 
@@ -111,6 +116,22 @@ class ExportQuery(Struct, kw_only=True):
     ] = "json"
 
 
+class SummaryQuery(Struct, kw_only=True):
+    """Which keys to count."""
+
+    prefix: Prefix | None = None
+    key: Annotated[bytes, Meta(description="One key, instead of `prefix`.")] | None = None
+
+
+class ExportSummary(Struct, kw_only=True):
+    """What an export, a copy or a rename would include."""
+
+    revision: int
+    keys: Annotated[int, Meta(description="The number of all selected keys.")]
+    left_out: Annotated[int, Meta(description="How many of them an export or a copy leaves out.")]
+    movable: Annotated[bool, Meta(description="Whether all of them can be renamed.")]
+
+
 class ImportQuery(Struct, kw_only=True):
     """Parameters for an import."""
 
@@ -123,6 +144,15 @@ class ImportQuery(Struct, kw_only=True):
             description="Also delete the keys with the prefix that are not imported. Needs the line with the total."
         ),
     ] = False
+    revision: (
+        Annotated[
+            Revision,
+            Meta(
+                description="Refuse to overwrite or delete keys that were written after this revision."
+            ),
+        ]
+        | None
+    ) = None
 
 
 class Imported(Struct, kw_only=True):
@@ -147,6 +177,7 @@ class SubtreeApi:
             Endpoint("POST", "/copy", self.copy),
             Endpoint("POST", "/restore", self.restore),
             Endpoint("GET", "/export", self.export, media_types=formats),
+            Endpoint("GET", "/export/summary", self.summarise_export),
             Endpoint(
                 "POST", "/import", self.import_keys, authorise=self._may_import, media_types=formats
             ),
@@ -169,6 +200,9 @@ class SubtreeApi:
 
     def _is_pruned(self, kv: KeyValue) -> bool:
         return TABLE[self._store.kind_of(kv)].pruned and not self._store.has_contenders(kv.key)
+
+    def _is_movable(self, kv: KeyValue, kind: Kind) -> bool:
+        return TABLE[kind].removed and not self._store.has_contenders(kv.key)
 
     async def _pages(
         self, call: HttpCall, selector: Selector, revision: int, *, reveal: bool = False
@@ -211,7 +245,7 @@ class SubtreeApi:
                 raise _refused("TARGET_EXISTS", "there are keys at the target already")
             kinds = [self._store.kind_of(kv) for kv in found]
             for kv, kind in zip(found, kinds, strict=True) if body.move else ():
-                if not TABLE[kind].removed or self._store.has_contenders(kv.key):
+                if not self._is_movable(kv, kind):
                     why = (
                         "live instances, locks in use and the cluster's own records can't be moved"
                     )
@@ -290,6 +324,29 @@ class SubtreeApi:
         await response.write_eof()
         return response
 
+    async def summarise_export(self, call: HttpCall, query: SummaryQuery) -> ExportSummary:
+        """Counts keys, and those that an export leaves out: keys of sessions, locks and the cluster's own records."""
+        node, selector = call.node, with_prefix(query.prefix or b"")
+        if query.key is not None:
+            if query.prefix is not None:
+                raise invalid("prefix", "excludes key")
+            selector = Selector(one_key(node.limits, query.key))
+        await call.read()
+        found = ExportSummary(revision=node.state.revision, keys=0, left_out=0, movable=True)
+        after, slicer = b"", TimeSlicer(node.user)
+        while True:
+            wanted = Range(selector, found.revision, SUMMARY_PAGE, start_after=after)
+            if isinstance(page := node.state.range(wanted, counted=False), Failure):
+                raise error_of(page)
+            for kv in page.kvs:
+                await slicer.step()
+                kind, after = self._store.kind_of(kv), kv.key
+                found.keys += 1
+                found.left_out += not TABLE[kind].copied
+                found.movable = found.movable and self._is_movable(kv, kind)
+            if not page.more:
+                return found
+
     async def _export(
         self, call: HttpCall, prefix: bytes, writer: ExportWriter
     ) -> AsyncGenerator[bytes]:
@@ -326,6 +383,8 @@ class SubtreeApi:
             if query.replace:
                 plan.compares.append(nothing_new(selector, revision))
                 plan.ops[:0] = [DeleteRange(Selector(key)) for key in missing]
+            if (shown := query.revision) is not None:
+                plan.compares += [nothing_new(Selector(key), shown) for key in (*keys, *missing)]
             if (written := await plan.run()) is not None:
                 texts = [*plan.notes.values()].count(TEXT_LEFT_OUT)
                 return Imported(
@@ -334,6 +393,11 @@ class SubtreeApi:
                     deleted=len(missing),
                     left_out=len(left_out) + texts or UNSET,
                 )
+            if shown is not None and plan.revisions:
+                message = "only a part is written, as others have changed keys meanwhile"
+                raise RequestError(Status.ABORTED, "KEY_CHANGED", message)
+            if shown is not None:
+                raise outdated()
         raise keys_changed()
 
 

@@ -5,7 +5,7 @@ Names are passed as query parameters, because a URL's path can't contain a name 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -14,10 +14,17 @@ from coordinator.access import api_tokens
 from coordinator.access.account_changes import change_accounts, check_name, hash_password
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.conditions import (
+    IF_MATCH,
+    Conditions,
+)
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.rest.grants import Grant, list_purposes, taken_by, to_grant, to_revoke
+from coordinator.gateways.rest.users import etag_of_account
 from coordinator.node.serving.failures import error_of
 from coordinator.state import commands
+from coordinator.state.accounts import Accounts
+from coordinator.state.model import Role, User
 from coordinator.state.results import Code, Failure
 
 
@@ -100,6 +107,7 @@ async def add_user(call: HttpCall, body: NewUser) -> AccountsChanged:
 
 async def change_user(call: HttpCall, query: AccountName, body: UserChange) -> AccountsChanged:
     """Replaces the password of a user, gives it a role, or takes one away. Needs the role root."""
+    await _require_match(call, Accounts.user, query.name)
     name = query.name
     match body.password, body.grant_role, body.revoke_role:
         case UnsetType(), str(role), UnsetType():
@@ -123,6 +131,7 @@ async def change_user(call: HttpCall, query: AccountName, body: UserChange) -> A
 
 async def delete_user(call: HttpCall, query: AccountName) -> AccountsChanged:
     """Deletes a user and its API tokens. Needs the role root."""
+    await _require_match(call, Accounts.user, query.name)
     return await _make(call, [commands.DeleteUser(query.name)])
 
 
@@ -138,6 +147,7 @@ async def change_role(call: HttpCall, query: AccountName, body: RoleChange) -> R
     A purpose only adds rights, while `access` replaces the permission for exactly the same keys.
     The permissions of a purpose are changed one after the other. If that fails halfway, send the request again.
     """
+    await _require_match(call, Accounts.role, query.name)
     await call.read()
     if (role := call.node.state.accounts.role(query.name)) is None:
         raise error_of(Failure(Code.ROLE_NOT_FOUND, "the role does not exist"))
@@ -158,6 +168,7 @@ async def change_role(call: HttpCall, query: AccountName, body: RoleChange) -> R
 
 async def delete_role(call: HttpCall, query: AccountName) -> AccountsChanged:
     """Deletes a role, and takes it from all users. Needs the role root."""
+    await _require_match(call, Accounts.role, query.name)
     return await _make(call, [commands.DeleteRole(query.name)])
 
 
@@ -174,6 +185,16 @@ async def revoke_token(call: HttpCall, query: TokenId) -> AccountsChanged:
     return await _make(call, [commands.DeleteToken(query.id)])
 
 
+async def _require_match(
+    call: HttpCall, find: Callable[[Accounts, str], User | Role | None], name: str
+) -> None:
+    """Checks `If-Match` just before a change, because the commands that change accounts can't carry a condition."""
+    if (conditions := Conditions.of(call.request)).match is not None:
+        await call.read()
+        account = find(call.node.state.accounts, name)
+        conditions.require(0 if account is None else etag_of_account(account))
+
+
 async def _make(call: HttpCall, changes: Iterable[commands.AccountChange]) -> AccountsChanged:
     for change in changes:
         await change_accounts(call.node, change, call.deadline_s())
@@ -183,16 +204,18 @@ async def _make(call: HttpCall, changes: Iterable[commands.AccountChange]) -> Ac
 ENDPOINTS = (
     Endpoint("GET", "/purposes", list_purposes),
     *(
-        Endpoint(method, path, handler, authorise=lambda node, _: node.require_root())
-        for method, path, handler in (
-            ("POST", "/users", add_user),
-            ("PATCH", "/users", change_user),
-            ("DELETE", "/users", delete_user),
-            ("POST", "/roles", add_role),
-            ("PATCH", "/roles", change_role),
-            ("DELETE", "/roles", delete_role),
-            ("POST", "/tokens", create_token),
-            ("DELETE", "/tokens/{id}", revoke_token),
+        Endpoint(
+            method, path, handler, authorise=lambda node, _: node.require_root(), headers=headers
+        )
+        for method, path, handler, headers in (
+            ("POST", "/users", add_user, ()),
+            ("PATCH", "/users", change_user, IF_MATCH),
+            ("DELETE", "/users", delete_user, IF_MATCH),
+            ("POST", "/roles", add_role, ()),
+            ("PATCH", "/roles", change_role, IF_MATCH),
+            ("DELETE", "/roles", delete_role, IF_MATCH),
+            ("POST", "/tokens", create_token, ()),
+            ("DELETE", "/tokens/{id}", revoke_token, ()),
         )
     ),
 )

@@ -15,6 +15,10 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access.explain import explain
 from coordinator.audit.entries import format_time
 from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.gateways.http_framework.conditions import (
+    ETag,
+    etag_of,
+)
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.selection import (
     Key,
@@ -44,7 +48,9 @@ class AccountsQuery(Struct, kw_only=True):
     """Parameters for listing users or roles."""
 
     search: Search = ""
-    name: Annotated[str, Meta(description="Only the one with exactly this name.")] = ""
+    name: Annotated[
+        str, Meta(description="Only the one with exactly this name. The reply then has its `etag`.")
+    ] = ""
     limit: Limit = 100
     next: Next | None = None
 
@@ -70,6 +76,7 @@ class User(Struct, kw_only=True):
     roles: list[str]
     has_password: bool
     tokens: Annotated[list[TokenSummary], Meta(description="The first 1000; only for root.")]
+    etag: ETag | UnsetType = UNSET
 
 
 class Users(Struct, kw_only=True):
@@ -96,6 +103,7 @@ class RoleDetails(Struct, kw_only=True):
         Annotated[list[Grant], Meta(description="The same, as `PATCH /roles` takes them.")]
         | UnsetType
     ) = UNSET
+    etag: ETag | UnsetType = UNSET
 
 
 class Roles(Struct, kw_only=True):
@@ -118,6 +126,7 @@ async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
             roles=list(user.roles),
             has_password=bool(user.password_hash),
             tokens=list(map(_token, tokens)),
+            etag=etag_of_account(user) if query.name else UNSET,
         )
 
     def users(after: str) -> Iterable[model.User]:
@@ -143,7 +152,9 @@ async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
 
     def describe(role: model.Role) -> RoleDetails:
         listed[role.name] = role
-        return _role(role)
+        details = _role(role)
+        details.etag = etag_of_account(role) if query.name else UNSET
+        return details
 
     found, next = await _page(call, query, roles, describe)
     if query.grants:
@@ -154,6 +165,13 @@ async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
             )
     named = (grant.name for each in found for grant in each.grants or ())
     return Roles(roles=found, display_names=await display_names(call, named), next=next)
+
+
+def etag_of_account(account: model.User | model.Role) -> str:
+    """Returns an entity tag that changes with the roles and API tokens of a user, or the permissions of a role."""
+    if isinstance(account, model.Role):
+        return etag_of(account.permissions)
+    return etag_of(account.roles, [token.id for token in account.tokens])
 
 
 def _caller(call: HttpCall) -> model.User:

@@ -91,6 +91,7 @@ async def test_a_stranger_can_not_propose_even_an_empty_transaction(
     [
         "/export?prefix=/b/",
         "/export?prefix=/b/&format=csv",
+        "/export/summary?prefix=/b/",
         "/watch?prefix=/b/",
         "/subscribe?channel=b",
         "/history?key=/b/1",

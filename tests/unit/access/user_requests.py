@@ -333,6 +333,7 @@ class UserRequests:
             f"/children?path={folder}",
             f"/history?key={path}",
             f"/export?prefix={folder}",
+            f"/export/summary?prefix={folder}",
             f"/search?prefix={folder}&text={of('1', 'port', 'web')}",
             f"/watch?prefix={folder}&wait=0&from={max(self.revision(), 2)}",
             f"/services/{service}",

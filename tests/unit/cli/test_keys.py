@@ -302,6 +302,24 @@ def test_only_a_terminal_is_asked_before_everything_is_deleted(
     assert bool(live.values()) != deletes
 
 
+@pytest.mark.parametrize("options", [(), ("--in-parts",)])
+def test_it_asks_again_if_keys_are_written_during_the_question(live, monkeypatch, options) -> None:
+    questions = []
+
+    def answer(question, err):
+        if not questions:
+            live.client.put("/b")
+        questions.append(question[:17])
+        return True
+
+    live.client.put("/a")
+    monkeypatch.setattr(keys, "on_terminal", lambda: True)
+    monkeypatch.setattr(keys.click, "confirm", answer)
+    done = live.run("del", "--prefix", "/", *options)
+    assert questions == ["Delete ALL 1 keys", "Delete ALL 2 keys"] and not live.values()
+    assert f"undo {live.client.range('/a').revision}" in done.stderr
+
+
 @pytest.mark.ci
 def test_a_real_terminal_is_asked(live) -> None:
     live.client.put("/a")

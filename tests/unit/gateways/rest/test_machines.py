@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 
 import pytest
@@ -184,3 +185,19 @@ async def test_only_the_drain_of_the_machine_counts_as_one(teams):
     await register(teams, "noted", state="maintenance", note="machine drained")
     shown = await teams.read(MACHINE)
     assert (shown["count"], shown["drained"]) == (2, 0)
+
+
+async def test_of_two_who_drain_the_last_two_instances_at_once_one_is_refused(teams):
+    for id in "12":
+        await register(teams, "shop", id)
+    paths = [f"/api/v1/services/shop/{id}" for id in "12"]
+    shown = {path: (await teams.do("root", "GET", path)).json for path in paths}
+    assert not any(each["last_healthy"] for each in shown.values())
+
+    def drain(path):
+        condition = {"If-Match": f'"{shown[path]["etag"]}"'}
+        return teams.ask("root", "POST", f"{path}/state", {"state": "draining"}, **condition)
+
+    replies = await asyncio.gather(*map(drain, paths))
+    assert sorted(reply.status for reply in replies) == [200, 412]
+    assert (await teams.do("root", "GET", MACHINE)).json["last_healthy_of"] == ["shop"]

@@ -1,7 +1,10 @@
 /** Dialogs that change users and roles. A form stays open, with what was typed, until the node accepts it. */
 
-import { ask, attempt, notify, showDialog } from "../lib/dialog.js";
+import { confirmChange } from "../confirm.js";
+import { notify, showDialog } from "../lib/dialog.js";
 import { h, render } from "../lib/dom.js";
+import { read } from "../server/api.js";
+import { named } from "./accounts.js";
 
 /**
  * @typedef {import("../lib/dom.js").Child} Child
@@ -111,12 +114,17 @@ export async function fillIn(title, action, draw, send) {
 }
 
 /**
- * Asks before something is taken away, and does it. Returns whether it was done.
+ * Asks before something is taken away from a user or a role, and does it; see `confirmChange`.
  *
- * @param {string} title
- * @param {Child} consequence
- * @param {string} action
- * @param {() => Promise<unknown>} work
+ * @param {string} name
+ * @param {"users" | "roles"} kind
+ * @param {string} account The name of the user or role.
+ * @param {(found: any) => Omit<import("../confirm.js").Preview, "etag">} describe
  */
-export const confirmed = async (title, consequence, action, work) =>
-  (await ask(title, consequence, action, { danger: true })) !== null && attempt(work);
+export const confirmAccount = (name, kind, account, describe) =>
+  confirmChange(name, async () => {
+    const query = { ...named(account), grants: kind === "roles" ? true : null };
+    const [found] = (await read(`/${kind}`, query))[kind];
+    if (!found) throw new Error(`${account} has been deleted meanwhile.`);
+    return { danger: true, etag: found.etag, ...describe(found) };
+  });

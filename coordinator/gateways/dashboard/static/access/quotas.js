@@ -1,13 +1,13 @@
 /** Quotas with what is used of them, and what each user holds. */
 
+import { confirmChange } from "../confirm.js";
 import { changeButton } from "../controls.js";
-import { ask, attempt } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { keyFromText, keyIn, keyToUrl, textOfKey } from "../lib/keys.js";
 import { badge, below, part, table } from "../lib/table.js";
 import { inLine, number, showKey, size } from "../lib/text.js";
 import { isRoot } from "../server/account.js";
-import { change, read } from "../server/api.js";
+import { read } from "../server/api.js";
 import { secondary } from "../server/secondary.js";
 import { filters, nothing } from "../views/listing.js";
 
@@ -28,41 +28,69 @@ const kindOf = (quota) => ("user" in quota ? "user" : "prefix");
 const nameOf = (quota) => keyIn(quota, kindOf(quota));
 const textOf = (quota) => textOfKey(nameOf(quota)) ?? keyToUrl(nameOf(quota));
 
-/** Asks for the limits of a quota, and sets them. Without `quota`: of a new one. */
-async function edit(kind, quota, changed) {
-  const subject = { name: "name", label: kind === "user" ? "User" : "Prefix", code: true };
-  const limits = Object.entries(LIMITS[kind]).map(([name, label]) => ({
-    name,
-    label,
-    value: String(quota?.limits[name] ?? ""),
-    placeholder: "no limit",
-  }));
-  const answer = await ask(
-    quota ? `Quota of ${textOf(quota)}` : `Quota for a ${kind}`,
-    "Requests that would exceed a limit are refused. Nothing is deleted.",
-    "Save",
-    { fields: quota ? limits : [subject, ...limits] },
-  );
-  if (!answer) return;
-  await attempt(async () => {
-    const amounts = {};
-    for (const { name, label } of limits) {
-      const text = answer[name].trim();
-      if (!/^\d{0,15}$/.test(text)) throw new Error(`${label}: "${text}" is no whole number.`);
-      if (text) amounts[name] = Number(text);
-    }
-    const name = quota ? nameOf(quota) : keyFromText(answer.name);
-    await change("PUT", "/quotas", amounts, { [kind]: keyToUrl(name) });
-    changed();
-  });
-}
+const readQuota = async (kind, name) =>
+  (await read("/quotas")).quotas.find((each) => kindOf(each) === kind && nameOf(each) === name);
 
-async function remove(quota, changed) {
-  const title = `Delete the quota of ${textOf(quota)}`;
-  if (!(await ask(title, "Only fair shares limit it then.", "Delete", { danger: true }))) return;
-  const which = { [kindOf(quota)]: keyToUrl(nameOf(quota)) };
-  if (await attempt(() => change("DELETE", "/quotas", undefined, which))) changed();
-}
+const showLimits = (quota) =>
+  h(
+    "p",
+    null,
+    "Its limits are now: ",
+    Object.entries(quota.limits)
+      .map(([name, amount]) => `${LIMITS[kindOf(quota)][name]} ${number(amount)}`)
+      .join("; "),
+    ".",
+  );
+
+/** Asks for the limits of a quota, and sets them. If `subject` is null, it also asks for the prefix or user. */
+const edit = (kind, subject, changed) =>
+  confirmChange("set-quota", async () => {
+    const quota = subject && (await readQuota(kind, subject));
+    const label = kind === "user" ? "User" : "Prefix";
+    const naming = { name: "name", label, value: textOfKey(subject ?? "") ?? "", code: true };
+    const limits = Object.entries(LIMITS[kind]).map(([name, label]) => ({
+      name,
+      label,
+      value: String(quota?.limits[name] ?? ""),
+      placeholder: "no limit",
+    }));
+    return {
+      title: quota ? `Quota of ${textOf(quota)}` : `Quota for a ${kind}`,
+      text: "Requests that would exceed a limit are refused. Nothing is deleted.",
+      details: quota && showLimits(quota),
+      fields: quota ? limits : [naming, ...limits],
+      action: "Save",
+      etag: quota ? quota.etag : 0,
+      async apply(write, values) {
+        const amounts = {};
+        for (const { name, label } of limits) {
+          const text = values[name].trim();
+          if (!/^\d{0,15}$/.test(text)) throw new Error(`${label}: "${text}" is no whole number.`);
+          if (text) amounts[name] = Number(text);
+        }
+        // If the name has a quota already, the next preview shows it.
+        if (!quota) subject = keyFromText(values.name);
+        await write("PUT", "/quotas", amounts, { [kind]: keyToUrl(subject) });
+        changed();
+      },
+    };
+  });
+
+const remove = (kind, subject, changed) =>
+  confirmChange("delete-quota", async () => {
+    const quota = await readQuota(kind, subject);
+    if (!quota) throw new Error("The quota has been deleted meanwhile.");
+    return {
+      title: `Delete the quota of ${textOf(quota)}`,
+      text: "Only fair shares limit it then.",
+      details: showLimits(quota),
+      action: "Delete",
+      danger: true,
+      etag: quota.etag,
+      apply: (write) =>
+        write("DELETE", "/quotas", undefined, { [kind]: keyToUrl(subject) }).then(changed),
+    };
+  });
 
 function amountOf({ limits, used }, name, show = number) {
   if (!(name in limits)) return null;
@@ -93,8 +121,8 @@ function quotasOf(quotas, changed) {
     {
       title: "Actions",
       cell: (quota) => [
-        button(quota, "Edit", () => edit(kindOf(quota), quota, changed)),
-        button(quota, "Delete", () => remove(quota, changed), "danger"),
+        button(quota, "Edit", () => edit(kindOf(quota), nameOf(quota), changed)),
+        button(quota, "Delete", () => remove(kindOf(quota), nameOf(quota), changed), "danger"),
       ],
       kind: "buttons",
     },

@@ -21,7 +21,7 @@ import {
   rootButton,
   section,
 } from "./accounts.js";
-import { confirmed, fillIn } from "./form.js";
+import { confirmAccount, fillIn } from "./form.js";
 import { keysOf } from "./key_ranges.js";
 
 const EVERYTHING = "everything, including administration";
@@ -78,12 +78,18 @@ async function addRole() {
   if (name) go(pageOf(name));
 }
 
-async function deleteRole(role) {
-  const effect = "All users who have it lose it, and the requests that need it fail from now on.";
-  const work = () => change("DELETE", "/roles", undefined, named(role));
-  if (await confirmed(`Delete the role ${role}`, effect, "Delete", work))
-    go(linkTo("access/roles"));
-}
+const showRights = ({ grants }) =>
+  grants.length > 0 && h("div", null, "The role has these rights now:", lines(grants, inWords));
+
+const deleteRole = (role) =>
+  confirmAccount("delete-role", "roles", role, (found) => ({
+    title: `Delete the role ${role}`,
+    text: "All users who have it lose it, and the requests that need it fail from now on.",
+    details: showRights(found),
+    action: "Delete",
+    apply: (write) =>
+      write("DELETE", "/roles", undefined, named(role)).then(() => go(linkTo("access/roles"))),
+  }));
 
 /** @param {import("./form.js").Fields} fields */
 function keyFields({ text, choice, values }) {
@@ -129,12 +135,17 @@ function grantTo(role, purposes) {
 }
 
 const revoke = (role, grant) =>
-  confirmed(
-    `Revoke rights of ${role}`,
-    ["Its users lose ", inWords(grant), ", unless another of their roles has that."],
-    "Revoke",
-    () => patch(role, { revoke: grant }),
-  );
+  confirmAccount("revoke-rights", "roles", role, (found) => {
+    if (!found.grants.some((each) => JSON.stringify(each) === JSON.stringify(grant)))
+      throw new Error("This right has been changed or revoked meanwhile, so nothing was done.");
+    return {
+      title: `Revoke rights of ${role}`,
+      text: ["Its users lose ", inWords(grant), ", unless another of their roles has that."],
+      details: showRights(found),
+      action: "Revoke",
+      apply: (write) => write("PATCH", "/roles", { revoke: grant }, named(role)),
+    };
+  });
 
 function rolePage(role, purposes, reload) {
   const { name, grants, permissions, permission_count: count } = role;

@@ -1,9 +1,9 @@
 /** Users with their roles and API tokens. */
 
-import { attempt, notify, showDialog } from "../lib/dialog.js";
+import { ask, attempt, notify, showDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { clipped, table } from "../lib/table.js";
-import { ago, inLine } from "../lib/text.js";
+import { ago, counted, inLine } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { account, isRoot } from "../server/account.js";
 import { change, read } from "../server/api.js";
@@ -19,7 +19,7 @@ import {
   rootButton,
   section,
 } from "./accounts.js";
-import { confirmed, fillIn } from "./form.js";
+import { confirmAccount, fillIn } from "./form.js";
 
 const ROLES_SUGGESTED = 1000;
 
@@ -69,14 +69,27 @@ async function changePassword(user) {
   if (done) notify("The password is changed.");
 }
 
-async function deleteUser(user) {
-  const effect = [
-    isOwn(user) && "This is you. ",
-    "Its logins and API tokens end at once, and its programs lose their access. Its keys stay.",
-  ];
-  const work = () => change("DELETE", "/users", undefined, named(user));
-  if (await confirmed(`Delete the user ${user}`, effect, "Delete", work)) go(linkTo("access"));
-}
+const showHoldings = ({ roles, tokens }) =>
+  h(
+    "p",
+    null,
+    `It has ${counted(tokens.length, "API token")}, and `,
+    roles.length ? ["these roles: ", clipped(roles.join(", "), 300)] : "no role",
+    ".",
+  );
+
+const deleteUser = (user) =>
+  confirmAccount("delete-user", "users", user, (found) => ({
+    title: `Delete the user ${user}`,
+    text: [
+      isOwn(user) && "This is you. ",
+      "Its logins and API tokens end at once, and its programs lose their access. Its keys stay.",
+    ],
+    details: showHoldings(found),
+    action: "Delete",
+    apply: (write) =>
+      write("DELETE", "/users", undefined, named(user)).then(() => go(linkTo("access"))),
+  }));
 
 async function giveRole({ name, roles: held }) {
   const { roles } = await read("/roles", { limit: ROLES_SUGGESTED }).catch(() => ({ roles: [] }));
@@ -100,12 +113,16 @@ async function giveRole({ name, roles: held }) {
 }
 
 const takeRole = (user, role) =>
-  confirmed(
-    `Take the role ${role} from ${user}`,
-    [isOwn(user) && "This is you. ", "Requests and watches that need the role fail from now on."],
-    "Take away",
-    () => patch(user, { revoke_role: role }),
-  );
+  confirmAccount("take-role", "users", user, (found) => ({
+    title: `Take the role ${role} from ${user}`,
+    text: [
+      isOwn(user) && "This is you. ",
+      "Requests and watches that need the role fail from now on.",
+    ],
+    details: showHoldings(found),
+    action: "Take away",
+    apply: (write) => write("PATCH", "/users", { revoke_role: role }, named(user)),
+  }));
 
 async function createToken(user) {
   const token = await fillIn(
@@ -124,7 +141,7 @@ function showSecret(secret) {
   const copy = async ({ target }) => {
     if (await attempt(() => navigator.clipboard.writeText(secret))) target.textContent = "Copied";
   };
-  return showDialog("The new token", (close) =>
+  const draw = (close) =>
     h(
       "form",
       { class: "account-form", onsubmit: (event) => event.preventDefault() },
@@ -145,21 +162,29 @@ function showSecret(secret) {
       h(
         "footer",
         null,
+        // This button keeps away from the place where Create was, which a second click may hit.
+        h(
+          "button",
+          { type: "button", style: { "margin-right": "auto" }, onclick: () => close() },
+          "Done",
+        ),
         // Browsers have a clipboard only for pages that arrive by HTTPS, or from this machine.
-        navigator.clipboard && h("button", { type: "button", onclick: copy }, "Copy"),
-        h("button", { type: "button", class: "primary", onclick: () => close() }, "Done"),
+        navigator.clipboard &&
+          h("button", { type: "button", class: "primary", onclick: copy }, "Copy"),
       ),
-    ),
-  );
+    );
+  return showDialog("The new token", draw, { sticky: true });
 }
 
-const revokeToken = ({ id, description }) =>
-  confirmed(
-    "Revoke the API token",
-    ["Programs that use ", h("b", null, clipped(description || id)), " lose their access at once."],
-    "Revoke",
-    () => change("DELETE", `/tokens/${encodeURIComponent(id)}`),
-  );
+async function revokeToken({ id, description }) {
+  const text = [
+    "Programs that use ",
+    h("b", null, clipped(description || id)),
+    " lose their access at once.",
+  ];
+  if (await ask("Revoke the API token", text, "Revoke", { danger: true }))
+    await attempt(() => change("DELETE", `/tokens/${encodeURIComponent(id)}`));
+}
 
 const linksOf = (name, kind = "") => [
   h("a", { class: kind, href: linkWith("access/check", "user", name) }, "Check access"),

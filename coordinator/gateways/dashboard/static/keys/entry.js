@@ -84,13 +84,6 @@ export async function checkEntry(key, bytes) {
 }
 
 /**
- * @param {string} key
- * @param {Entry} entry
- */
-export const deleteEntry = (key, entry) =>
-  send(urlOf("/key", { name: keyToUrl(key) }), { method: "DELETE", headers: condition(entry) });
-
-/**
  * @typedef {{revision: number, time?: string, author?: string, deleted?: boolean, size?: number}} Version
  */
 

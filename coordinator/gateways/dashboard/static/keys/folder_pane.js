@@ -1,10 +1,10 @@
 /** All keys with a prefix: their values at a glance, and what changes all of them. */
 
 import { changeButton, readOnly } from "../controls.js";
-import { ask, attempt, notify } from "../lib/dialog.js";
+import { ask, notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
-import { folderOf, keyFields, keyFromText, keyIn, keyToUrl, textOfKey } from "../lib/keys.js";
+import { folderOf, keyFromText, keyIn, keyToUrl, textOfKey } from "../lib/keys.js";
 import { masked } from "../lib/secrets.js";
 import { counted, inLine, showKey, size } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
@@ -18,10 +18,12 @@ import {
 } from "../server/account.js";
 import { change, read } from "../server/api.js";
 import { drafts, Editor } from "./editor.js";
-import { copyKeys, exportKeys, importKeys } from "./moving.js";
+import { copyKeys, deleteKeys, exportKeys, importKeys, possibleMoves } from "./moving.js";
 
 const PAGE = 100;
 const PREVIEW_BYTES = 200;
+/** In a folder with more keys, only the dialogs find out whether they can be copied or renamed. */
+const EXAMINED_MAX = 1000;
 /** Changes within this time are read at once. */
 const SETTLE_MS = 300;
 
@@ -36,6 +38,7 @@ export class FolderPane {
     /** @type {any[] | null} */
     this.entries = null;
     this.count = 0;
+    this.possible = { copy: false, rename: false };
     this.failure = "";
     this.pages = 1;
     this.settling = 0;
@@ -65,6 +68,12 @@ export class FolderPane {
       }
       this.entries = entries;
       this.failure = "";
+      if (this.prefix.endsWith("/")) {
+        this.possible =
+          this.count > EXAMINED_MAX
+            ? { copy: true, rename: true }
+            : await possibleMoves(this.prefix);
+      }
     } catch (error) {
       const { message, status } = /** @type {import("../server/api.js").Failure} */ (error);
       if (status === 0) return;
@@ -86,19 +95,6 @@ export class FolderPane {
   async #copy(move) {
     const to = await copyKeys(this.prefix, { move });
     if (to) go(linkTo("keys", { folder: keyToUrl(to) }));
-  }
-
-  async #delete() {
-    const text = [
-      `${counted(this.count, "key")} below `,
-      h("code", null, showKey(this.prefix)),
-      this.count === 1 ? " is deleted." : " are deleted, in one step.",
-      " An export lets you restore them later.",
-    ];
-    if (!(await ask("Delete all these keys?", text, "Delete all", { danger: true }))) return;
-    const then = [{ delete: keyFields(this.prefix, "prefix") }];
-    const done = await attempt(() => change("POST", "/txn", { then }));
-    if (done) notify("The keys are deleted.");
   }
 
   view() {
@@ -144,10 +140,11 @@ export class FolderPane {
           ),
         action(writable, "upload", "Import", () => importKeys(this.prefix)),
         readable &&
+          this.count > 0 &&
           this.prefix.length > 1 && [
-            action(mayWriteSome(""), "copy", "Copy", () => this.#copy(false)),
-            action(writable, "rename", "Rename", () => this.#copy(true)),
-            action(writable, "remove", "Delete all", () => this.#delete(), "danger"),
+            action(mayWriteSome("") && this.possible.copy, "copy", "Copy", () => this.#copy(false)),
+            action(writable && this.possible.rename, "rename", "Rename", () => this.#copy(true)),
+            action(writable, "remove", "Delete all", () => deleteKeys(this.prefix), "danger"),
           ],
         !mayWriteSome(this.prefix) && readOnly(),
       ),

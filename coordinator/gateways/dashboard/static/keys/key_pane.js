@@ -1,7 +1,8 @@
 /** One key: its value, who wrote it, its history, and everything that changes it. */
 
+import { confirmChange } from "../confirm.js";
 import { changeButton, readOnly } from "../controls.js";
-import { ask, attempt, notify } from "../lib/dialog.js";
+import { attempt, notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { folderOf, keyToUrl, textOfKey } from "../lib/keys.js";
@@ -11,9 +12,9 @@ import { go, linkTo } from "../routes.js";
 import { mayWrite, mayWriteSome } from "../server/account.js";
 import { hindrance } from "../server/connection.js";
 import { drafts, Editor } from "./editor.js";
-import { deleteEntry, readEntry } from "./entry.js";
+import { readEntry } from "./entry.js";
 import { History } from "./history.js";
-import { copyKeys } from "./moving.js";
+import { copyKeys, possibleMoves } from "./moving.js";
 import { formsOf, showValue } from "./value.js";
 
 const FORMS = { json: "JSON", text: "Text", hex: "Hex" };
@@ -28,6 +29,7 @@ export class KeyPane {
     this.draw = draw;
     this.entry = /** @type {import("./entry.js").Entry | null} */ (null);
     this.loaded = false;
+    this.possible = { copy: true, rename: true };
     this.failure = "";
     this.form = /** @type {import("./value.js").Form | null} */ (null);
     this.all = false;
@@ -46,7 +48,10 @@ export class KeyPane {
 
   async load() {
     try {
-      this.entry = await readEntry(this.key);
+      [this.entry, this.possible] = await Promise.all([
+        readEntry(this.key),
+        possibleMoves(this.key),
+      ]);
       this.failure = "";
       this.loaded = true;
       this.editor?.note(this.entry);
@@ -93,16 +98,24 @@ export class KeyPane {
     };
   }
 
-  async #delete() {
-    const { entry, key } = this;
-    if (!entry) return;
-    const text = [
-      "The key ",
-      h("code", null, showKey(key)),
-      " is deleted. Its history remains for a while.",
-    ];
-    if (!(await ask("Delete this key?", text, "Delete", { danger: true }))) return;
-    await attempt(() => deleteEntry(key, entry));
+  #delete() {
+    const { key } = this;
+    return confirmChange("delete-key", async () => {
+      const entry = await readEntry(key);
+      return {
+        title: "Delete this key?",
+        text: [
+          "The key ",
+          h("code", null, showKey(key)),
+          " is deleted. Its history remains for a while.",
+        ],
+        details: this.#facts(entry),
+        action: "Delete",
+        danger: true,
+        etag: entry.revision,
+        apply: (write) => write("DELETE", "/key", undefined, { name: keyToUrl(key) }),
+      };
+    });
   }
 
   async #copy(move) {
@@ -185,8 +198,14 @@ export class KeyPane {
           "History",
         ),
         entry && [
-          button("copy", "Copy", () => this.#copy(false), "", mayWriteSome("")),
-          button("rename", "Rename", () => this.#copy(true)),
+          button(
+            "copy",
+            "Copy",
+            () => this.#copy(false),
+            "",
+            mayWriteSome("") && this.possible.copy,
+          ),
+          button("rename", "Rename", () => this.#copy(true), "", writable && this.possible.rename),
           button("remove", "Delete", () => this.#delete(), "danger"),
         ],
         secret && secretsButton(),

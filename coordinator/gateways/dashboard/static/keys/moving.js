@@ -1,10 +1,38 @@
-/** Copies, renames, exports and imports a key, or all keys with a prefix. */
+/** Copies, renames, exports, imports and deletes a key, or all keys with a prefix. */
 
-import { ask, attempt, notify, showDialog } from "../lib/dialog.js";
-import { h } from "../lib/dom.js";
+import { caution, confirmChange, outdated } from "../confirm.js";
+import { attempt, notify, showDialog, showFailure } from "../lib/dialog.js";
+import { h, render } from "../lib/dom.js";
 import { keyFields, keyFromText, keyToUrl, textOfKey } from "../lib/keys.js";
 import { counted, number, showKey } from "../lib/text.js";
-import { change, send, urlOf } from "../server/api.js";
+import { mayReadAll } from "../server/account.js";
+import { read, send, urlOf } from "../server/api.js";
+
+const LEFT_OUT =
+  "Keys of sessions, such as instances and locks, and the cluster's own records are left out.";
+
+/** Counts one key, or the keys with a prefix, and those of them that an export or a copy leaves out. */
+const summarise = (name, isPrefix = name.endsWith("/")) =>
+  read("/export/summary", { [isPrefix ? "prefix" : "key"]: keyToUrl(name) });
+
+const showLeftOut = (subject, { keys, left_out: leftOut }) =>
+  leftOut > 0 &&
+  caution(
+    `${subject} holds only ${number(keys - leftOut)} of ${counted(keys, "key")}. ${LEFT_OUT}`,
+  );
+
+const movesOf = ({ keys, left_out: leftOut, movable }) => ({
+  copy: keys > leftOut,
+  rename: keys > 0 && movable,
+});
+
+/**
+ * Returns whether a key or a folder can be copied, and renamed. If the node does not say, the dialogs ask it again.
+ *
+ * @param {string} from
+ */
+export const possibleMoves = (from) =>
+  summarise(from).then(movesOf, () => ({ copy: true, rename: true }));
 
 /**
  * Asks for a new name, and copies or renames. Returns that name; null: nothing was done.
@@ -14,33 +42,80 @@ import { change, send, urlOf } from "../server/api.js";
  */
 export async function copyKeys(from, { move }) {
   const below = from.endsWith("/");
-  const answer = await ask(
-    move ? "Rename" : "Copy",
-    [
-      below ? "All keys below " : "The key ",
-      h("code", null, showKey(from)),
-      move
-        ? " get a new name, in one step."
-        : " are copied, in one step.".replace("are", below ? "are" : "is"),
-      " Existing keys are not overwritten.",
-    ],
-    move ? "Rename" : "Copy",
-    { fields: [{ name: "to", label: "New name", value: textOfKey(from) ?? "", code: true }] },
-  );
-  if (!answer?.to) return null;
-  const typed = keyFromText(answer.to);
-  const to = below && !typed.endsWith("/") ? `${typed}/` : typed;
-  let keys = 0;
-  let leftOut = 0;
-  const done = await attempt(async () => {
-    const document = { ...keyFields(from, "from"), ...keyFields(to, "to"), move };
-    ({ keys, left_out: leftOut } = await change("POST", "/copy", document));
+  const [action, done] = move ? ["Rename", "renamed"] : ["Copy", "copied"];
+  let to = "";
+  const confirmed = await confirmChange("copy-keys", async () => {
+    const summary = await summarise(from);
+    if (!movesOf(summary)[move ? "rename" : "copy"])
+      throw new Error(`Keys that are gone, in use, or the cluster's own can't be ${done}.`);
+    return {
+      title: action,
+      text: [
+        below ? `${counted(summary.keys, "key")} below ` : "The key ",
+        h("code", null, showKey(from)),
+        ` ${summary.keys === 1 ? "is" : "are"} ${done}, in one step. Existing keys are not overwritten.`,
+      ],
+      details: !move && showLeftOut("The copy", summary),
+      fields: [{ name: "to", label: "New name", value: textOfKey(from) ?? "", code: true }],
+      action,
+      etag: null,
+      async apply(write, values) {
+        if (!values.to) throw new Error("The new name is missing.");
+        const typed = keyFromText(values.to);
+        to = below && !typed.endsWith("/") ? `${typed}/` : typed;
+        const document = {
+          ...keyFields(from, "from"),
+          ...keyFields(to, "to"),
+          move,
+          revision: summary.revision,
+        };
+        const { keys, left_out: leftOut } = await write("POST", "/copy", document);
+        const rest = leftOut ? `; ${number(leftOut)} of sessions left out` : "";
+        notify(`${counted(keys, "key")} ${done}${rest}.`);
+      },
+    };
   });
-  if (!done) return null;
-  const rest = leftOut ? `; ${number(leftOut)} of sessions left out` : "";
-  notify(`${counted(keys, "key")} ${move ? "renamed" : "copied"}${rest}.`);
-  return to;
+  return confirmed ? to : null;
 }
+
+/**
+ * Asks whether to delete all keys with a prefix, and deletes them unless one has been written since.
+ *
+ * @param {string} prefix
+ */
+export const deleteKeys = (prefix) =>
+  confirmChange("delete-keys", async () => {
+    const summary = await summarise(prefix, true);
+    if (!summary.keys) throw new Error("The keys are gone already.");
+    return {
+      title: "Delete all these keys?",
+      text: [
+        `${counted(summary.keys, "key")} below `,
+        h("code", null, showKey(prefix)),
+        summary.keys === 1 ? " is deleted." : " are deleted, in one step.",
+        !summary.left_out && " If you export them first, you can restore them later.",
+      ],
+      details: showLeftOut("An export", summary),
+      action: "Delete all",
+      danger: true,
+      etag: null,
+      async apply(write) {
+        const keys = keyFields(prefix, "prefix");
+        const compare = [{ ...keys, is: "<=", revision: summary.revision }];
+        const then = [{ delete: keys }];
+        const run = async (transaction) => {
+          if (!(await write("POST", "/txn", transaction)).succeeded) throw outdated();
+        };
+        await run({ compare, then }).catch(async (error) => {
+          if (error.reason !== "TOO_MUCH_WORK") throw error;
+          // One transaction may not visit this many keys twice.
+          await run({ compare });
+          await run({ then });
+        });
+        notify("The keys are deleted.");
+      },
+    };
+  });
 
 /**
  * Lets the browser save all keys with a prefix in a file.
@@ -48,8 +123,15 @@ export async function copyKeys(from, { move }) {
  * @param {string} prefix
  */
 export async function exportKeys(prefix) {
+  const summary = await summarise(prefix, true).catch(showFailure);
+  if (!summary || document.querySelector("dialog[open]")) return;
   const format = await showDialog("Export", (close) => [
-    h("p", null, "All keys below ", h("code", null, showKey(prefix)), " are saved in a file."),
+    h(
+      "div",
+      { class: "stack" },
+      h("p", null, "The keys below ", h("code", null, showKey(prefix)), " are saved in a file."),
+      showLeftOut("The file", summary),
+    ),
     h(
       "footer",
       null,
@@ -82,54 +164,62 @@ export async function exportKeys(prefix) {
 export async function importKeys(prefix) {
   let file = /** @type {File | null} */ (null);
   let replace = false;
-  const answer = await showDialog("Import", (close) =>
+  // Every preview shows the same elements, which keep the chosen file.
+  const choices = document.createElement("div");
+  choices.className = "stack";
+  render(
+    choices,
     h(
-      "form",
-      {
-        onsubmit: (event) => {
-          event.preventDefault();
-          close("yes");
-        },
-      },
-      h(
-        "p",
-        null,
-        "All keys of an export are written below ",
-        h("code", null, showKey(prefix)),
-        ", in one step.",
-      ),
-      h(
-        "label",
-        null,
-        "File with JSON lines or CSV, or from Consul or etcd",
-        h("input", {
-          type: "file",
-          accept: ".jsonl,.json,.ndjson,.csv",
-          required: true,
-          onchange: (event) => (file = event.target.files[0]),
-        }),
-      ),
-      h(
-        "label",
-        { class: "check" },
-        h("input", { type: "checkbox", onchange: (event) => (replace = event.target.checked) }),
-        "Delete keys that are not in the file",
-      ),
-      h(
-        "footer",
-        null,
-        h("button", { type: "button", onclick: () => close() }, "Cancel"),
-        h("button", { class: "primary" }, "Import"),
-      ),
+      "label",
+      null,
+      "File with JSON lines or CSV, or from Consul or etcd",
+      h("input", {
+        type: "file",
+        accept: ".jsonl,.json,.ndjson,.csv",
+        required: true,
+        onchange: (event) => (file = event.target.files[0]),
+      }),
+    ),
+    h(
+      "label",
+      { class: "check" },
+      h("input", { type: "checkbox", onchange: (event) => (replace = event.target.checked) }),
+      "Delete keys that are not in the file",
     ),
   );
-  if (!answer || !file) return;
-  const body = file;
-  await attempt(async () => {
-    const url = urlOf("/import", { prefix: keyToUrl(prefix), replace: replace ? 1 : null });
-    const result = await (await send(url, { method: "POST", body })).json();
-    const deleted = result.deleted ? `, ${number(result.deleted)} deleted` : "";
-    const leftOut = result.left_out ? `, ${number(result.left_out)} left out` : "";
-    notify(`${counted(result.written, "key")} imported${deleted}${leftOut}.`);
+  await confirmChange("import-keys", async () => {
+    const query = { prefix: keyToUrl(prefix) };
+    const { count, revision } = mayReadAll(prefix)
+      ? await read("/range", { ...query, limit: 1, keys_only: true })
+      : {};
+    return {
+      title: "Import",
+      text: [
+        "The keys in the file are written in one step, and keep their names.",
+        prefix && [
+          " These must all begin with ",
+          h("code", null, showKey(prefix)),
+          ". To get the keys of another folder, use Copy there.",
+        ],
+      ],
+      details: [
+        count > 0 &&
+          h(
+            "p",
+            null,
+            `This folder has ${counted(count, "key")}. Those that the file also has are overwritten.`,
+          ),
+        choices,
+      ],
+      action: "Import",
+      etag: null,
+      async apply() {
+        const url = urlOf("/import", { ...query, revision, replace: replace ? 1 : null });
+        const result = await (await send(url, { method: "POST", body: file })).json();
+        const deleted = result.deleted ? `, ${number(result.deleted)} deleted` : "";
+        const leftOut = result.left_out ? `, ${number(result.left_out)} left out` : "";
+        notify(`${counted(result.written, "key")} imported${deleted}${leftOut}.`);
+      },
+    };
   });
 }

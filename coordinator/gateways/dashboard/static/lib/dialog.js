@@ -10,10 +10,10 @@ const NOTICE_MS = 6000;
  *
  * @param {string} title
  * @param {(close: (result?: string) => void) => import("./dom.js").Child} draw
- * @param {{wide?: boolean}} [options]
+ * @param {{wide?: boolean, sticky?: boolean}} [options] A click beside a sticky dialog does not close it.
  * @returns {Promise<string>}
  */
-export function showDialog(title, draw, { wide = false } = {}) {
+export function showDialog(title, draw, { wide = false, sticky = false } = {}) {
   const dialog = document.createElement("dialog");
   dialog.className = wide ? "wide" : "";
   dialog.setAttribute("aria-label", title);
@@ -32,9 +32,18 @@ export function showDialog(title, draw, { wide = false } = {}) {
     ),
     draw(close),
   );
+  // The rest of a double click that began before the dialog opened is not meant for the dialog.
+  let clicked = false;
+  const ignoreStray = (event) => {
+    clicked ||= event.detail === 1;
+    if (clicked || event.detail === 0) return;
+    event.preventDefault();
+    event.stopImmediatePropagation();
+  };
+  for (const type of ["mousedown", "click"]) dialog.addEventListener(type, ignoreStray, true);
   // A click on the area around the dialog is one on the dialog itself.
   dialog.onmousedown = (event) => {
-    if (event.target === dialog) close();
+    if (event.target === dialog && !sticky) close();
   };
   document.body.append(dialog);
   dialog.showModal();
@@ -57,6 +66,7 @@ export function showDialog(title, draw, { wide = false } = {}) {
 
 /**
  * Asks whether to do something, and for what it needs. Returns the values of the fields; null: don't do it.
+ * A question that shows stored data uses `confirmChange` instead.
  *
  * @param {string} title
  * @param {import("./dom.js").Child} text
@@ -64,9 +74,23 @@ export function showDialog(title, draw, { wide = false } = {}) {
  * @param {{danger?: boolean, fields?: Field[]}} [options]
  * @returns {Promise<Record<string, string> | null>}
  */
-export async function ask(title, text, action, { danger = false, fields = [] } = {}) {
-  const values = Object.fromEntries(fields.map((field) => [field.name, field.value ?? ""]));
-  const answer = await showDialog(title, (close) =>
+export const ask = (title, text, action, options) =>
+  showForm(title, h("p", null, text), action, options);
+
+/**
+ * Works like `ask`, with any content. The option `typed` collects what the user types, and overrides the fields' values.
+ * With `wary`, Cancel has the focus, so that a repeated Enter confirms nothing.
+ *
+ * @param {string} title
+ * @param {import("./dom.js").Child} content
+ * @param {string} action
+ * @param {{danger?: boolean, wide?: boolean, wary?: boolean, fields?: Field[], typed?: Record<string, string>}} [options]
+ * @returns {Promise<Record<string, string> | null>}
+ */
+export async function showForm(title, content, action, options = {}) {
+  const { danger, wide, wary, fields = [], typed = {} } = options;
+  const valueOf = (field) => typed[field.name] ?? field.value ?? "";
+  const draw = (close) =>
     h(
       "form",
       {
@@ -75,7 +99,7 @@ export async function ask(title, text, action, { danger = false, fields = [] } =
           close("yes");
         },
       },
-      h("p", null, text),
+      content,
       fields.map((field, index) =>
         h(
           "label",
@@ -83,24 +107,39 @@ export async function ask(title, text, action, { danger = false, fields = [] } =
           field.label,
           h("input", {
             class: field.code ? "code" : null,
-            value: field.value ?? "",
+            value: valueOf(field),
             placeholder: field.placeholder,
             autocapitalize: "none",
             spellcheck: "false",
-            autofocus: index === 0,
-            oninput: (event) => (values[field.name] = event.target.value),
+            autofocus: !wary && index === 0,
+            oninput: (event) => (typed[field.name] = event.target.value),
           }),
         ),
       ),
       h(
         "footer",
         null,
-        h("button", { type: "button", onclick: () => close() }, "Cancel"),
-        h("button", { class: danger ? "danger" : "primary", autofocus: !fields.length }, action),
+        h("button", { type: "button", autofocus: wary, onclick: () => close() }, "Cancel"),
+        h(
+          "button",
+          { class: danger ? "danger" : "primary", autofocus: !wary && !fields.length },
+          action,
+        ),
       ),
-    ),
-  );
-  return answer === "yes" ? values : null;
+    );
+  if ((await showDialog(title, draw, { wide })) !== "yes") return null;
+  return Object.fromEntries(fields.map((field) => [field.name, valueOf(field)]));
+}
+
+/**
+ * Returns the percentage in a field. Throws an error if it holds none.
+ *
+ * @param {string} text
+ */
+export function percentIn(text) {
+  const percent = Number(text.replace("%", "").replace(",", ".").trim() || NaN);
+  if (percent >= 0 && percent <= 100) return percent;
+  throw new Error("The share must be a number from 0 to 100.");
 }
 
 /**
@@ -126,6 +165,9 @@ export function notify(text, { failed = false } = {}) {
   setTimeout(remove, failed ? 2 * NOTICE_MS : NOTICE_MS);
 }
 
+/** Tells the user about an error. */
+export const showFailure = (error) => notify(error.message, { failed: true });
+
 /**
  * Runs a change, and tells the user if it fails. Returns whether it succeeded.
  *
@@ -136,7 +178,7 @@ export async function attempt(work) {
     await work();
     return true;
   } catch (error) {
-    notify(/** @type {Error} */ (error).message, { failed: true });
+    showFailure(error);
     return false;
   }
 }

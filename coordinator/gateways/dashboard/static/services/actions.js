@@ -1,9 +1,24 @@
 /** What an operator does with an instance: drain it, start or end its maintenance, remove it. */
 
+import { caution, confirmChange } from "../confirm.js";
 import { changeButton } from "../controls.js";
-import { ask, attempt, notify } from "../lib/dialog.js";
-import { change } from "../server/api.js";
-import { isTakenOut } from "./wording.js";
+import { attempt, notify } from "../lib/dialog.js";
+import { h } from "../lib/dom.js";
+import { clipped } from "../lib/table.js";
+import { change, read } from "../server/api.js";
+import { serviceName } from "../server/service_names.js";
+import { endpointOf, isTakenOut, stateOf } from "./wording.js";
+
+export const REASON = { name: "reason", label: "Reason, for others", placeholder: "optional" };
+
+/** Returns the warning that these services would lose their last healthy instance, if there are any. */
+export const warnOfLast = (services) =>
+  services.length > 0 &&
+  caution(
+    "This takes away the last healthy instance of ",
+    h("b", null, clipped(services.map(serviceName).join(", "), 300)),
+    ", so calls may fail.",
+  );
 
 /**
  * Returns the buttons for an instance.
@@ -15,39 +30,46 @@ import { isTakenOut } from "./wording.js";
 export function instanceButtons(service, instance, changed) {
   const { id } = instance;
   const path = `/services/${encodeURIComponent(service)}/${encodeURIComponent(id)}`;
-  const send = (method, end, document) =>
-    attempt(async () => {
-      await change(method, path + end, document);
-      await changed();
+  const setState = (write, state, reason) =>
+    write("POST", `${path}/state`, { state, reason }).then(changed);
+  const confirmInstance = (name, preview) =>
+    confirmChange(name, async () => {
+      const { instance: now, last_healthy: last, etag } = await read(path);
+      if (now.state === "removed") throw new Error(`${id} has been removed meanwhile.`);
+      const details = [
+        h("div", null, endpointOf(now), " ", stateOf(now)),
+        last && warnOfLast([service]),
+      ];
+      return { details, danger: last, etag, ...preview };
     });
-  const takeOut = async (state, title, text, action) => {
-    const fields = [{ name: "reason", label: "Reason, for others", placeholder: "optional" }];
-    const answer = await ask(title, text, action, { fields });
-    if (answer) send("POST", "/state", { state, reason: answer.reason });
-  };
   const drain = () =>
-    takeOut(
-      "draining",
-      `Drain ${id}`,
-      "It finishes its current work and gets no new work.",
-      "Drain",
-    );
+    confirmInstance("drain-instance", {
+      title: `Drain ${id}`,
+      text: "It finishes its current work and gets no new work.",
+      action: "Drain",
+      fields: [REASON],
+      apply: (write, { reason }) => setState(write, "draining", reason),
+    });
   const maintain = () =>
-    takeOut(
-      "maintenance",
-      `Put ${id} into maintenance`,
-      "It gets no work until you resume it.",
-      "Start maintenance",
-    );
-  const remove = async () => {
-    const answer = await ask(
-      `Remove ${id}`,
-      "Callers no longer find it. If its program still runs, it may register again; to take it out of service, drain it.",
-      "Remove",
-      { danger: true },
-    );
-    if (answer && (await send("DELETE", ""))) notify(`${id} is removed.`);
-  };
+    confirmInstance("maintain-instance", {
+      title: `Put ${id} into maintenance`,
+      text: "It gets no work until you resume it.",
+      action: "Start maintenance",
+      fields: [REASON],
+      apply: (write, { reason }) => setState(write, "maintenance", reason),
+    });
+  const remove = () =>
+    confirmInstance("remove-instance", {
+      title: `Remove ${id}`,
+      text: "Callers no longer find it. If its program still runs, it may register again; to take it out of service, drain it.",
+      action: "Remove",
+      danger: true,
+      async apply(write) {
+        await write("DELETE", path);
+        await changed();
+        notify(`${id} is removed.`);
+      },
+    });
   const button = (allowed, label, onclick, kind = "") =>
     changeButton(
       allowed,
@@ -57,7 +79,7 @@ export function instanceButtons(service, instance, changed) {
   const { may_set_state: maySet, may_remove: mayRemove } = instance;
   return [
     isTakenOut(instance)
-      ? button(maySet, "Resume", () => send("POST", "/state", { state: "up" }))
+      ? button(maySet && !instance.stopping, "Resume", () => attempt(() => setState(change, "up")))
       : [button(maySet, "Drain", drain), button(maySet, "Maintenance", maintain)],
     button(mayRemove, "Remove", remove, "danger"),
   ];

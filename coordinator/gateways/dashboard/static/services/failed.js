@@ -1,13 +1,14 @@
 /** Services that are dead or down: why, whom that affects, and the button to dismiss a dead one. */
 
+import { confirmChange, outdated } from "../confirm.js";
 import { changeButton } from "../controls.js";
-import { ask, attempt, notify } from "../lib/dialog.js";
+import { notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { badge } from "../lib/table.js";
 import { ago, counted, inLine, number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
 import { mayWriteSome } from "../server/account.js";
-import { change, read } from "../server/api.js";
+import { read } from "../server/api.js";
 import { secondary } from "../server/secondary.js";
 import { serviceName } from "../server/service_names.js";
 import { Updates } from "../server/updates.js";
@@ -143,14 +144,28 @@ export class FailedServices {
     );
   }
 
-  async #dismiss(name) {
-    const text =
-      "It is no longer shown as dead to anybody, and its alert ends. That also happens when an instance registers.";
-    if (!(await ask(`Dismiss ${serviceName(name)}`, text, "Dismiss"))) return;
-    await attempt(async () => {
-      await change("DELETE", `/dead-services/${name}`);
-      notify(`${serviceName(name)} is dismissed.`);
-      await this.load();
+  #dismiss(name) {
+    const shown = serviceName(name);
+    return confirmChange("dismiss-service", async () => {
+      const service = (await read("/dead-services")).dead.find((each) => each.name === name);
+      if (!service) throw new Error(`${shown} is no longer reported as dead.`);
+      return {
+        title: `Dismiss ${shown}`,
+        text: [inLine(shown), reasonOf(service)],
+        details: h(
+          "p",
+          null,
+          "It is no longer shown as dead to anybody, and its alert ends. That also happens when an instance registers.",
+        ),
+        action: "Dismiss",
+        etag: service.etag,
+        apply: async (write) => {
+          const { dismissed } = await write("DELETE", `/dead-services/${name}`);
+          if (!dismissed) throw outdated();
+          notify(`${shown} is dismissed.`);
+          await this.load();
+        },
+      };
     });
   }
 }

@@ -1,7 +1,8 @@
 /** One machine: what runs on it, and draining all of that. */
 
+import { confirmChange } from "../confirm.js";
 import { changeButton } from "../controls.js";
-import { ask, attempt, notify, showDialog } from "../lib/dialog.js";
+import { attempt, notify, showDialog } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { below, clipped, table } from "../lib/table.js";
 import { counted, inLine } from "../lib/text.js";
@@ -10,7 +11,7 @@ import { change, read } from "../server/api.js";
 import { serviceName } from "../server/service_names.js";
 import { backTo, nothing } from "../views/listing.js";
 import { PAGE } from "../views/overview.js";
-import { instanceButtons } from "./actions.js";
+import { instanceButtons, REASON, warnOfLast } from "./actions.js";
 import { serviceLink } from "./table.js";
 import { endpointOf, interfaceName, stateOf } from "./wording.js";
 
@@ -18,28 +19,27 @@ const pathOf = (machine) => `/machines/${encodeURIComponent(machine)}`;
 const keyOf = ({ service, id }) => `${service}/${id}`;
 
 /** Sends a drain or its end, and says what became of the instances. */
-const send = (machine, action, fields, changed) =>
-  attempt(async () => {
-    // The page has said that other services are left out.
-    const wanted = { ...fields, visible_only: machine.partial };
-    const { instances, error } = await change(
-      "POST",
-      `${pathOf(machine.address)}/${action}`,
-      wanted,
-    ).catch((failure) => {
-      if (!failure.problem.instances) throw failure;
-      return failure.problem;
-    });
-    await changed();
-    const having = (outcome) => instances.filter((each) => each.outcome === outcome);
-    if (error) {
-      showFailures(`Not everything was ${action}ed`, error, having("failed"));
-    } else {
-      const count = counted(having("changed").length, "instance");
-      const rest = machine.partial ? " Services that you may not see are unchanged." : "";
-      notify(`${count} on ${machine.address} ${action}ed.${rest}`);
-    }
+async function send(write, machine, action, fields, changed) {
+  // The page has said that other services are left out.
+  const wanted = { ...fields, visible_only: machine.partial };
+  const { instances, error } = await write(
+    "POST",
+    `${pathOf(machine.address)}/${action}`,
+    wanted,
+  ).catch((failure) => {
+    if (!failure.problem.instances) throw failure;
+    return failure.problem;
   });
+  await changed();
+  const having = (outcome) => instances.filter((each) => each.outcome === outcome);
+  if (error) {
+    showFailures(`Not everything was ${action}ed`, error, having("failed"));
+  } else {
+    const count = counted(having("changed").length, "instance");
+    const rest = machine.partial ? " Services that you may not see are unchanged." : "";
+    notify(`${count} on ${machine.address} ${action}ed.${rest}`);
+  }
+}
 
 const showFailures = (title, error, failed) =>
   showDialog(
@@ -68,19 +68,24 @@ const showFailures = (title, error, failed) =>
 
 function buttons(machine, changed) {
   const { address, in_service: inService, drained, may_drain: allowed } = machine;
-  const drain = async () => {
-    const answer = await ask(
-      `Drain ${address}`,
-      [
-        `Sets ${counted(inService, "instance")} to draining: current work is finished, and callers send no more.`,
-        machine.partial && " Services that you may not see are left as they are.",
-      ],
-      "Drain",
-      { fields: [{ name: "reason", label: "Reason, for others", placeholder: "optional" }] },
-    );
-    if (answer) send(machine, "drain", answer, changed);
-  };
-  const undrain = () => send(machine, "undrain", {}, changed);
+  const drain = () =>
+    confirmChange("drain-machine", async () => {
+      const now = await read(pathOf(address), { limit: 1 });
+      return {
+        title: `Drain ${address}`,
+        text: [
+          `Sets ${counted(now.in_service, "instance")} to draining: current work is finished, and callers send no more.`,
+          now.partial && " Services that you may not see are left as they are.",
+        ],
+        details: warnOfLast(now.last_healthy_of),
+        fields: [REASON],
+        action: "Drain",
+        danger: now.last_healthy_of.length > 0,
+        etag: now.etag,
+        apply: (write, values) => send(write, now, "drain", values, changed),
+      };
+    });
+  const undrain = () => attempt(() => send(change, machine, "undrain", {}, changed));
   return [
     changeButton(allowed && drained > 0, { key: "undrain", onclick: undrain }, "Undrain machine"),
     changeButton(allowed && inService > 0, { key: "drain", onclick: drain }, "Drain machine"),

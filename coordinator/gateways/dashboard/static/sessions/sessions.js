@@ -1,7 +1,8 @@
 /** Sessions, what each holds, and ending one. */
 
+import { confirmChange, outdated } from "../confirm.js";
 import { changeButton } from "../controls.js";
-import { ask, attempt, notify } from "../lib/dialog.js";
+import { notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { keyIn, keyToUrl } from "../lib/keys.js";
 import { below, clipped, clippedPairs, mappingOf, part, properties, table } from "../lib/table.js";
@@ -9,7 +10,7 @@ import { counted, inLine, number, showKey, size } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { isRoot } from "../server/account.js";
 import { change, read } from "../server/api.js";
-import { secondary } from "../server/secondary.js";
+import { secondary, showMissing } from "../server/secondary.js";
 import { serviceName } from "../server/service_names.js";
 import { interfaceName } from "../services/wording.js";
 import { backTo, filters, nothing } from "../views/listing.js";
@@ -25,26 +26,47 @@ const protocolOf = ({ protocol }) => (protocol ? interfaceName(protocol) : "etcd
 const metadataOf = ({ metadata }) =>
   metadata.service ? { ...metadata, service: serviceName(metadata.service) } : metadata;
 
-async function end({ id, keys }, locks) {
-  const held = locks.filter(({ contenders }) => contenders.some(({ holds }) => holds));
-  const answer = await ask(
-    `End session ${id}`,
-    [
-      `It loses its ${counted(keys, "key")}, with the instances and the places in queues that they stand for. `,
-      held.length > 0 && [
-        "Others can then take ",
-        h("b", null, clipped(held.map(({ name }) => name).join(", "))),
-        ", even if its program still runs and has not noticed yet. ",
+const readLocks = (id) =>
+  secondary("The locks of this session", read("/locks", { session: id, contenders: 1 }), {
+    locks: [],
+  });
+
+/** Returns the names of the locks that a session holds, as one text. */
+const namesOfHeld = ({ locks }) =>
+  locks
+    .filter(({ contenders }) => contenders.some(({ holds }) => holds))
+    .map(({ name }) => name)
+    .join(", ");
+
+const end = (id) =>
+  confirmChange("end-session", async () => {
+    const { keys, etag } = await read(`/sessions/${id}`);
+    const found = await readLocks(id);
+    const held = namesOfHeld(found);
+    return {
+      title: `End session ${id}`,
+      text: [
+        `It loses its ${counted(keys, "key")}, with the instances and the places in queues that they stand for. `,
+        held && [
+          "Others can then take ",
+          h("b", null, clipped(held)),
+          ", even if its program still runs and has not noticed yet. ",
+        ],
+        "This can't be undone.",
       ],
-      "This can't be undone.",
-    ],
-    "End session",
-    { danger: true },
-  );
-  if (!answer || !(await attempt(() => change("DELETE", `/sessions/${id}`)))) return;
-  notify(`Session ${id} has ended.`);
-  go(linkTo("sessions"));
-}
+      details: showMissing(found.missing),
+      action: "End session",
+      danger: true,
+      etag,
+      async apply(write) {
+        // A session that waited can get a lock without any change of its own keys.
+        if (namesOfHeld(await readLocks(id)) !== held) throw outdated();
+        await write("DELETE", `/sessions/${id}`);
+        notify(`Session ${id} has ended.`);
+        go(linkTo("sessions"));
+      },
+    };
+  });
 
 /** @type {import("../views/tab_view.js").Page & {parameter: string}} */
 const SESSION = {
@@ -53,8 +75,7 @@ const SESSION = {
   async read(listing) {
     const { id } = listing.query("id");
     const session = await read(`/sessions/${id}`);
-    const locks = read("/locks", { session: id, contenders: 1 });
-    return { session, ...(await secondary("The locks of this session", locks, { locks: [] })) };
+    return { session, ...(await readLocks(id)) };
   },
   draw: ({ session, locks }) => [
     h(
@@ -63,7 +84,7 @@ const SESSION = {
       h("h2", null, `Session ${session.id}`),
       changeButton(
         session.may_close,
-        { class: "danger", onclick: () => end(session, locks) },
+        { class: "danger", onclick: () => end(session.id) },
         "End session",
       ),
     ),

@@ -1,11 +1,13 @@
 /** The configuration of applications: their documents, what programs get, and earlier versions of all of it. */
 
 import { nameInKeys, readReports, refusals, showPrograms } from "../config/programs.js";
+import { rolloutButtons } from "../config/rollout.js";
 import { applicationTable } from "../config/table.js";
+import { confirmChange } from "../confirm.js";
 import { changeButton, readOnly } from "../controls.js";
 import { showChanges } from "../keys/comparison.js";
 import { toUtf8 } from "../lib/bytes.js";
-import { ask, attempt, notify, showDialog } from "../lib/dialog.js";
+import { ask, notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { keyFromText, keyToUrl } from "../lib/keys.js";
@@ -13,7 +15,7 @@ import { looksSecret, masked, secretsButton, shownOnce } from "../lib/secrets.js
 import { badge, below, table } from "../lib/table.js";
 import { ago, counted, inLine, number, showKey, when } from "../lib/text.js";
 import { go, linkTo, textOf } from "../routes.js";
-import { mayReadAll, mayWrite, mayWriteAll, mayWriteSome } from "../server/account.js";
+import { mayReadAll, mayWriteAll, mayWriteSome } from "../server/account.js";
 import { change, read } from "../server/api.js";
 import { showMissing } from "../server/secondary.js";
 import { SplitView } from "./split_view.js";
@@ -262,61 +264,8 @@ export class ConfigView extends SplitView {
 
   /** Returns the next version of a document, which some programs have already. */
   #rollout({ key, value, next }) {
-    const writable = mayWrite(keyFromText(key)) && mayWrite(keyFromText(`${key}+next`));
     const name = h("code", null, inLine(key.slice(key.lastIndexOf("/") + 1)));
     const labels = Object.entries(next.labels).map(([name, wanted]) => `${name}=${wanted}`);
-    const button = (label, run, kind = "") =>
-      changeButton(writable, { class: kind, onclick: run }, label);
-    const post = async (wanted) => {
-      await change("POST", `${pathOf(this.name)}/rollout`, { key, ...wanted });
-      await this.load();
-    };
-    const send = (wanted) => attempt(() => post(wanted));
-    const finish = async () => {
-      const text = [
-        "Every program gets the new version of ",
-        name,
-        " at once, and the rollout ends. The history lets you roll back.",
-      ];
-      if (!(await ask("Give it to all instances?", text, "Give it to all"))) return;
-      await attempt(async () => {
-        try {
-          await post({ percent: 100 });
-        } catch (error) {
-          if (/** @type {any} */ (error).reason !== "DOCUMENT_CHANGED") throw error;
-          await this.load();
-          const warning = [
-            name,
-            " has changed since the rollout began, and the new version lacks that change. ",
-            "Cancel to see the difference on this page.",
-          ];
-          if (await ask("Undo the later change?", warning, "Overwrite it", { danger: true }))
-            await post({ percent: 100, overwrite: true });
-        }
-      });
-    };
-    const withdraw = async () => {
-      const text = [
-        "The new version of ",
-        name,
-        " is deleted, and programs that have it return to the current one.",
-      ];
-      if (await ask("Withdraw the new version?", text, "Withdraw it", { danger: true }))
-        await send({ cancel: true });
-    };
-    const widen = async () => {
-      const answer = await ask(
-        "Share of the instances",
-        "A larger share only adds instances to those that have the new version already.",
-        "Roll out",
-        { fields: [{ name: "percent", label: "Percent", value: String(next.percent) }] },
-      );
-      if (!answer) return;
-      const percent = Number(answer.percent.replace("%", "").trim() || NaN);
-      if (percent === 100) await finish();
-      else if (percent >= 0 && percent < 100) await send({ percent });
-      else notify("The share must be a number from 0 to 100.", { failed: true });
-    };
     return h(
       "section",
       { class: "rollout", key: `next ${key}` },
@@ -332,9 +281,7 @@ export class ConfigView extends SplitView {
       h(
         "div",
         { class: "actions" },
-        button("Change the share", widen),
-        button("Give it to all", finish, "primary"),
-        button("Withdraw it", withdraw, "danger"),
+        rolloutButtons(pathOf(this.name), key, () => this.load()),
       ),
     );
   }
@@ -486,49 +433,39 @@ export class ConfigView extends SplitView {
    * Shows what would change, and makes all documents what they were at a revision. If they are not
    * all known at that one, offers `last`: the last revision before the next change.
    */
-  async #rollBack(revision, last) {
-    await attempt(async () => {
-      const path = pathOf(this.name);
+  #rollBack(revision, last) {
+    const path = pathOf(this.name);
+    let gap = "";
+    return confirmChange("roll-back", async () => {
       const compare = () => read(`${path}/diff`, { from: revision });
-      let gap = "";
-      const { differences } = await compare().catch((error) => {
+      const { differences, etag } = await compare().catch((error) => {
         if (!error.isGap) throw error;
         gap = `Revision ${number(revision)} is not kept in full. This is the last one before the next change.`;
         revision = last;
         return compare();
       });
-      if (!differences.length) {
-        notify("The configuration is the same as it was then.");
-        return;
-      }
+      if (!differences.length) throw new Error("The configuration is the same as it was then.");
       const turned = differences.map(({ key, before, after }) => ({
         key,
         before: after,
         after: before,
       }));
-      const answer = await showDialog(
-        `Roll back to revision ${number(revision)}?`,
-        (close) => [
-          gap ? h("p", null, gap) : null,
+      return {
+        title: `Roll back to revision ${number(revision)}?`,
+        text: gap,
+        details: [
           h("p", null, "This changes ", counted(turned.length, "document"), ", in one step:"),
           h("div", null, showDifferences(turned)),
-          h(
-            "footer",
-            null,
-            h("button", { type: "button", onclick: () => close() }, "Cancel"),
-            h(
-              "button",
-              { type: "button", class: "primary", autofocus: true, onclick: () => close("yes") },
-              "Roll back",
-            ),
-          ),
         ],
-        { wide: true },
-      );
-      if (answer !== "yes") return;
-      const written = await change("POST", `${path}/rollback`, { revision });
-      notify(`Rolled back, as revision ${number(written.revision)}.`);
-      await this.load();
+        action: "Roll back",
+        wide: true,
+        etag,
+        apply: async (write) => {
+          const written = await write("POST", `${path}/rollback`, { revision });
+          notify(`Rolled back, as revision ${number(written.revision)}.`);
+          await this.load();
+        },
+      };
     });
   }
 }

@@ -1,16 +1,28 @@
 /** Feature flags: who gets which value, a rollout to a share of the users, and a switch for each flag. */
 
 import { changeButton, readOnly } from "../controls.js";
-import { sentenceOf, showGroups } from "../flags/groups.js";
+import { showGroups } from "../flags/groups.js";
 import { FlagList, pathOf, PREFIX } from "../flags/list.js";
-import { confirmDefinition } from "../flags/preview.js";
+import {
+  canSwitchOn,
+  deleteFlag,
+  disable,
+  enable,
+  isDisabled,
+  setRollout,
+  setRule,
+  stopsSchedule,
+  switchOff,
+  switchOn,
+  variantToRollOut,
+} from "../flags/preview.js";
 import { RuleEditor, textOfRule } from "../flags/rule_editor.js";
 import { isRounded } from "../flags/rules.js";
 import { flagTable, statusBadge } from "../flags/table.js";
 import { Trial } from "../flags/trial.js";
 import { showValue } from "../keys/value.js";
 import { toUtf8 } from "../lib/bytes.js";
-import { ask, attempt, notify } from "../lib/dialog.js";
+import { ask, attempt, percentIn } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { keyFromText, keyToUrl } from "../lib/keys.js";
@@ -22,10 +34,7 @@ import { SplitView } from "./split_view.js";
 
 /** Shares that are offered as buttons. */
 const SHARES = [0, 1, 5, 10, 25, 50, 100];
-/** How many variants a question lists. */
-const VARIANTS_NAMED = 10;
 
-const isDisabled = (flag) => flag.state === "DISABLED";
 const textOfValue = (value) => (typeof value === "string" ? value : JSON.stringify(value));
 
 export class FlagsView extends SplitView {
@@ -104,48 +113,14 @@ export class FlagsView extends SplitView {
     if (created) go(this.linkTo(answer.name));
   }
 
-  /** Changes some fields of the definition. `revision`: only if the flag is still as it was then. */
-  async #change(name, fields, text, revision = 0) {
-    try {
-      await change(
-        "PATCH",
-        pathOf(name),
-        fields,
-        undefined,
-        revision ? { "If-Match": `"${revision}"` } : {},
-      );
-    } catch (error) {
-      if (/** @type {import("../server/api.js").Failure} */ (error).status !== 412) throw error;
-      throw new Error("The flag has changed meanwhile, so nothing was saved. Look at it again.");
-    }
-    notify(text);
-    await this.load();
-  }
-
   #editRule() {
     const close = () => {
       this.editor = null;
       this.draw();
     };
     const save = async (rule) => {
-      const { key: name, revision, rule: before = null } = this.item;
-      const overwrites = JSON.stringify(before) !== JSON.stringify(this.editor?.base);
-      const remark = overwrites
-        ? "Somebody has changed the rule meanwhile. This replaces that change."
-        : "";
-      const groups = await confirmDefinition(
-        this.item,
-        { targeting: rule },
-        "Change the rule?",
-        remark,
-      );
-      if (!groups) return;
-      await this.#change(
-        name,
-        { targeting: replacement(before, rule) },
-        "The rule is changed.",
-        revision,
-      );
+      if (!(await setRule(this.name, rule, this.editor?.base))) return;
+      await this.load();
       close();
     };
     this.editor = new RuleEditor(
@@ -186,6 +161,12 @@ export class FlagsView extends SplitView {
           icon("history"),
           "History",
         ),
+        changeButton(
+          writable,
+          { class: "danger", onclick: () => this.#delete() },
+          icon("remove"),
+          "Delete",
+        ),
         !writable && readOnly(),
       ),
       h(
@@ -204,54 +185,23 @@ export class FlagsView extends SplitView {
     ];
   }
 
-  /** Moves the switch of a flag, and says what its users get then. */
-  #switch(name, position, query) {
-    return attempt(async () => {
-      const { gets } = await change("POST", `${pathOf(name)}/${position}`, undefined, query);
-      notify(inLine(`Users of ${name} get: ${gets}.`));
-      await this.load();
-    });
+  /** Opens one of the dialogs that change the flag, and shows the result. */
+  async #change(dialog, ...values) {
+    if (await dialog(this.name, ...values)) await this.load();
   }
 
-  async #switchOn({ key: name, targeted, rollout }) {
-    const text =
-      targeted || rollout
-        ? "Within milliseconds, users get what its rule and its rollout say."
-        : "It has no rule and no rollout, so it is on for everybody within milliseconds.";
-    if (await ask(`Switch ${name} on?`, text, "Switch on")) await this.#switch(name, "on");
-  }
-
-  async #switchOff({ key: name, off_variant: variant, definition, rollout }) {
-    const text = [
-      "Within milliseconds, everybody gets ",
-      variant ? h("b", null, inLine(variant)) : "the variant that you name",
-      ". The rule and the percentage are kept.",
-      rollout?.steps?.length > 0 && " The scheduled steps are removed.",
-    ];
-    const label = `Variant (${Object.keys(definition.variants).slice(0, VARIANTS_NAMED).join(", ")})`;
-    const field = { name: "variant", label, value: definition.defaultVariant, code: true };
-    const answer = await ask(`Switch ${name} off?`, text, "Switch off", {
-      danger: true,
-      fields: variant ? [] : [field],
-    });
-    if (answer) await this.#switch(name, "off", answer);
-  }
-
-  async #setState(name, state) {
-    const disables = state === "DISABLED";
-    const text = "Each program then uses the default in its own code, which need not be off.";
-    if (disables && !(await ask(`Disable ${name}?`, text, "Disable", { danger: true }))) return;
-    await attempt(() => this.#change(name, { state }, `${name} is ${state.toLowerCase()}.`));
+  async #delete() {
+    if (await deleteFlag(this.name)) go(linkTo("flags"));
   }
 
   /** Returns the buttons that switch the flag on or off, and that disable or enable it. */
   #switches(flag, writable) {
     const disabled = isDisabled(flag);
     return [
-      flag.status === "off"
+      flag.status === "off" && canSwitchOn(flag)
         ? changeButton(
             writable,
-            { class: "primary", onclick: () => this.#switchOn(flag) },
+            { class: "primary", onclick: () => this.#change(switchOn) },
             icon("power"),
             "Switch on",
           )
@@ -260,14 +210,14 @@ export class FlagsView extends SplitView {
       flag.status !== "off" || (flag.rollout?.steps?.length && !flag.switched_off)
         ? changeButton(
             writable,
-            { class: "danger", onclick: () => this.#switchOff(flag) },
+            { class: "danger", onclick: () => this.#change(switchOff) },
             icon("power"),
             "Switch off",
           )
         : null,
       changeButton(
         writable,
-        { onclick: () => this.#setState(flag.key, disabled ? "ENABLED" : "DISABLED") },
+        { onclick: () => this.#change(disabled ? enable : disable) },
         disabled ? "Enable" : "Disable",
       ),
     ];
@@ -358,32 +308,15 @@ export class FlagsView extends SplitView {
   }
 
   #rollout(flag, writable) {
-    const { definition, revision, key: name, targeted } = flag;
-    const { rollout, variants, defaultVariant } = definition;
-    const variant =
-      rollout?.variant ?? Object.keys(variants).find((each) => each !== defaultVariant);
+    const { rollout, targeted } = flag;
+    const variant = variantToRollOut(flag.definition);
     if (!variant) return null;
     const percent = rollout?.percent ?? 0;
-    const stops = (share) => rollout?.steps?.length > 0 && (share < percent || share === 0);
-    const choose = (share) =>
-      attempt(async () => {
-        const wanted = { variant, percent: share };
-        const title = `Set the rollout of ${variant} to ${share}\u00a0%?`;
-        const remark = [
-          stops(share) && "This stops the schedule: all its steps are removed.",
-          targeted && "The rollout only reaches users to whom the rule gives no variant.",
-        ]
-          .filter(Boolean)
-          .join(" ");
-        const groups = await confirmDefinition(flag, { rollout: wanted }, title, remark);
-        if (groups)
-          await this.#change(
-            name,
-            { rollout: wanted },
-            isDisabled(flag) || flag.switched_off ? "The rollout is changed." : sentenceOf(groups),
-            revision,
-          );
-      });
+    const choose = (share) => this.#change(setRollout, share);
+    const chooseTyped = (event) => {
+      event.preventDefault();
+      attempt(() => choose(percentIn(event.target.elements.percent.value)));
+    };
     return h(
       "section",
       { key: "rollout", class: "plan" },
@@ -404,23 +337,30 @@ export class FlagsView extends SplitView {
               true,
               {
                 "aria-pressed": share === percent,
-                onclick: () => (share !== percent || stops(share)) && choose(share),
+                onclick: () =>
+                  (share !== percent || stopsSchedule(rollout, share)) && choose(share),
               },
               `${share} %`,
             ),
           ),
         ),
+      writable &&
+        h(
+          "form",
+          { key: flag.key, class: "percent", onsubmit: chooseTyped },
+          h("input", {
+            name: "percent",
+            "aria-label": "Other percentage",
+            placeholder: "Other, such as 0.5",
+            inputmode: "decimal",
+            autocomplete: "off",
+            required: true,
+          }),
+          changeButton(true, { type: "submit" }, "Set percentage"),
+        ),
       rollout && this.#plan(rollout),
     );
   }
-}
-
-/** Returns the JSON Merge Patch that replaces one rule with another. It merges objects, but replaces lists. */
-function replacement(before, rule) {
-  const [[operator, given] = []] = Object.entries(rule ?? {});
-  if (operator === undefined) return null;
-  const removed = Object.fromEntries(Object.keys(before ?? {}).map((name) => [name, null]));
-  return { ...removed, [operator]: Array.isArray(given) ? given : [given] };
 }
 
 /** Returns when a gate ends a rollout. */

@@ -1,7 +1,8 @@
 /** Webhooks: whether their targets accept requests, and the last deliveries. */
 
+import { confirmChange } from "../confirm.js";
 import { changeButton } from "../controls.js";
-import { ask, attempt, notify } from "../lib/dialog.js";
+import { attempt, notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { keyIn } from "../lib/keys.js";
 import { badge, below, clipped, part, properties, table } from "../lib/table.js";
@@ -33,7 +34,7 @@ const resultOf = ({ accepted, status, error }) =>
     : [badge("failed", "bad"), below(inLine(error))];
 
 /** The node sends only the webhooks that the user may change. */
-function buttonsOf({ id, state, url }, changed) {
+function buttonsOf({ id, state }, changed) {
   const path = `/webhooks/${encodeURIComponent(id)}`;
   const setPaused = (paused) => async () => {
     if (await attempt(() => change("PATCH", path, { paused }))) changed();
@@ -44,11 +45,18 @@ function buttonsOf({ id, state, url }, changed) {
       const text = accepted ? "The target accepted the test." : `The test failed: ${error}`;
       notify(text, { failed: !accepted });
     });
-  const remove = async () => {
-    const text = ["No more changes are sent to ", h("code", null, inLine(url)), "."];
-    if (!(await ask("Delete this webhook", text, "Delete", { danger: true }))) return;
-    if (await attempt(() => change("DELETE", path))) go(linkTo("webhooks"));
-  };
+  const remove = () =>
+    confirmChange("delete-webhook", async () => {
+      const { url, etag } = await read(path);
+      return {
+        title: "Delete this webhook",
+        text: ["No more changes are sent to ", h("code", null, inLine(url)), "."],
+        action: "Delete",
+        danger: true,
+        etag,
+        apply: (write) => write("DELETE", path).then(() => go(linkTo("webhooks"))),
+      };
+    });
   const paused = state === "paused";
   return [
     changeButton(true, { key: "test", onclick: test }, "Send a test"),

@@ -1,0 +1,86 @@
+/** The buttons that widen, finish or withdraw the rollout of a document's next version. */
+
+import { confirmChange } from "../confirm.js";
+import { changeButton } from "../controls.js";
+import { showChanges } from "../keys/comparison.js";
+import { toUtf8 } from "../lib/bytes.js";
+import { percentIn } from "../lib/dialog.js";
+import { h } from "../lib/dom.js";
+import { keyFromText } from "../lib/keys.js";
+import { inLine } from "../lib/text.js";
+import { mayWrite } from "../server/account.js";
+import { read } from "../server/api.js";
+
+/**
+ * @param {string} path The path of the application in the HTTP API.
+ * @param {string} key The key of the document.
+ * @param {() => unknown} changed
+ */
+export function rolloutButtons(path, key, changed) {
+  const file = h("code", null, inLine(key.slice(key.lastIndexOf("/") + 1)));
+  const post = (write, wanted) =>
+    write("POST", `${path}/rollout`, { key, ...wanted }).then(changed);
+  const confirmRollout = (name, describe) =>
+    confirmChange(name, async () => {
+      const { value = "", next } =
+        (await read(path)).documents.find((each) => each.key === key) ?? {};
+      if (!next) throw new Error("The rollout has ended meanwhile.");
+      const details = [
+        h("p", null, `${next.percent} % of the instances have these changes now:`),
+        showChanges(toUtf8(value), toUtf8(next.value), key),
+      ];
+      return { details, wide: true, etag: next.etag, ...describe(next) };
+    });
+  const overwrite = () =>
+    confirmRollout("overwrite-document", () => ({
+      title: "Undo the later change?",
+      text: [file, " has changed since the rollout began, and the new version lacks that change."],
+      action: "Overwrite it",
+      danger: true,
+      apply: (write) => post(write, { percent: 100, overwrite: true }),
+    }));
+  const finish = () =>
+    confirmRollout("finish-rollout", () => ({
+      title: "Give it to all instances?",
+      text: [
+        "Every program gets the new version of ",
+        file,
+        " at once, and the rollout ends. The history lets you roll back.",
+      ],
+      action: "Give it to all",
+      apply: (write) =>
+        post(write, { percent: 100 }).catch((error) => {
+          if (error.reason !== "DOCUMENT_CHANGED") throw error;
+          return overwrite();
+        }),
+    }));
+  const withdraw = () =>
+    confirmRollout("withdraw-rollout", () => ({
+      title: "Withdraw the new version?",
+      text: [
+        "The new version of ",
+        file,
+        " is deleted, and programs that have it return to the current one.",
+      ],
+      action: "Withdraw it",
+      danger: true,
+      apply: (write) => post(write, { cancel: true }),
+    }));
+  const widen = () =>
+    confirmRollout("widen-rollout", (next) => ({
+      title: "Share of the instances",
+      text: "A larger share only adds instances to those that have the new version already.",
+      action: "Roll out",
+      fields: [{ name: "percent", label: "Percent", value: String(next.percent) }],
+      apply(write, values) {
+        const percent = percentIn(values.percent);
+        return percent === 100 ? finish() : post(write, { percent });
+      },
+    }));
+  const writable = mayWrite(keyFromText(key)) && mayWrite(keyFromText(`${key}+next`));
+  return [
+    changeButton(writable, { onclick: widen }, "Change the share"),
+    changeButton(writable, { class: "primary", onclick: finish }, "Give it to all"),
+    changeButton(writable, { class: "danger", onclick: withdraw }, "Withdraw it"),
+  ];
+}
