@@ -284,7 +284,6 @@ def confirm(page):
         page.locator("dialog footer button").last.click()
 
 
-@pytest.mark.ci
 @pytest.mark.full
 @pytest.mark.parametrize("name", ROWS)
 def test_a_confirmation_applies_to_what_was_shown(page, colleague, name):
@@ -319,7 +318,6 @@ def test_a_confirmation_applies_to_what_was_shown(page, colleague, name):
     assert colleague.read(row.data) != before
 
 
-@pytest.mark.ci
 @pytest.mark.full
 @pytest.mark.parametrize("name", ["live"])
 def test_the_folder_of_a_service_promises_no_export_and_offers_no_copy(page, colleague):
@@ -334,7 +332,6 @@ def test_the_folder_of_a_service_promises_no_export_and_offers_no_copy(page, col
     assert not button(page, "(Copy|Rename)").count()
 
 
-@pytest.mark.ci
 @pytest.mark.full
 @pytest.mark.parametrize("name", ["at-zero"])
 def test_a_rollout_at_zero_takes_any_percentage_instead_of_a_switch(page, colleague):
@@ -351,7 +348,6 @@ def test_a_rollout_at_zero_takes_any_percentage_instead_of_a_switch(page, collea
     assert json.loads(colleague.read("/flags/@"))["rollout"]["percent"] == 0.5
 
 
-@pytest.mark.ci
 @pytest.mark.full
 @pytest.mark.parametrize("name", ["ann"])
 def test_a_second_click_does_not_close_the_secret_of_a_token(page, colleague):
