@@ -54,8 +54,9 @@ class Running:
     def __init__(self, check: LocalCheck, subject: tuple[object, ...]) -> None:
         self.check, self.subject = check, subject
         self.type, self.plan = check.plan()
+        self.ttl_s = check.definition.ttl.seconds
         given = {n: v for n, v in msgspec.structs.asdict(check.definition).items() if v}
-        basis = TTL if self.type == TTL else (subject, given)
+        basis = (TTL, check.service_id) if self.type == TTL else (subject, given)
         self.basis = hashlib.sha256(msgspec.json.encode(basis, enc_hook=int)).hexdigest()
         """A saved result only applies if this digest is equal. The definition itself may contain secrets."""
         self.initial = self.result = reported(check.definition.status, "")
@@ -74,6 +75,10 @@ class Running:
         """Continues from an earlier result, which keeps its deadline."""
         self.result = self.published = result
         self.counter, self.expires_at = ResultCounter.of(self.plan, result), expires_at
+
+    def extended(self, deadline: float, old_ttl_s: float, now: float) -> float:
+        """Returns a report's deadline, postponed by as much as the TTL has grown, unless it has passed."""
+        return deadline + max(self.ttl_s - old_ttl_s, 0) if deadline > now else deadline
 
     def stop(self) -> None:
         for each in (self.task, self.expiry, self.removal, self.publication):
@@ -117,7 +122,7 @@ class Checks:
             return old
         new = Running(check, subject)
         if old is not None and keeps_result(old.type, new.type, new_run=old.subject != subject):
-            new.inherit(old.result, old.expires_at)
+            new.inherit(old.result, new.extended(old.expires_at, old.ttl_s, self._loop.time()))
         return new
 
     def saved(self) -> dict[str, SavedResult]:
@@ -126,7 +131,7 @@ class Checks:
         for id, each in self.running.items():
             deadline = None if each.expires_at == math.inf else each.expires_at + to_unix_s
             found[id] = SavedResult(
-                each.published.status, each.published.note, each.basis, deadline
+                each.published.status, each.published.note, each.basis, deadline, each.ttl_s
             )
         return found
 
@@ -138,8 +143,9 @@ class Checks:
         for id, check in registry.checks.items():
             running, saved = self.prepared(registry, check), results.get(id)
             if saved is not None and saved.basis in (None, running.basis):
-                lifetime_s = check.definition.ttl.seconds if running.type == TTL else RESTORED_S_MAX
-                left_s = min(saved.expires_at or math.inf, saved_at + lifetime_s) - now
+                lifetime_s = running.ttl_s if running.type == TTL else RESTORED_S_MAX
+                deadline = running.extended(saved.expires_at or math.inf, saved.ttl_s, now)
+                left_s = min(deadline, saved_at + lifetime_s) - now
                 if left_s > 0 and saved_at < now + CLOCK_STEP_S_MAX:
                     running.inherit(
                         InstanceState(saved.status, saved.note), self._loop.time() + left_s
@@ -199,7 +205,7 @@ class Checks:
         if running.expiry is not None:
             running.expiry.cancel()
         if running.type == TTL:
-            deadline = min(deadline, self._loop.time() + running.check.definition.ttl.seconds)
+            deadline = min(deadline, self._loop.time() + running.ttl_s)
         running.expires_at = deadline
         if deadline < math.inf:
             running.expiry = self._loop.call_at(deadline, self._expire, running)
@@ -253,6 +259,9 @@ class Checks:
             with contextlib.suppress(NotRun):
                 if result := verdict(await self._run(running), running.counter, startup):
                     self.report(running, result)
+                elif not startup.planned:
+                    # The run was counted, so from now on the thresholds decide when a restored result ends.
+                    self._plan_expiry(running, math.inf)
             now = self._loop.time()
             await asyncio.sleep(startup.plan(began, now, now + running.plan.interval_s) - now)
 

@@ -270,9 +270,8 @@ def _add_service(registry: Registry, source: Source, block: dict[str, Any], scri
     checks = [
         # In files, the id of a check may have either name.
         {"check_id" if name == "id" else name: value for name, value in check.items()}
-        # Consul numbers the checks in this order, wherever they stand in the file.
-        for key in ("checks", "check")
-        for check in _checks(source._replace(content=block), key)
+        # Programs report to the ids that follow from this order, so it must stay, although Consul's differs.
+        for check in _checks(source._replace(content=block), "check", "checks")
     ]
     whole = block | {"check": None, "checks": checks}
     if isinstance(weights := block.get("weights"), dict):

@@ -27,6 +27,8 @@ class SavedResult(msgspec.Struct, frozen=True):
     """A digest of what the result applies to."""
     expires_at: float | None = None
     """The result's deadline in Unix time, if it has one."""
+    ttl_s: float = 0.0
+    """The TTL from which the deadline was computed."""
 
 
 class Folder:

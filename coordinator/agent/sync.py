@@ -82,6 +82,7 @@ class Sync:
         self._due = asyncio.Event()
         self._trouble = ""
         self._left = False
+        self._if_lost: Callable[[], None] | None = None
         self.lock = asyncio.Lock()
         """Held for each write, so that an old one does not follow a new one."""
         self.authentication: bool | None = None
@@ -154,10 +155,12 @@ class Sync:
         return reply.checked()
 
     async def start(self, if_lost: Callable[[], None]) -> None:
-        """Joins the cluster, if it can be reached now. First calls `if_lost`, unless the host is still alive there."""
+        """Joins the cluster, if it can be reached now.
+
+        The first successful heartbeat, now or later, calls `if_lost` unless the host is still alive in the catalog.
+        """
+        self._if_lost = if_lost
         if await self._beat():
-            if HOST not in self._marks:
-                if_lost()
             await self._repair([HOST])
 
     async def beat(self) -> None:
@@ -182,6 +185,9 @@ class Sync:
                 log.error("the cluster does not get the host's heartbeats", reason=str(error))
             self._trouble = kind
             return False
+        if self._if_lost is not None and HOST not in pulse.marks:
+            self._if_lost()
+        self._if_lost = None
         if self._trouble or self.authentication is None:
             log.info("connected to the cluster", host=self._identity.name)
         if self._trouble or self._refused or pulse.marks != self._marks or HOST not in pulse.marks:

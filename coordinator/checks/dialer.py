@@ -39,7 +39,9 @@ class Dialer:
     ) -> ResultT:
         """Calls `attempt` with the allowed addresses of a host, and returns the first result.
 
-        An attempt raises OSError if another address may work. This method raises Unreachable, TimeoutError or NotRun.
+        An attempt raises OSError if another address may work. It fails the check by raising Unreachable or returning a
+        note, which only counts once no older attempt is pending.
+        This method raises Unreachable, TimeoutError or NotRun.
         """
         try:
             async with asyncio.timeout_at(self.ends_at):
@@ -64,11 +66,16 @@ class Dialer:
                 task.cancel()
 
     async def _addresses(self, host: str, port: int) -> list[Address]:
-        if self._answered and not self._loopback and host in LOOPBACK_HOSTS:
-            # A server that redirects to the loopback means its own machine, not this node's.
-            return [dataclasses.replace(self._answered, port=port)]
+        sender = []
+        if self._answered and not self._answered.loopback:
+            # A server that redirects to the loopback means its own machine, and must not reach this one's.
+            sender = [dataclasses.replace(self._answered, port=port)]
+            if host in LOOPBACK_HOSTS:
+                return sender
         found = await self._resolver.resolve(host, port)
-        allowed = [address for address in found if self._loopback or not address.loopback]
+        allowed = [address for address in found if not address.loopback]
+        if self._loopback:
+            return (allowed or sender) if sender else found
         if not allowed:
             raise Unreachable(f"{found[0]}: this check may not connect to a node's loopback")
         return allowed
@@ -86,12 +93,15 @@ class Dialer:
                 else:
                     # The newest attempt makes room, so that the oldest one has the whole timeout.
                     next(reversed(attempts)).cancel()
-            done, _ = await asyncio.wait(
-                attempts,
+            await asyncio.wait(
+                [task for task in attempts if not task.done()],
                 timeout=NEXT_ADDRESS_S if waiting else None,
                 return_when=asyncio.FIRST_COMPLETED,
             )
-            for task in done:
+            for task in [task for task in attempts if task.done()]:
+                if _fails_the_check(task) and task is not next(iter(attempts)):
+                    waiting.clear()
+                    continue
                 address = attempts.pop(task)
                 if task.cancelled():
                     continue
@@ -102,6 +112,13 @@ class Dialer:
                     raise NotRun(f"this node can't connect: {describe(error)}") from error
                 failure = f"{address}: {describe(error)}"
         raise Unreachable(failure)
+
+
+def _fails_the_check(attempt: asyncio.Task[Any]) -> bool:
+    """Returns whether a finished attempt has reached a server, and found it unhealthy."""
+    if attempt.cancelled():
+        return False
+    return isinstance(attempt.exception() or attempt.result(), Unreachable | str)
 
 
 def certified_name(target: Target) -> str:

@@ -6,8 +6,8 @@ import asyncio
 import base64
 import contextlib
 import string
+from contextvars import ContextVar
 from functools import partial
-from types import SimpleNamespace
 from urllib.parse import quote, unquote_to_bytes
 
 import aiohttp
@@ -26,11 +26,14 @@ REDIRECTS = (301, 302, 303, 307, 308)
 REDIRECTS_MAX = 10
 DRAINED_BYTES_MAX = 4 * 1024 * 1024
 """How much of a body is read only so that the server can finish its response, instead of logging a broken pipe."""
+DRAINED_CHUNKS_MAX = 4096
+DRAIN_S_MAX = 1.0
 
 _BROKEN_BODY = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, RuntimeError)
 """aiohttp raises RuntimeError if it has closed the connection because of a malformed chunk."""
 _CREDENTIALS = {"authorization", "cookie", "cookie2", "proxy-authorization", "www-authenticate"}
 _ABOUT_BODY = {"content-encoding", "content-language", "content-location", "content-type"}
+_dialer: ContextVar[Dialer] = ContextVar("dialer")
 
 
 class Warned(str):
@@ -61,6 +64,20 @@ def _is_within(host: str, target: HttpTarget) -> bool:
     return any(f".{host}".endswith(f".{own.lower()}") for own in (target.host, *named) if own)
 
 
+def _without_dot_segments(path_and_query: str) -> str:
+    """Resolves `.` and `..` in a path (RFC 3986, 5.2.4). yarl only does that if it may also change the escapes."""
+    path, mark, query = path_and_query.partition("?")
+    kept: list[str] = []
+    for segment in path.split("/")[1:]:
+        if segment == "..":
+            del kept[-1:]
+        elif segment != ".":
+            kept.append(segment)
+    if path.endswith(("/.", "/..")):
+        kept.append("")
+    return f"/{'/'.join(kept)}{mark}{query}"
+
+
 def _redirected(first: HttpTarget, last: HttpTarget, status: int, location: str) -> HttpTarget:
     """Returns the request that follows a redirect, by the rules of Go's client, which Consul uses.
 
@@ -82,7 +99,7 @@ def _redirected(first: HttpTarget, last: HttpTarget, status: int, location: str)
     except ValueError:
         raise Unreachable(f"status {status}, but the location is not an HTTP URL") from None
     dropped = {"host"} if given.scheme else set()
-    # The loopback counts as the check's own host, because a node replaces it in the URL with the program's address.
+    # A redirect to the loopback stays on the machine that sent it (see `Dialer`), which already has these headers.
     if host not in LOOPBACK_HOSTS and not _is_within(host, first):
         dropped |= _CREDENTIALS
     if status < 307:
@@ -99,7 +116,7 @@ def _redirected(first: HttpTarget, last: HttpTarget, status: int, location: str)
         tls=url.scheme == "https",
         host=host,
         port=url.port,
-        path=url.raw_path_qs,
+        path=_without_dot_segments(url.raw_path_qs),
         headers=tuple(headers.items()),
     )
 
@@ -108,15 +125,20 @@ async def _drain(response: aiohttp.ClientResponse, ends_at: float, kept_bytes: i
     """Reads the rest of a body, and returns its start. A body that is too long, too slow or broken is no error."""
     start, left = b"", DRAINED_BYTES_MAX
     with contextlib.suppress(*_BROKEN_BODY, OSError):
-        async with asyncio.timeout_at(ends_at):
-            while left > 0 and (chunk := await response.content.readany()):
+        async with asyncio.timeout_at(ends_at), asyncio.timeout(DRAIN_S_MAX):
+            for _ in range(DRAINED_CHUNKS_MAX):
+                if left <= 0 or response.content.at_eof():
+                    break
+                chunk, _ = await response.content.readchunk()
                 start += chunk[: kept_bytes - len(start)]
                 left -= len(chunk)
     return start
 
 
-async def _connected(session: object, context: SimpleNamespace, details: object) -> None:
-    context.trace_request_ctx["dialer"].commit()
+def _connected() -> TolerantHandler:
+    """Returns the protocol for a new connection. As in Go, its address is chosen now, before any TLS handshake."""
+    _dialer.get().commit()
+    return TolerantHandler(asyncio.get_running_loop())
 
 
 class HttpProbe:
@@ -132,16 +154,13 @@ class HttpProbe:
             # No limits here: the runner limits how many checks run at the same time, and the prober how long they take.
             connector = aiohttp.TCPConnector(limit=0, force_close=True, use_dns_cache=False)
             # aiohttp has no public way to choose the protocol.
-            connector._factory = partial(TolerantHandler, loop=asyncio.get_running_loop())  # type: ignore[assignment]  # a subclass
-            trace = aiohttp.TraceConfig()
-            trace.on_connection_create_end.append(_connected)
+            connector._factory = partial(_connected)
             self._session = aiohttp.ClientSession(
                 connector=connector,
                 cookie_jar=aiohttp.DummyCookieJar(),
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=None),
                 headers={"User-Agent": USER_AGENT, "Accept": "*/*", "Accept-Encoding": "identity"},
                 skip_auto_headers=("Content-Type",),
-                trace_configs=[trace],
                 auto_decompress=False,
                 trust_env=False,
                 max_field_size=HEAD_BYTES_MAX,
@@ -167,6 +186,7 @@ class HttpProbe:
         self, target: HttpTarget, dialer: Dialer, address: Address
     ) -> aiohttp.ClientResponse:
         context = target.tls and await client_context(verify=target.tls_verify, legacy=True)
+        _dialer.set(dialer)
         try:
             return await self._open().request(
                 target.method,
@@ -177,7 +197,6 @@ class HttpProbe:
                 allow_redirects=False,
                 ssl=context or True,
                 server_hostname=certified_name(target) if target.tls else None,
-                trace_request_ctx={"dialer": dialer},
             )
         except (aiohttp.ClientError, ValueError) as error:
             raise Unreachable(f"{address}: {explain(error)}") from error

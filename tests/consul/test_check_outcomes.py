@@ -146,6 +146,7 @@ def cases(plain, other, secure, old, rpc, secure_rpc):
         "to-capitals": redirect(here.upper()),
         "to-login": redirect(there.replace("//", "//a:b@") + expect({"Authorization": LOGIN})),
         "to-signed": redirect("a/../signed?key=a%2Fb%7e#part"),
+        "to-dots": redirect(f"{there}/a/../bare?status=500"),
         "to-unescaped": redirect("/a b/\xe4"),
         "to-tls": redirect(f"https://localhost:{secure}/"),
         "to-get": redirect(expect({"method": "GET"}), 303, **post),

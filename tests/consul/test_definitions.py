@@ -236,6 +236,9 @@ def test_both_accept_and_list_the_same(agents, form):
     (real, own), differences = agents, []
 
     def both_accept(fields):
+        if form != "http" and {"check", "checks"} <= fields.keys():
+            # As the manual says, the generated ids only equal Consul's if `checks` comes first in the file.
+            fields = {"checks": fields["checks"]} | fields
         wanted, found = real.give(form, fields), own.give(form, fields)
         if wanted != found and (wanted or fields not in LENIENT):
             told = wanted or real.reply.text, found or own.reply.text

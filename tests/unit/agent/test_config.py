@@ -170,4 +170,11 @@ def test_services_have_the_defaults_of_consuls_files(tmp_path):
     assert [(each.weights.passing, each.weights.warning) for each in (a, b)] == [(1, 0), (5, 1)]
     assert (a.port, b.meta) == (80, {"true_client_ip": "on\n"})
     types = {id: check.plan()[0] for id, check in registry.checks.items()}
-    assert types == {"service:b:1": "http", "service:b:2": "ttl"}
+    assert types == {"service:b:1": "ttl", "service:b:2": "http"}
+
+
+@pytest.mark.parametrize("keys", [("check", "checks"), ("checks", "check")])
+def test_checks_are_numbered_in_the_order_of_the_file(tmp_path, keys):
+    blocks = " ".join(f'{key} {{ name = "{key}" ttl = "1s" }}' for key in keys)
+    checks = load(tmp_path, a_hcl=f'service {{ name = "a" {blocks} }}').registry.checks
+    assert (checks["service:a:1"].name, checks["service:a:2"].name) == keys

@@ -220,3 +220,68 @@ async def test_an_agent_removes_a_failing_service_during_its_maintenance(agent, 
         assert (await agent.put("agent/service/maintenance/web?enable=true")).status == 200
         freeze(60)
         await until(lambda: not consul.hosted.catalog.service("web"))
+
+
+async def test_thresholds_apply_to_a_restored_result(agent, probes):
+    agent.write("web", service=WEB | {"Check": PROBE | {"FailuresBeforeCritical": 3}})
+    async with agent.running():
+        await probes.answer(None)
+    async with agent.running():
+        await probes.answer("refused")
+        freeze(61)
+        assert await status(agent) == "passing"
+        await probes.answer("refused", "refused")
+        assert await status(agent) == "critical"
+
+
+async def test_a_longer_ttl_prolongs_only_a_report_that_has_not_expired(agent, api):
+    async def expired():
+        freeze(0.1)
+        return (await api.get("agent/checks")).json["service:late"]["Status"] == "critical"
+
+    async with agent.running():
+        await register(api, {"TTL": "2s", "Status": "passing"})
+        await register(api, {"TTL": "1h"})
+        await register(api, {"TTL": "3s", "Status": "passing"}, ID="late")
+        await until(expired, 10)
+        await register(api, {"TTL": "1h", "Status": "passing"}, ID="late")
+        assert await status(api) == "passing" and await expired()
+
+
+async def test_a_longer_ttl_applies_after_a_restart(agent):
+    for ttl in "25s", "50s":
+        agent.write("web", service=WEB | {"Check": {"TTL": ttl, "Status": "passing"}})
+        async with agent.running():
+            freeze(20)
+            assert await status(agent) == "passing"
+
+
+async def test_a_registration_moves_a_report_with_its_check_as_in_consul(agent, api):
+    async with agent.running():
+        await register(api, {"TTL": "1h", "Status": "passing"})
+        await register(api, {"TTL": "1h", "CheckID": "service:web"}, ID="other")
+        assert await status(api) == "passing"
+
+
+async def test_a_saved_report_does_not_move_to_another_service(agent):
+    for id in "web", "other":
+        agent.write("web", service=WEB | {"ID": id, "Check": {"TTL": "1h", "ID": "service:web"}})
+        async with agent.running():
+            assert await status(agent) == "critical"
+            assert (await agent.put("agent/check/pass/service:web")).status == 200
+
+
+async def test_a_lost_host_that_connects_late_drops_its_old_results(
+    consul, cable, tmp_path, probes
+):
+    agent = Agent(tmp_path, cable.port)
+    agent.write("web", service=WEB | {"Check": PROBE})
+    async with agent.running():
+        await probes.answer(None)
+        await listed(consul, "passing")
+    await cable.cut()
+    await until(lambda: is_lost(consul.hosted.catalog.instance(NODES, "db1")))
+    async with agent.running():
+        assert agent.host.checks.running["service:web"].result.status == "passing"
+        await cable.connect()
+        await until(shows(consul, {"service:web": "critical"}), 5)

@@ -8,6 +8,9 @@ from aiohttp.test_utils import TestServer
 
 from coordinator.checks.http_probe import Warned
 from coordinator.checks.probes import Prober
+from coordinator.gateways.consul.durations import SECOND, Duration
+from coordinator.gateways.consul.services.declared_checks import Origin, declared
+from coordinator.gateways.consul.services.requests import Check
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 from coordinator.settings.core import Limits
 from coordinator.state.commands import DeleteRange, Put, Selector
@@ -91,3 +94,11 @@ async def test_an_alias_follows_its_target_at_once():
             await made.wait_status("a", mirrored)
         await made.propose(DeleteRange(Selector(b"/services/pay/instances/b")))
         await made.wait_status("a", "critical")
+
+
+@pytest.mark.parametrize("host", ["localhost", "0.0.0.0", "[::]"])
+def test_the_callers_address_replaces_the_loopback_and_wildcards(host):
+    check = Check(tcp=f"{host}:80", interval=Duration(SECOND))
+    assert (
+        declared(check, "a", "a", Origin("n", "192.0.2.1"), Limits()).fields["host"] == "192.0.2.1"
+    )

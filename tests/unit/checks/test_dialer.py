@@ -6,8 +6,15 @@ import pytest
 
 from coordinator.checks import dialer
 from coordinator.net.outbound import resolver
-from coordinator.net.outbound.resolver import Address, look_up
+from coordinator.net.outbound.resolver import (
+    Address,
+    AllowedNetworks,
+    Resolver,
+    Unreachable,
+    look_up,
+)
 from tests.support.loopback import need_addresses
+from tests.support.waiting import idle, until
 from tests.unit.checks.test_http_probe import Web, answer
 from tests.unit.checks.test_probes import probe, prober
 
@@ -72,3 +79,64 @@ async def test_a_remote_server_that_redirects_to_the_loopback_means_itself(monke
         redirect(f"http://[::1]:{second}/").serving() as first,
     ):
         assert await probe(made, first, kind="http", redirects=True, loopback=False) is None
+
+
+def new_dialer():
+    ends_at = asyncio.get_running_loop().time() + 10
+    return dialer.Dialer(Resolver(AllowedNetworks(())), ends_at, loopback=True)
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "127.0.0.2", "0.0.0.0", "::", "::1"])
+async def test_only_the_loopback_can_redirect_to_the_loopback(host):
+    async def without_connecting(address):
+        return address
+
+    for first, wanted in ("192.0.2.1", "192.0.2.1"), ("127.0.0.3", host):
+        made = new_dialer()
+        await made.dial(first, 1, without_connecting)
+        assert [await made.dial(host, 2, without_connecting)] == look_up(wanted, 2)
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "wanted"),
+    [(None, "ill", None), (None, Unreachable(), None), (OSError(), "ill", "ill")],
+)
+async def test_a_failure_waits_for_an_older_attempt(monkeypatch, first, second, wanted):
+    outcomes = [first, second]
+
+    async def attempt(address):
+        outcome = outcomes.pop(0)
+        if outcomes:
+            await until(lambda: not outcomes)
+            await idle(0.01)
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome
+
+    monkeypatch.setattr(dialer, "NEXT_ADDRESS_S", 0.02)
+    monkeypatch.setattr(resolver, "look_up", lambda *given: look_up(*given) * 3)
+    assert await new_dialer().dial("127.0.0.1", 1, attempt) == wanted
+
+
+async def test_a_slow_https_handshake_keeps_its_address(monkeypatch):
+    monkeypatch.setattr(resolver, "look_up", lambda *given: look_up(*given) * 2)
+    web = Web(b"")
+    async with prober() as made, web.serving() as port:
+        fields = {"url": f"https://127.0.0.1:{port}/", "server_name": "web.example"}
+        await probe(made, port, kind="http", tls_verify=False, timeout_ms=600, **fields)
+    assert web.asked.count(b"web.example") == 1
+
+
+@pytest.mark.parametrize(
+    ("given", "sent"),
+    [("/x/../ok", "/ok"), ("/../a/./b/..?c/../d", "/a/?c/../d"), ("//a/%2e%2e", "//a/%2e%2e")],
+)
+async def test_a_redirect_loses_its_dot_segments(given, sent):
+    web = Web(answer())
+    async with (
+        prober() as made,
+        web.serving() as second,
+        redirect(f"http://127.0.0.1:{second}{given}").serving() as first,
+    ):
+        assert await probe(made, first, kind="http", redirects=True) is None
+    assert web.asked.split()[1].decode() == sent

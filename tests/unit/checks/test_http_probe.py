@@ -289,3 +289,14 @@ async def test_unusual_responses_pass(kind: str) -> None:
 async def test_the_headers_are_limited_together() -> None:
     for long in (answer(headers=b"A: b\r\n" * 44_000), HINTS * 7_000 + GOOD):
         assert f"more than {HEAD_BYTES_MAX} bytes" in str((await ask(long))[0])
+
+
+async def test_a_slow_body_does_not_take_the_whole_timeout() -> None:
+    async with asyncio.timeout(4):
+        assert (await ask(answer(body=b"good")[:-1]))[0] is None
+
+
+async def test_only_a_limited_number_of_chunks_is_read(monkeypatch) -> None:
+    monkeypatch.setattr("coordinator.checks.http_probe.DRAIN_S_MAX", 60)
+    async with asyncio.timeout(4):
+        assert (await ask(answer(200, b"1\r\nx\r\n" * 10_000, CHUNKED)))[0] is None

@@ -113,13 +113,13 @@ class Draft:
 
         As in Consul, a replaced check keeps its status, with two exceptions. A check without a type, which nobody runs,
         takes the status from the request. A check that gets a new type other than TTL loses its stored result.
-        If the TTL gets shorter, the result is written again, so that it does not last for the old TTL.
+        If the TTL changes, the result is written again, so that it lasts for the new TTL.
         """
         name = check_name(check.own.id)
         old, initial = self.own.checks.get(name), check.initial
         old_ttl_ms = self.checks.get(name, {}).get("ttl_ms")
-        shorter = isinstance(old_ttl_ms, int) and check.fields.get("ttl_ms", 0) < old_ttl_ms
-        if old is None or not check.own.type or old.type != check.own.type or shorter:
+        ttl_changes = check.fields.get("ttl_ms") != old_ttl_ms
+        if old is None or not check.own.type or old.type != check.own.type or ttl_changes:
             if old is not None and check.own.type and self.before is not None:
                 initial = self.before.checks.get(name, initial)
             self.start(name, check.fields["kind"], initial)
