@@ -154,7 +154,7 @@ class HttpProbe:
             # No limits here: the runner limits how many checks run at the same time, and the prober how long they take.
             connector = aiohttp.TCPConnector(limit=0, force_close=True, use_dns_cache=False)
             # aiohttp has no public way to choose the protocol.
-            connector._factory = partial(_connected)
+            connector._factory = partial(_connected)  # type: ignore[assignment]  # a subclass
             self._session = aiohttp.ClientSession(
                 connector=connector,
                 cookie_jar=aiohttp.DummyCookieJar(),

@@ -184,7 +184,7 @@ MUTATIONS = [
     Mutation(
         "the-check-of-a-remote-caller-stays-off-the-loopback",
         "coordinator/checks/dialer.py",
-        " if self._loopback or not address.loopback]",
+        " if not address.loopback]",
         "]",
         "tests/unit/checks/test_consul_features.py",
     ),
