@@ -217,7 +217,8 @@ def test_every_dialog_has_a_row():
     names, others = [], Counter()
     for path in STATIC.rglob("*.js"):
         file, source = path.relative_to(STATIC).as_posix(), path.read_text(encoding="utf-8")
-        if file not in ("confirm.js", "lib/dialog.js"):
+        opens_dialogs = re.search(r"/(dialog|confirm|form)\.js|showModal", source)
+        if opens_dialogs and file not in ("confirm.js", "lib/dialog.js"):
             # A function that wraps `confirmChange` passes its parameter `name` on.
             names += re.findall(r'\bconfirm[A-Z]\w*\(\s*+(?!name,)"?([^",]*)', source)
             others[file] = len(

@@ -79,7 +79,7 @@ export const ask = (title, text, action, options) =>
 
 /**
  * Works like `ask`, with any content. The option `typed` collects what the user types, and overrides the fields' values.
- * With `wary`, Cancel has the focus, so that a repeated Enter confirms nothing.
+ * With `wary`, the focus stays on Close at the top, so that a repeated Enter confirms nothing.
  *
  * @param {string} title
  * @param {import("./dom.js").Child} content
@@ -119,7 +119,7 @@ export async function showForm(title, content, action, options = {}) {
       h(
         "footer",
         null,
-        h("button", { type: "button", autofocus: wary, onclick: () => close() }, "Cancel"),
+        h("button", { type: "button", onclick: () => close() }, "Cancel"),
         h(
           "button",
           { class: danger ? "danger" : "primary", autofocus: !wary && !fields.length },
