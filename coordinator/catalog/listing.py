@@ -8,7 +8,8 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import groupby
+from itertools import chain, groupby
+from operator import attrgetter
 from typing import Generic, NamedTuple, TypeVar
 
 from coordinator.catalog.audience import BALANCERS, Audience
@@ -31,6 +32,13 @@ SLICE_INSTANCES = 256
 Processing this many instances takes at most about a millisecond.
 """
 
+_ATTENTION = {"critical": 0, "unknown": 1, "warning": 2, "passing": 4}
+"""The ranks of statuses, in the order in which instances need attention."""
+_OUT_OF_SERVICE = 3
+"""The rank of all other statuses, such as `starting` and `draining`."""
+_RANK_STEP = 10**18
+"""This is more than any revision, so one number in a page token can hold both a rank and a revision."""
+
 ItemT = TypeVar("ItemT")
 
 
@@ -43,8 +51,8 @@ class InstanceFilter:
     tag: str = ""
     zone: str = ""
     status: str = ""
-    text: str = ""
-    """A lower-case text that the id or the address of an instance must contain."""
+    condition: Callable[[Instance], bool] | None = None
+    """A further test that an instance must pass."""
     audience: Audience = BALANCERS
     last_resort: bool = False
     """Whether no instance is healthy, so that the filter `healthy` selects the *spare* instances instead.
@@ -86,7 +94,7 @@ class InstanceFilter:
             and (not self.tag or self.tag in instance.tags)
             and (not self.zone or self.zone == instance.zone)
             and (not self.status or self.status == instance.state.status)
-            and (not self.text or self.text in f"{instance.full_id} {instance.address}".lower())
+            and (self.condition is None or self.condition(instance))
         )
 
 
@@ -222,8 +230,9 @@ async def list_instances(
     *,
     convert: Callable[[Instance], ItemT],
     size_of: Callable[[ItemT], int],
+    attention_first: bool = False,
 ) -> Page[ItemT]:
-    """Returns a page of a service's instances, in order of registration.
+    """Returns a page of a service's instances, in order of registration or in that of `by_attention`.
 
     The page begins after the position `after`, which `place_of` reads from a page token. `convert` turns an instance
     into an item in the form of the calling API. `size_of` returns the number of bytes that an item takes in a reply.
@@ -231,18 +240,39 @@ async def list_instances(
     instances, revision = matches.source(catalog, service), catalog.seen
     matches = matches.among(instances)
     items, size, last, limit = list[ItemT](), 0, "", _page_length(limit)
-    start = bisect_right(instances, after, key=lambda instance: instance.place)
     slicer = TimeSlicer(node.user)
-    for part in slices(instances, start):
-        for instance in filter(matches, part):
+    if attention_first:
+        instances = await by_attention(instances, slicer)
+    place = _ranked_place if attention_first else attrgetter("place")
+    for instance in instances[bisect_right(instances, after, key=place) :]:
+        if matches(instance):
             item = convert(instance)
             size += size_of(item) + ITEM_OVERHEAD_BYTES
             if len(items) == limit or (items and size > node.limits.range_reply_size_bytes_max):
                 return Page(revision, items, last)
             items.append(item)
-            last = f"{instance.create_revision}/{instance.id}"
-        await slicer.step()
+            last = "{}/{}".format(*place(instance))
+        if slicer.due:
+            await slicer.pause()
     return Page(revision, items, "")
+
+
+async def by_attention(instances: Sequence[Instance], slicer: TimeSlicer) -> tuple[Instance, ...]:
+    """Returns the instances with those first that need attention. Those of equal rank keep their order."""
+    ranks: dict[int, list[Instance]] = {}
+    for part in slices(instances):
+        for instance in part:
+            ranks.setdefault(_rank(instance), []).append(instance)
+        await slicer.step()
+    return tuple(chain.from_iterable(ranks[rank] for rank in sorted(ranks)))
+
+
+def _rank(instance: Instance) -> int:
+    return _ATTENTION.get(instance.state.status, _OUT_OF_SERVICE)
+
+
+def _ranked_place(instance: Instance) -> tuple[int, str]:
+    return _rank(instance) * _RANK_STEP + instance.create_revision, instance.id
 
 
 def place_of(token: str) -> tuple[int, str]:
@@ -259,7 +289,7 @@ def _page_length(limit: int) -> int:
     return min(limit or PAGE_LENGTH_MAX, PAGE_LENGTH_MAX)
 
 
-def slices(instances: Sequence[Instance], start: int = 0) -> Iterator[Sequence[Instance]]:
-    """Yields the instances from position `start` on, in slices of at most SLICE_INSTANCES."""
-    for position in range(start, len(instances), SLICE_INSTANCES):
+def slices(instances: Sequence[Instance]) -> Iterator[Sequence[Instance]]:
+    """Yields the instances in slices of at most SLICE_INSTANCES."""
+    for position in range(0, len(instances), SLICE_INSTANCES):
         yield instances[position : position + SLICE_INSTANCES]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Annotated, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -59,6 +60,16 @@ def describe_keys(key: bytes, end: bytes | None) -> SelectedKeys:
     if end == with_prefix(key).end:
         return SelectedKeys(kind="prefix", key=shown(key))
     return SelectedKeys(kind="range", key=shown(key), end=shown(end) or UNSET)
+
+
+def finds(search: str, texts: Iterable[str | None], terms: Iterable[str] = ()) -> bool:
+    """Returns whether a search finds a row of a table, whatever its case.
+
+    It must be a part of one of the `texts`, or equal one of the `terms`. Those are fixed words such as "healthy", so a
+    search for a service named "health" does not find every row.
+    """
+    wanted = search.lower()
+    return wanted in "\n".join(filter(None, texts)).lower() or wanted in terms
 
 
 def one_key(limits: Limits, name: bytes) -> bytes:

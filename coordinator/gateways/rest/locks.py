@@ -11,7 +11,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.catalog import instances
 from coordinator.gateways.http_framework.calls import HttpCall
 from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.selection import Search
+from coordinator.gateways.http_framework.selection import Search, finds
 from coordinator.gateways.http_framework.values import Id, session_of, shorten, shown, signature
 from coordinator.gateways.rest import lock_queues
 from coordinator.gateways.rest.lock_queues import Place, Queue
@@ -46,10 +46,6 @@ class LocksQuery(Struct, kw_only=True):
     ] = 10
     limit: Limit = 100
     next: Next | None = None
-
-    def matches(self, path: bytes) -> bool:
-        text = shown(path)
-        return self.path in ("", text) and self.search.lower() in text.lower()
 
 
 class Contender(Struct, kw_only=True):
@@ -101,8 +97,9 @@ class LockReader:
         self.endpoints = (Endpoint("GET", "/locks", self.list_locks),)
 
     async def list_locks(self, call: HttpCall, query: LocksQuery) -> Locks:
-        """Returns locks, semaphores and elections with their contenders, a page at a time. `search` looks in paths.
+        """Returns locks, semaphores and elections with their contenders, a page at a time.
 
+        `search` looks in paths and kinds, and in the values, sessions and authors of the holders that are returned.
         Those of etcd's, ZooKeeper's and Consul's clients are recognised by the form of their keys.
         """
         node, after = call.node, position_of(query.next)
@@ -116,7 +113,11 @@ class LockReader:
             if slicer.due:
                 await slicer.pause()
             read = Range(queues[path].keys, limit=KEYS_MAX)
-            if path <= after or not query.matches(path) or node.rights.missing(read) is not None:
+            if (
+                path <= after
+                or query.path not in ("", shown(path))
+                or node.rights.missing(read) is not None
+            ):
                 continue
             # Read again, and at once: who holds a lock follows only from all its keys at one revision.
             found = node.state.range(read)
@@ -126,6 +127,8 @@ class LockReader:
             if not places:
                 continue
             lock = _lock(queues[path], places, query)
+            if not _is_found(lock, query.search):
+                continue
             room -= len(msgspec.json.encode(lock))
             if len(reply.locks) == query.limit or (reply.locks and room < 0):
                 reply.next = token_of(last)
@@ -183,6 +186,14 @@ def _lock(queue: Queue, places: list[Place], query: LocksQuery) -> Lock:
         waiting=None if queue.interface == "consul" else len(places) - holders,
         contenders=list(map(_contender, ordered[: query.contenders])),
     )
+
+
+def _is_found(lock: Lock, search: str) -> bool:
+    texts = [lock.path]
+    for each in lock.contenders:
+        if each.holds:
+            texts += each.value, each.session or "", each.author or ""
+    return finds(search, texts, (lock.kind, lock.interface, f"{lock.kind} ({lock.interface})"))
 
 
 def _contender(place: Place) -> Contender:

@@ -10,7 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_catalog import keys_of
 from coordinator.access.user_node import UserNode
-from coordinator.catalog import machines
+from coordinator.catalog import listing, machines
 from coordinator.catalog.encoding import state_key
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.gateways.http_framework.calls import HttpCall
@@ -25,7 +25,7 @@ from coordinator.gateways.rest.last_healthy import impact_of
 from coordinator.gateways.rest.overview import Partial, position_in
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
-from coordinator.gateways.rest.services import Instance, catch_up, describe
+from coordinator.gateways.rest.services import AttentionFirst, Instance, catch_up, describe
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put
 from coordinator.state.model import Access
@@ -42,6 +42,7 @@ class WhichMachine(Struct, kw_only=True):
 class MachineQuery(WhichMachine, kw_only=True):
     """Parameters for reading a machine."""
 
+    attention_first: AttentionFirst = False
     limit: Limit = 500
     next: Next | None = None
 
@@ -150,7 +151,12 @@ class MachineApi:
         )
         may_use, room = cache(node.may_use_session), node.limits.range_reply_size_bytes_max
         slicer = TimeSlicer(node.user)
-        for position, instance in enumerate(found.instances):
+        ordered = (
+            await listing.by_attention(found.instances, slicer)
+            if query.attention_first
+            else found.instances
+        )
+        for position, instance in enumerate(ordered):
             await slicer.step()
             machine.in_service += instance.state.status not in OPERATORS_STATUSES
             machine.drained += machines.is_drained(instance.state)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import insort
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Annotated, Any, Literal, NamedTuple, get_args
 
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -16,7 +16,7 @@ from coordinator.catalog.subscriptions import EVERY
 from coordinator.errors import invalid
 from coordinator.gateways.http_framework.calls import HttpCall
 from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.selection import Search
+from coordinator.gateways.http_framework.selection import Search, finds
 from coordinator.gateways.interface import User
 from coordinator.gateways.rest.instance_details import interface_of
 from coordinator.gateways.rest.ranges import HasNext, Next
@@ -138,8 +138,8 @@ class Tables:
     async def list_service_rows(self, call: HttpCall, query: TableQuery) -> Table:
         """Returns a table of the services, by default those first that need attention.
 
-        `search` looks in names, and in the versions and tags of the rows. Services that have lost all their instances
-        are `dead` if those failed, and otherwise `empty`.
+        `search` looks in the names, versions, tags, health, states and interfaces of the rows. Services that have lost
+        all their instances are `dead` if those failed, and otherwise `empty`.
         """
         start = position_in(query.next)
         await catch_up(call)
@@ -164,7 +164,7 @@ class Tables:
     async def list_machines(self, call: HttpCall, query: TableQuery) -> Table:
         """Returns a table of the machines, by default those first that need attention.
 
-        `search` looks in addresses, names and services.
+        `search` looks in addresses, names, services, health, states and interfaces.
         """
         start = position_in(query.next)
         await catch_up(call)
@@ -212,14 +212,23 @@ class Tables:
             )
         else:
             row.services, row.names = _most(services), names
-            cut, words = {"services": services}, (*names, *services, *spelled)
+            cut, words = {"services": services}, (", ".join(names), *services, *spelled)
         row.more = {k: len(v) - VALUES_IN_ROW for k, v in cut.items() if len(v) > VALUES_IN_ROW}
         order = (
             (0, display_name(name).lower().encode(), name)
             if names is None
             else machines.order_of(name)
         )
-        return _Entry(row, order, tags, len(versions), "\n".join((name, *words)).lower())
+        return _Entry(row, order, tags, len(versions), "\n".join((name, *words)))
+
+
+def _terms(row: Row) -> Iterator[str]:
+    """Yields the health, the states and the interfaces of a row, also as the dashboard words them."""
+    yield from (row.health, *row.states, *row.interfaces)
+    yield from (f"{count:,} {state}" for state, count in row.states.items())
+    yield f"{row.healthy:,} of {row.instances:,} healthy"
+    if row.health == "empty":
+        yield "without instances"
 
 
 def _most(counts: Counter[str], count: int = VALUES_IN_ROW) -> dict[str, int]:
@@ -235,7 +244,7 @@ def position_in(next: str | None) -> int:
 
 async def _table(call: HttpCall, query: TableQuery, start: int, entries: list[_Entry]) -> Table:
     healths, interfaces, tags = Counter[str](), Counter[str](), Counter[str]()
-    text, order, slicer = query.search.lower(), _ORDERS[query.sort], TimeSlicer(call.node.user)
+    order, slicer = _ORDERS[query.sort], TimeSlicer(call.node.user)
     found: list[tuple[tuple[Any, ...], Row]] = []
     for entry in entries:
         row = entry.row
@@ -243,7 +252,7 @@ async def _table(call: HttpCall, query: TableQuery, start: int, entries: list[_E
         count_some(interfaces, row.interfaces)
         count_some(tags, entry.tags)
         if (
-            text in entry.text
+            finds(query.search, [entry.text], _terms(row))
             and query.health in (None, row.health)
             and (not query.tag or query.tag in entry.tags)
             and (not query.interface or query.interface in row.interfaces)

@@ -25,7 +25,7 @@ from coordinator.gateways.http_framework.calls import HttpCall
 from coordinator.gateways.http_framework.conditions import Conditions
 from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
 from coordinator.gateways.http_framework.long_polls import wait_for_change
-from coordinator.gateways.http_framework.selection import Local, Search, Wait
+from coordinator.gateways.http_framework.selection import Local, Search, Wait, finds
 from coordinator.gateways.http_framework.values import Id, signature
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
@@ -39,6 +39,10 @@ from coordinator_common.runs import is_final
 VALUES_COUNTED_MAX = 10_000
 """Different zones, and different tags, that are counted of one service."""
 VALUES_SHOWN = 200
+
+AttentionFirst = Annotated[
+    bool, Meta(description="Begin with the critical instances, and end with the passing ones.")
+]
 
 
 class ServicesQuery(Struct, kw_only=True):
@@ -200,7 +204,12 @@ class ServiceQuery(Struct, kw_only=True):
     tag: Annotated[str, Meta(description="Only instances with this tag.")] = ""
     zone: Annotated[str, Meta(description="Only instances in this zone.")] = ""
     state: Annotated[str, Meta(description="Only instances in this state.")] = ""
+    metadata: Annotated[
+        str, Meta(description="Only instances with this metadata, given as `name=value` or `name`.")
+    ] = ""
     search: Search = ""
+    text: Search = ""
+    attention_first: AttentionFirst = False
     removed: Annotated[
         int, Meta(ge=0, le=100, description="Return at most this many removed instances.")
     ] = 10
@@ -223,7 +232,7 @@ class Overview(Struct, kw_only=True):
 
 
 class Service(Struct, kw_only=True):
-    """The instances of a service, in order of registration."""
+    """The instances of a service, by default in order of registration."""
 
     revision: int
     instances: list[Instance]
@@ -233,7 +242,10 @@ class Service(Struct, kw_only=True):
 
 
 async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | web.Response:
-    """Returns the instances of a service. `search` looks in ids and addresses.
+    """Returns the instances of a service.
+
+    `search` looks in ids, and in addresses with their ports. `text` also looks in states with their notes and authors,
+    and in tags, metadata, zones, versions and weights.
 
     The ETag changes with each change of the service, and is the same on all nodes. With `wait` and the last ETag in
     If-None-Match, the reply comes when there is a change.
@@ -251,7 +263,12 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
         return web.Response(status=304, headers=headers)
     audience = audience_of(call, query.proxies) if query.healthy or query.proxies else BALANCERS
     matches = listing.InstanceFilter(
-        query.healthy, query.tag, query.zone, query.state, query.search.lower(), audience
+        query.healthy,
+        query.tag,
+        query.zone,
+        query.state,
+        partial(_is_wanted, call, query),
+        audience,
     )
     everyone = matches.source(catalog, query.service)
     may_use = cache(call.node.may_use_session) if query.overview else None
@@ -264,6 +281,7 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
         query.limit,
         convert=partial(describe, call, may_use=may_use),
         size_of=lambda instance: len(msgspec.json.encode(instance)),
+        attention_first=query.attention_first,
     )
     service = Service(
         revision=page.revision,
@@ -273,6 +291,23 @@ async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | 
         next=_next(page.next),
     )
     return Reply(service, headers=headers)
+
+
+def _is_wanted(call: HttpCall, query: ServiceQuery, found: instances.Instance) -> bool:
+    """Returns whether an instance passes the filters `metadata`, `search` and `text`."""
+    if not (query.metadata or query.search or query.text):
+        return True
+    pairs = [f"{name}={value}" for name, value in found.metadata.items()]
+    if query.metadata and query.metadata not in (*found.metadata, *pairs):
+        return False
+    host = f"[{found.address}]" if ":" in found.address else found.address
+    identity = f"{found.full_id} {found.address}", f"{host}:{found.port}"
+    author, _ = _signature(call.node.state.get(state_key(found.service, found.id)))
+    # The details are joined as in the dashboard's table, so that a copied cell is found.
+    details = filter(None, (_note(found), author and f"by {author}", *found.tags, *pairs))
+    texts = *identity, ", ".join(details), found.zone, found.version
+    terms = found.state.status, str(found.weight)
+    return finds(query.search, identity) and finds(query.text, texts, terms)
 
 
 def audience_of(call: HttpCall, proxies: bool | None) -> Audience:

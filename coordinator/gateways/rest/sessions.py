@@ -18,7 +18,7 @@ from coordinator.gateways.http_framework.conditions import (
     etag_of,
 )
 from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
-from coordinator.gateways.http_framework.selection import Local, Search
+from coordinator.gateways.http_framework.selection import Local, Search, finds
 from coordinator.gateways.http_framework.values import Entry, Id, entry, session_of, shown
 from coordinator.gateways.interface import User
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
@@ -142,7 +142,7 @@ class SessionReader:
         """
         after = 0 if query.next is None else _position(query.next)
         await call.read(local=query.local)
-        found, text, slicer = list[Session](), query.search.lower(), TimeSlicer(call.node.user)
+        found, text, slicer = list[Session](), query.search, TimeSlicer(call.node.user)
         room = call.node.limits.range_reply_size_bytes_max
         while True:
             records, more = client_sessions.list_sessions(call.node, after, BATCH)
@@ -196,9 +196,10 @@ async def _services(call: HttpCall, sessions: list[Session]) -> dict[str, str] |
 
 def _contains(call: HttpCall, session: Session, text: str) -> bool:
     service = call.caller.catalog.display_name(session.metadata.get("service", ""))
-    pairs = (f"{name}={value}" for name, value in session.metadata.items())
-    fields = session.id, session.user or "", session.protocol, session.first_key or ""
-    return text in "\n".join(filter(None, (*fields, *pairs, service))).lower()
+    shown_metadata = session.metadata | ({"service": service} if service else {})
+    pairs = (" ".join(map("=".join, each.items())) for each in (session.metadata, shown_metadata))
+    texts = session.id, session.user or "", session.protocol, session.first_key or "", *pairs
+    return finds(text, texts, () if session.protocol else ("etcd", "native", "etcd or native"))
 
 
 def _position(next: str) -> int:

@@ -5,7 +5,7 @@ Without the role root, a user learns only about itself.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from itertools import islice
 from typing import Annotated, TypeVar
 
@@ -27,6 +27,7 @@ from coordinator.gateways.http_framework.selection import (
     SelectedKeys,
     Service,
     describe_keys,
+    finds,
     select,
 )
 from coordinator.gateways.rest.grants import ACCESS, ACCESS_NAMES, AccessName, Grant, grants_of
@@ -115,19 +116,24 @@ class Roles(Struct, kw_only=True):
 
 
 async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
-    """Returns the user itself; with the role root, all users, a page at a time. `search` looks in names."""
+    """Returns the user itself; with the role root, all users, a page at a time.
+
+    `search` looks in names, roles, and the descriptions of tokens, or else their ids.
+    """
     node = call.node
     await call.read()
 
-    def describe(user: model.User) -> User:
+    async def describe(user: model.User) -> User | None:
         tokens = user.tokens[:PARTS_SHOWN] if node.rights.root else ()
-        return User(
+        found = User(
             name=user.name,
             roles=list(user.roles),
             has_password=bool(user.password_hash),
             tokens=list(map(_token, tokens)),
             etag=etag_of_account(user) if query.name else UNSET,
         )
+        labels = (token.description or token.id for token in found.tokens)
+        return found if finds(query.search, (user.name, *user.roles, *labels)) else None
 
     def users(after: str) -> Iterable[model.User]:
         if node.rights.root:
@@ -139,7 +145,10 @@ async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
 
 
 async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
-    """Returns the user's roles; with the role root, all, a page at a time. `search` looks in names."""
+    """Returns the user's roles; with the role root, all, a page at a time.
+
+    `search` looks in names, and in the `grants` if those are asked for.
+    """
     await call.read()
 
     def roles(after: str) -> Iterable[model.Role]:
@@ -148,21 +157,23 @@ async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
             return accounts.roles(after)
         return filter(None, (accounts.role(name) for name in _caller(call).roles if name > after))
 
-    listed: dict[str, model.Role] = {}
+    layout, slicer = call.node.vitals().settings, TimeSlicer(call.node.user)
 
-    def describe(role: model.Role) -> RoleDetails:
-        listed[role.name] = role
-        details = _role(role)
-        details.etag = etag_of_account(role) if query.name else UNSET
-        return details
+    async def describe(role: model.Role) -> RoleDetails | None:
+        found, texts, terms = _role(role), [role.name], []
+        found.etag = etag_of_account(role) if query.name else UNSET
+        if query.grants:
+            found.grants = await grants_of(role.permissions[:PARTS_SHOWN], layout, slicer)
+        for grant in found.grants or ():
+            if grant.access:
+                texts += grant.key or "", grant.end or ""
+                terms.append(grant.access)
+            else:
+                names = grant.name, call.caller.catalog.display_name(grant.name)
+                texts += (f"--{grant.purpose} {name}" for name in names)
+        return found if finds(query.search, texts, terms) else None
 
     found, next = await _page(call, query, roles, describe)
-    if query.grants:
-        layout, slicer = call.node.vitals().settings, TimeSlicer(call.node.user)
-        for each in found:
-            each.grants = await grants_of(
-                listed[each.name].permissions[:PARTS_SHOWN], layout, slicer
-            )
     named = (grant.name for each in found for grant in each.grants or ())
     return Roles(roles=found, display_names=await display_names(call, named), next=next)
 
@@ -185,16 +196,19 @@ async def _page(
     call: HttpCall,
     query: AccountsQuery,
     above: Callable[[str], Iterable[RecordT]],
-    describe: Callable[[RecordT], ItemT],
+    describe: Callable[[RecordT], Awaitable[ItemT | None]],
 ) -> tuple[list[ItemT], str | UnsetType]:
-    """Returns a page, and the token of the next one. `above`: yields the records with a greater name, ascending."""
-    after, text = position_of(query.next).decode(errors="replace"), query.search.lower()
+    """Returns a page, and the token of the next one.
+
+    `above` yields the records with a greater name, in ascending order. `describe` returns the item for a record, or
+    None if the search does not find it.
+    """
+    after = position_of(query.next).decode(errors="replace")
     items, last, slicer = list[ItemT](), "", TimeSlicer(call.node.user)
     room = call.node.limits.range_reply_size_bytes_max
     while records := list(islice(above(after), BATCH)):
         for record in records:
-            if text in record.name.lower() and query.name in ("", record.name):
-                item = describe(record)
+            if query.name in ("", record.name) and (item := await describe(record)) is not None:
                 room -= len(msgspec.json.encode(item))
                 if len(items) == query.limit or (items and room < 0):
                     return items, token_of(last.encode())

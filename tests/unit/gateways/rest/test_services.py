@@ -226,6 +226,35 @@ async def test_overview_and_the_filters_by_state_and_text(rest: Rest) -> None:
         assert "overview" not in found
 
 
+async def test_filters_by_endpoint_metadata_and_any_text(rest: Rest) -> None:
+    await rest.put("/services/web/a", WEB | {"metadata": {"team": "pay=1"}, "zone": "eu-1"})
+    await rest.put("/services/web/b", {"address": "fd00::8", "port": 81, "metadata": {"team": "p"}})
+    for query, ids in (
+        ("search=10.0.0.1:80", "a"),
+        ("search=[FD00::8]:81", "b"),
+        ("metadata=team", "ab"),
+        ("metadata=team%3Dp", "b"),
+        ("metadata=team%3Dpay%3D1", "a"),
+        ("text=EU-", "a"),
+        ("text=passing", "ab"),
+        ("text=pass", ""),
+    ):
+        found = (await rest.get(f"/services/web?overview=true&{query}")).json
+        assert [each["id"] for each in found["instances"]] == list(ids), query
+        assert found["overview"]["matching"] == len(ids)
+
+
+async def test_instances_that_need_attention_come_first_across_pages(rest: Rest) -> None:
+    for id, state in enumerate(("up", "draining", "up", "warning", "critical", "critical")):
+        await rest.put(f"/services/web/{id}", WEB | {"state": state})
+    for path in ("/services/web", "/machines/10.0.0.1"):
+        url = f"{path}?attention_first=true&limit=1"
+        pages = [(await rest.get(url)).json]
+        while "next" in pages[-1]:
+            pages.append((await rest.get(f"{url}&next={pages[-1]['next']}")).json)
+        assert [page["instances"][0]["id"] for page in pages] == list("453102")
+
+
 async def test_a_service_without_instances_is_listed_until_compaction(rest: Rest) -> None:
     await rest.put("/services/web/host:1", WEB)
     await rest.ask("DELETE", "/services/web/host:1")
