@@ -1,7 +1,7 @@
 /** Evaluates a flag for one user, and says why the user gets that value. */
 
 import { h } from "../lib/dom.js";
-import { faultIn } from "../lib/json.js";
+import { faultIn, stringify } from "../lib/json.js";
 import { inLine } from "../lib/text.js";
 import { send, urlOf } from "../server/api.js";
 import { showCondition } from "./groups.js";
@@ -50,7 +50,7 @@ export class Trial {
         throw new Error('The attributes must be a JSON object, such as {"plan": "pro"}.');
       }
       // As text, so that large numbers stay what they are.
-      const body = `{"user": ${JSON.stringify(user || null)}, "attributes": ${attributes}}`;
+      const body = `{"user": ${stringify(user || null)}, "attributes": ${attributes}}`;
       const found = await (
         await send(urlOf(`${pathOf(name)}/explain`), { method: "POST", body })
       ).json();
@@ -63,7 +63,7 @@ export class Trial {
             : [
                 h("b", null, inLine(found.variant)),
                 " ",
-                h("code", null, inLine(JSON.stringify(found.value))),
+                h("code", null, inLine(stringify(found.value))),
               ],
           " ",
           h("span", { class: "badge" }, found.reason),

@@ -1,6 +1,62 @@
 /** JSON with its tokens as they were written: large numbers and repeated names stay what they are. */
 
-export const TOKEN = /"(?:[^"\\]|\\.)*"|[-0-9][-+.\w]*|true|false|null|[{}[\],:]/g;
+export const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[-0-9][-+.\w]*|true|false|null|[{}[\],:]/g;
+
+/**
+ * Large integers pass through the browser's JSON functions as strings with this prefix, which no data can foresee.
+ * `JSON.rawJSON` would do without it, but needs newer browsers than the page does.
+ */
+const MARK = `integer-${crypto.getRandomValues(new Uint32Array(4)).join("-")}:`;
+const MARKED = new RegExp(`"${MARK}(-?\\d+)"`, "g");
+
+/** An integer that JavaScript would round. Its text is exact, and unlike a BigInt it can be mixed with numbers. */
+class LargeInteger extends Number {
+  /** @param {string} digits */
+  constructor(digits) {
+    super(digits);
+    this.digits = digits;
+  }
+
+  toString() {
+    return this.digits;
+  }
+
+  toJSON() {
+    return MARK + this.digits;
+  }
+}
+
+const isLarge = (token) => /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token));
+
+/**
+ * Works like `JSON.parse`, but keeps all digits of large integers. Use `stringify` to write the result.
+ *
+ * @param {string} text
+ */
+export function parse(text) {
+  const rounded = JSON.parse(text);
+  if (!/(?<![\d".])\d{16}/.test(text)) return rounded;
+  const marked = text.replace(TOKEN, (token) => (isLarge(token) ? `"${MARK}${token}"` : token));
+  return JSON.parse(marked, (_, value) =>
+    typeof value === "string" && value.startsWith(MARK)
+      ? new LargeInteger(value.slice(MARK.length))
+      : value,
+  );
+}
+
+/** Works like `JSON.stringify`, but keeps all digits of the large integers that `parse` has read. */
+export const stringify = (value) => JSON.stringify(value)?.replace(MARKED, "$1");
+
+/**
+ * Returns the decimal number that a user has typed, with all digits if it is an integer, or null for any other text.
+ *
+ * @param {string} text
+ */
+export function numberIn(text) {
+  if (!/^[-+]?(\d+(\.\d*)?|\.\d+)(e[-+]?\d+)?$/i.test(text) || !Number.isFinite(Number(text)))
+    return null;
+  return /[.e]/i.test(text) ? Number(text) : parse(String(BigInt(text)));
+}
 
 /** @param {string} text */
 export function isJson(text) {
@@ -69,3 +125,15 @@ export const format = (text) =>
   layOut(text)
     .map((part) => part.text)
     .join("");
+
+/**
+ * Splits JSON where `format` would begin a line, and keeps all its characters.
+ *
+ * @param {string} text
+ */
+export function piecesOf(text) {
+  // Valid JSON contains no NUL.
+  const cut = (token) =>
+    "{[,".includes(token) ? `${token}\0` : "}]".includes(token) ? `\0${token}` : token;
+  return text.replace(TOKEN, cut).split("\0");
+}

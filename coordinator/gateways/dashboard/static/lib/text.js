@@ -108,7 +108,7 @@ export function showKey(key) {
 const numbers = new Intl.NumberFormat("en");
 
 /** @param {number | null | undefined} value */
-export const number = (value) => (value == null ? "–" : numbers.format(value));
+export const number = (value) => (value == null ? "–" : numbers.format(`${value}`));
 
 /**
  * @param {number} count

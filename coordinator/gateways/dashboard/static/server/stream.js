@@ -3,6 +3,7 @@
  * after the last event. `EventSource` can't do this, as it can't send the token of a user.
  */
 
+import { parse } from "../lib/json.js";
 import { Failure, send } from "./api.js";
 import { connection } from "./connection.js";
 import { Slot } from "./slots.js";
@@ -171,7 +172,7 @@ export class Stream {
     }
     if (fields.id) this.lastId = fields.id;
     if (!fields.data || this.closed) return;
-    const data = JSON.parse(fields.data);
+    const data = parse(fields.data);
     // The response to the next attempt says whether it is final, and whether the user must log in again.
     if (fields.event === "failed") throw new Failure(0, data);
     this.partial = !!data.partial;
