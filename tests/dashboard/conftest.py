@@ -129,7 +129,7 @@ def tab(browser, nodes) -> Iterator[Tab]:
 def page(tab) -> Iterator[object]:
     """The dashboard of the first node, without anything that earlier tests did there."""
     yield tab.page
-    tab.page.evaluate("localStorage.clear()")
     # Another document, so that the next test loads the dashboard anew.
     tab.page.goto(OTHER_DOCUMENT)
+    tab.page.evaluate("localStorage.clear()")
     tab.check()

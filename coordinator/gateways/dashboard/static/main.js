@@ -4,8 +4,8 @@ import { h, render } from "./lib/dom.js";
 import { revealed } from "./lib/secrets.js";
 import { currentRoute } from "./routes.js";
 import { account, identify } from "./server/account.js";
-import { credentials } from "./server/api.js";
 import { connection } from "./server/connection.js";
+import { credentials, endIfUserLeft } from "./server/credentials.js";
 import { Shell } from "./shell.js";
 import { listenForShortcuts, setShortcuts } from "./shortcuts.js";
 import { offeredViews, VIEWS } from "./views/all.js";
@@ -32,6 +32,7 @@ function show() {
   const Wanted = user.enabled && !user.user ? LoginView : Offered;
   shell.select(route.view);
   if (kind !== Wanted) {
+    if (Wanted === LoginView) document.querySelectorAll("dialog").forEach((each) => each.close());
     view?.close();
     render(main);
     main.className = route.view;
@@ -55,6 +56,7 @@ function restart() {
 
 async function start() {
   for (;;) {
+    if (endIfUserLeft()) return;
     try {
       await identify();
       break;

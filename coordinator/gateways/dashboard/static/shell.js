@@ -1,14 +1,13 @@
 /** What surrounds every view: navigation, the state of the connection, theme, help and the user. */
 
 import { banner } from "./banner.js";
-import { notify } from "./lib/dialog.js";
 import { h, render } from "./lib/dom.js";
 import { icon } from "./lib/icons.js";
 import { inLine } from "./lib/text.js";
 import { linkTo } from "./routes.js";
-import { account, logOut } from "./server/account.js";
-import { credentials } from "./server/api.js";
+import { account } from "./server/account.js";
 import { connection } from "./server/connection.js";
+import { credentials, logOut } from "./server/credentials.js";
 import { showShortcuts } from "./shortcuts.js";
 import { offeredViews, VIEWS } from "./views/all.js";
 
@@ -16,6 +15,7 @@ const STATES = { connecting: "Connecting", live: "Live", stale: "Outdated", lost
 const THEMES = /** @type {const} */ (["auto", "light", "dark"]);
 
 const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+const [header, bannerArea, main] = ["top", "banner", "main"].map(byId);
 
 export class Shell {
   constructor() {
@@ -25,7 +25,7 @@ export class Shell {
     connection.follow((now) => {
       document.body.classList.toggle("outdated", now.state === "stale" || now.state === "lost");
       this.draw();
-      render(byId("banner"), banner(now));
+      render(bannerArea, banner(now));
     });
   }
 
@@ -40,17 +40,17 @@ export class Shell {
 
   /** On phones, not all tabs have room. */
   #revealTab() {
-    const nav = /** @type {HTMLElement} */ (byId("top").querySelector("nav"));
+    const nav = /** @type {HTMLElement} */ (header.querySelector("nav"));
     const tab = /** @type {HTMLElement | null} */ (nav.querySelector("[aria-current]"));
     if (tab) nav.scrollLeft = tab.offsetLeft - (nav.clientWidth - tab.offsetWidth) / 2;
   }
 
   draw() {
     render(
-      byId("top"),
+      header,
       h(
         "button",
-        { class: "skip", type: "button", onclick: () => byId("main").focus() },
+        { class: "skip", type: "button", onclick: () => main.focus() },
         "Skip to content",
       ),
       h(
@@ -131,7 +131,6 @@ export class Shell {
   #user() {
     const user = account.value?.user;
     if (!user) return null;
-    const leave = () => logOut().catch((error) => notify(error.message, { failed: true }));
     return h(
       "span",
       { class: "user" },
@@ -139,7 +138,7 @@ export class Shell {
       h("b", null, inLine(user)),
       // A page can't make the browser stop showing its certificate.
       credentials.token
-        ? h("button", { type: "button", class: "link", onclick: leave }, "Log out")
+        ? h("button", { type: "button", class: "link", onclick: logOut }, "Log out")
         : h("span", { class: "quiet" }, "certificate"),
     );
   }

@@ -2,7 +2,8 @@
 
 import { keyIn } from "../lib/keys.js";
 import { Observable } from "../lib/observable.js";
-import { change, credentials, read } from "./api.js";
+import { change, read } from "./api.js";
+import { credentials, noteUser } from "./credentials.js";
 
 /**
  * @typedef {{start: string, end: string | null}} Range all keys from start to before end
@@ -20,7 +21,11 @@ const rangesOf = (documents) =>
 
 /** Asks the node who the user is. */
 export async function identify() {
+  const { token } = credentials;
   const me = await read("/me");
+  // Another tab may have logged in or out meanwhile.
+  if (token !== credentials.token) return identify();
+  if (me.user || !me.users_enabled) noteUser(me.user ?? "");
   credentials.page = me.page_token;
   const found = {
     user: me.user,
@@ -49,12 +54,10 @@ credentials.renew = async () => {
  */
 export async function logIn(user, password) {
   credentials.keep("");
-  credentials.keep((await change("POST", "/login", { user, password })).token);
-  await identify();
-}
-
-export async function logOut() {
-  credentials.keep("");
+  const { token } = await change("POST", "/login", { user, password });
+  // This comes first, so that no page of another user can send the new token.
+  noteUser(user);
+  credentials.keep(token);
   await identify();
 }
 

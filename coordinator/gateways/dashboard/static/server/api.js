@@ -1,9 +1,10 @@
 /** Requests to the HTTP API of the node that served this page. */
 
+import { parse, stringify } from "../lib/json.js";
+import { credentials, endIfUserLeft } from "./credentials.js";
 import { noteServiceNames } from "./service_names.js";
 
 const ROOT = "/api/v1";
-const TOKEN = "coordinator.token";
 const JSON_BODY = { "Content-Type": "application/json" };
 
 /** Why a request failed. */
@@ -33,22 +34,6 @@ export const signs = {
   stale: () => {},
 };
 
-export const credentials = {
-  /** Proof of who the user is; empty: nobody is logged in. */
-  token: localStorage.getItem(TOKEN) ?? "",
-  /** Proof that a change comes from this page, and not from that of another site. */
-  page: "",
-  /** Asks the node again who the user is, and for the proof that it expects. */
-  renew: async () => {},
-
-  /** @param {string} token */
-  keep(token) {
-    this.token = token;
-    if (token) localStorage.setItem(TOKEN, token);
-    else localStorage.removeItem(TOKEN);
-  },
-};
-
 /**
  * Returns the URL of an endpoint. Parameters that are null or undefined are left out.
  *
@@ -64,13 +49,14 @@ export function urlOf(path, parameters = {}) {
 }
 
 /**
- * Returns the response to a request. Throws a Failure if it is an error.
+ * Returns the response to a request, whose method `json` keeps large integers exact. Throws a Failure if it is an error.
  *
  * @param {string} url from `urlOf`
  * @param {Omit<RequestInit, "headers"> & {headers?: Record<string, string>, renewed?: boolean}} [options]
  * @returns {Promise<Response>}
  */
 export async function send(url, options = {}) {
+  if (endIfUserLeft()) throw new Failure(401, { error: "The login has ended." });
   const { token } = credentials;
   const headers = {
     "X-Coordinator-Page": credentials.page,
@@ -85,6 +71,7 @@ export async function send(url, options = {}) {
     if (options.signal?.aborted) throw error;
     throw new Failure(0, {});
   }
+  response.json = async () => parse(await response.text());
   if (response.headers.has("X-Coordinator-Stale")) signs.stale();
   if (response.ok) return response;
   const problem = await response
@@ -126,7 +113,7 @@ export const read = async (path, parameters, signal) =>
  * @returns {Promise<any>}
  */
 export async function change(method, path, document, parameters, headers) {
-  const body = document === undefined ? undefined : JSON.stringify(document);
+  const body = document === undefined ? undefined : stringify(document);
   const options = { method, body, headers: { ...JSON_BODY, ...headers } };
   return (await send(urlOf(path, parameters), options)).json();
 }

@@ -1,7 +1,6 @@
 /** The tree of keys, the search, and the key or folder that was chosen. */
 
 import { createKey, FolderPane } from "../keys/folder_pane.js";
-import { drafts } from "../keys/editor.js";
 import { KeyPane } from "../keys/key_pane.js";
 import { Search } from "../keys/search.js";
 import { Tree } from "../keys/tree.js";
@@ -22,10 +21,6 @@ const TYPING_MS = 120;
 const NEAR_ROWS = 300;
 
 const PANES = { key: KeyPane, folder: FolderPane };
-
-window.addEventListener("beforeunload", (event) => {
-  if ([...drafts.values()].some((editor) => editor.isChanged)) event.preventDefault();
-});
 
 export class KeysView {
   /** @param {HTMLElement} main */

@@ -1,0 +1,88 @@
+"""After a logout or a change of user, no tab keeps the token, or anything that was loaded or typed."""
+
+from __future__ import annotations
+
+import pytest
+
+from coordinator_client import connect
+from tests.dashboard.conftest import Tab, log_in
+
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
+
+KEY = "/#/keys?key=/motd"
+MISS_EVENTS = "addEventListener('storage', (event) => event.stopImmediatePropagation())"
+AWAKENINGS = {
+    "open": "",
+    "frozen": "document.dispatchEvent(new Event('resume'))",
+    "cached": "dispatchEvent(new PageTransitionEvent('pageshow', {persisted: true}))",
+    "saving": "document.querySelector('.review .primary').click()",
+}
+"""What happens first in each kind of tab. All except an open one miss the events of the other tab."""
+
+
+@pytest.fixture(scope="module")
+def root(nodes):
+    nodes.wait_accounts()
+    with connect(nodes.endpoints, user="root", password="top", timeout_s=60) as root:
+        for name in ("root", "ann"):
+            root.add_user(name, "top")
+            root.grant_role(name, "root")
+        root.put("/motd", "loaded")
+        root.enable_auth()
+        yield root
+        root.disable_auth()
+
+
+def leave_a_draft(page):
+    page.get_by_label("Search keys and values").fill("typed")
+    page.get_by_text("Nothing found").wait_for()
+    page.get_by_role("button", name="Edit").click()
+    page.get_by_role("textbox", name="Value").fill("typed")
+    page.get_by_role("button", name="Review changes").click()
+    page.get_by_role("button", name="Save", exact=True).wait_for()
+    page.evaluate("window.memory = true")
+
+
+def assert_fresh(page):
+    page.locator(".value").get_by_text("loaded").wait_for()
+    assert "typed" not in page.content() + page.url and not page.evaluate("window.memory")
+
+
+@pytest.mark.parametrize("kind", AWAKENINGS)
+def test_logout_reaches_every_tab(root, page, kind):
+    page.goto(KEY)
+    log_in(page, "ann")
+    tab, prompts = Tab(page.context), []
+    with tab.page as other:
+        other.on("dialog", lambda dialog: prompts.append(dialog.type))
+        if kind != "open":
+            # Without its timers, the tab sends no request that would make it notice the logout.
+            other.add_init_script(f"{MISS_EVENTS}; window.setInterval = () => 0")
+        page.get_by_role("button", name="Log out").wait_for()
+        other.goto(KEY)
+        leave_a_draft(other)
+        page.get_by_role("button", name="Log out").click()
+        if kind == "open":
+            other.get_by_label("Password").wait_for()
+            assert "loaded" not in other.content()
+            assert not other.evaluate("localStorage['coordinator.token']")
+        log_in(page, "ann")
+        page.get_by_role("button", name="Log out").wait_for()
+        other.evaluate(f"setTimeout(() => {{ {AWAKENINGS[kind]} }})")
+        assert_fresh(other)
+    tab.check()
+    assert not prompts and root.get("/motd").text == "loaded"
+
+
+def test_only_the_same_user_finds_a_draft_after_a_login_has_expired(root, page):
+    page.goto(KEY)
+    log_in(page, "ann")
+    leave_a_draft(page)
+    root.change_password("ann", "new")
+    log_in(page, "ann", "new")
+    page.locator(".added").get_by_text("typed").wait_for()
+    page.get_by_role("button", name="Keyboard shortcuts").click()
+    root.change_password("ann", "top")
+    page.get_by_role("dialog").wait_for(state="detached")
+    log_in(page, "root")
+    assert_fresh(page)
