@@ -175,8 +175,9 @@ def test_filters_and_pages_of_5000_instances(page, client):
         client.txn().then(*map(instance, range(start, start + 125))).commit()
     client.set_instance_state("many", "i4003", "critical")
     page.goto("/#/services/many")
+    rows(page, "Instances").first.get_by_text("i4003").wait_for()
     page.get_by_role("button", name="Next").press("Enter")
-    rows(page, "Instances").first.get_by_text("i0050").wait_for()
+    rows(page, "Instances").first.get_by_text("i0049").wait_for()
     assert rows(page, "Instances").count() == 50
     status = page.locator(".toolbar").get_by_role("status")
     for label, option, text in (

@@ -76,7 +76,7 @@ export function applicationTable(applications, listing) {
       columns: COLUMNS,
       empty,
     },
-    pageOf(rows, listing, HEALTHS, orders),
+    pageOf(rows, listing, HEALTHS, orders, COLUMNS),
     listing,
   );
 }

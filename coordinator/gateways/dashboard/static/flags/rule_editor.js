@@ -2,10 +2,15 @@
 
 import { changeButton } from "../controls.js";
 import { h } from "../lib/dom.js";
+import { newDrafts } from "../lib/drafts.js";
 import { icon } from "../lib/icons.js";
-import { faultIn as faultInJson } from "../lib/json.js";
-import { inLine } from "../lib/text.js";
-import { faultIn, isRounded, rowsOf, ruleOf, TESTS } from "./rules.js";
+import { faultIn as faultInJson, parse, stringify } from "../lib/json.js";
+import { counted, inLine } from "../lib/text.js";
+import { faultIn, hasInfinity, ONE_OF, rowsOf, ruleOf, TESTS } from "./rules.js";
+import { cellsIn, textOfValues, valuesIn } from "./value_lists.js";
+
+/** The open editors, by the names of their flags. */
+export const ruleDrafts = /** @type {Map<string, RuleEditor>} */ (newDrafts());
 
 const newCondition = () => ({ attribute: "", test: "is", value: "" });
 
@@ -13,9 +18,9 @@ const newCondition = () => ({ attribute: "", test: "is", value: "" });
 export function textOfRule(rule) {
   if (!rule) return "";
   const [[operator, given] = []] = Object.entries(rule);
-  if (!Array.isArray(given)) return JSON.stringify(rule);
-  const lines = given.map((each) => `  ${JSON.stringify(each)}`).join(",\n");
-  return `{${JSON.stringify(operator)}: [\n${lines}\n]}`;
+  if (!Array.isArray(given)) return stringify(rule);
+  const lines = given.map((each) => `  ${stringify(each)}`).join(",\n");
+  return `{${stringify(operator)}: [\n${lines}\n]}`;
 }
 
 export class RuleEditor {
@@ -25,20 +30,39 @@ export class RuleEditor {
    */
   constructor(definition, owner) {
     this.owner = owner;
+    this.definition = definition;
     /** The rule that the user began with. */
     this.base = definition.targeting ?? null;
-    this.variants = Object.keys(definition.variants);
-    this.suggested =
-      this.variants.find((name) => name !== definition.defaultVariant) ?? this.variants[0];
     this.text = textOfRule(this.base);
     /** null: the form can't show the text. */
     this.rows = rowsOf(this.base);
     this.fault = "";
     if (this.rows?.length === 0) this.#change(() => this.#addRow());
+    this.firstText = this.text;
+  }
+
+  /** Returns the editor in which the user has left changes to the rule of this flag, or else a new one. */
+  static open(name, definition, owner) {
+    const draft = ruleDrafts.get(name);
+    const editor = draft?.isChanged
+      ? Object.assign(draft, { definition, owner })
+      : new RuleEditor(definition, owner);
+    ruleDrafts.set(name, editor);
+    return editor;
+  }
+
+  get variants() {
+    return Object.keys(this.definition.variants);
+  }
+
+  get isChanged() {
+    return this.text !== this.firstText;
   }
 
   #addRow() {
-    this.rows?.push({ conditions: [newCondition()], variant: this.suggested });
+    const variant =
+      this.variants.find((name) => name !== this.definition.defaultVariant) ?? this.variants[0];
+    this.rows?.push({ conditions: [newCondition()], variant });
   }
 
   /** Changes the rows, and the text with them. */
@@ -52,19 +76,34 @@ export class RuleEditor {
   /** Changes the text, and the rows with it. */
   #type(text) {
     this.text = text;
-    this.rows = faultInJson(text.trim() || "null")
-      ? null
-      : rowsOf(JSON.parse(text.trim() || "null"));
+    this.rows = faultInJson(text.trim() || "null") ? null : rowsOf(parse(text.trim() || "null"));
     this.fault = "";
     this.owner.draw();
+  }
+
+  /** Inserts a pasted column as a list. The browser would join its lines into one value. */
+  #insert(event, condition) {
+    const cells = cellsIn(event.data ?? event.dataTransfer?.getData("text/plain") ?? "");
+    if (cells.length < 2) return;
+    event.preventDefault();
+    if (condition.test !== "is" && condition.test !== ONE_OF) {
+      this.fault = `"${condition.test}" takes one value, not ${cells.length}. For a list, choose "${ONE_OF}".`;
+      this.owner.draw();
+      return;
+    }
+    const field = event.target;
+    const before = valuesIn(field.value.slice(0, field.selectionStart));
+    const after = valuesIn(field.value.slice(field.selectionEnd));
+    field.value = textOfValues([...before, ...cells, ...after]);
+    this.#change(() => Object.assign(condition, { test: ONE_OF, value: field.value }));
   }
 
   async #submit(event) {
     event.preventDefault();
     try {
-      const rule = JSON.parse(this.text.trim() || "null");
+      const rule = parse(this.text.trim() || "null");
       if (typeof rule !== "object" || Array.isArray(rule)) throw new Error("A rule is an object.");
-      if (isRounded(rule)) throw new Error("Write numbers of more than 15 digits in quotes.");
+      if (hasInfinity(rule)) throw new Error("A number in the rule is too large.");
       this.fault = faultIn(this.rows ?? []);
       if (!this.fault) await this.owner.save(rule);
     } catch (error) {
@@ -146,21 +185,19 @@ export class RuleEditor {
     };
     return h(
       "fieldset",
-      null,
+      { key: row },
       h("legend", null, `Rule ${index + 1}`),
       row.conditions.map((condition, place) =>
         h(
           "div",
-          { class: "condition" },
-          this.#field(condition, "attribute", "Attribute", "email"),
+          { key: condition, class: "condition" },
+          this.#field(condition, "attribute", "Attribute", { placeholder: "email" }),
           this.#choice(condition, "test", "Comparison", Object.keys(TESTS)),
           !TESTS[condition.test].fixed &&
-            this.#field(
-              condition,
-              "value",
-              "Value",
-              condition.test === "is one of" ? "a, b, c" : "",
-            ),
+            this.#field(condition, "value", "Value", {
+              placeholder: condition.test === ONE_OF ? "a, b, c" : "",
+              onbeforeinput: (event) => this.#insert(event, condition),
+            }),
           h(
             "button",
             {
@@ -171,6 +208,8 @@ export class RuleEditor {
             },
             icon("close"),
           ),
+          condition.test === ONE_OF &&
+            h("small", { class: "quiet" }, counted(valuesIn(condition.value).length, "value")),
         ),
       ),
       h(
@@ -191,11 +230,11 @@ export class RuleEditor {
     );
   }
 
-  #field(object, name, label, placeholder) {
+  #field(object, name, label, properties) {
     return h("input", {
       class: "code",
       "aria-label": label,
-      placeholder,
+      ...properties,
       value: object[name],
       spellcheck: "false",
       autocapitalize: "none",

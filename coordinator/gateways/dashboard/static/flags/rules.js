@@ -1,28 +1,34 @@
 /** Common targeting rules as rows of a form, and back; and conditions in words. */
 
+import { numberIn, stringify } from "../lib/json.js";
+import { textOfValues, valuesIn, valuesOf, withNumbers } from "./value_lists.js";
+
 /**
  * @typedef {{attribute: string, test: string, value: string}} Condition `test`: a name in TESTS
  * @typedef {{conditions: Condition[], variant: string}} Row users who meet all conditions get the variant
  */
 
+export const ONE_OF = "is one of";
+
 const isText = (value) => typeof value === "string";
-const asText = { read: (value) => (isText(value) ? value : null), write: (text) => text };
+const asText = {
+  // A field would drop line ends.
+  read: (value) => (isText(value) && !/[\r\n]/.test(value) ? value : null),
+  write: (text) => text,
+};
 const asNumber = {
-  read: (value) => (typeof value === "number" ? String(value) : null),
+  read: (value) => (typeof value === "number" || value instanceof Number ? String(value) : null),
   // Anything else stays text, and the form says so.
-  write: (text) => (text.trim() && Number.isFinite(Number(text)) ? Number(text) : text),
+  write: (text) => numberIn(text.trim()) ?? text,
 };
 const asList = {
-  read: (value) =>
-    Array.isArray(value) &&
-    value.every((each) => isText(each) && each && each === each.trim() && !each.includes(","))
-      ? value.join(", ")
-      : null,
-  write: (text) =>
-    text
-      .split(",")
-      .map((each) => each.trim())
-      .filter(Boolean),
+  read(list) {
+    const values = valuesOf(list);
+    return values && textOfValues(values);
+  },
+  // The id of a user is always a text.
+  write: (text, attribute) =>
+    attribute === "targetingKey" ? valuesIn(text) : withNumbers(valuesIn(text)),
 };
 const asConstant = (constant) => ({
   read: (value) => (value === constant ? "" : null),
@@ -38,7 +44,7 @@ const asConstant = (constant) => ({
 export const TESTS = {
   is: { operator: "==", ...asText },
   "is not": { operator: "!=", ...asText },
-  "is one of": { operator: "in", ...asList },
+  [ONE_OF]: { operator: "in", ...asList },
   "starts with": { operator: "starts_with", ...asText },
   "ends with": { operator: "ends_with", ...asText },
   "is true": { operator: "==", ...asConstant(true) },
@@ -78,7 +84,7 @@ function conditionsOf(rule) {
  * @returns {Row[] | null}
  */
 export function rowsOf(rule) {
-  if (rule === null || JSON.stringify(rule) === "{}") return [];
+  if (rule === null || stringify(rule) === "{}") return [];
   const given = argumentsOf(rule, "if");
   if (!given || (given.length % 2 && given.at(-1) !== null)) return null;
   const rows = [];
@@ -98,7 +104,9 @@ export function rowsOf(rule) {
 export function ruleOf(rows) {
   const write = ({ attribute, test, value }) => {
     const { operator, middle, write } = TESTS[test];
-    return { [operator]: [{ var: attribute }, ...(middle ? [middle] : []), write(value)] };
+    return {
+      [operator]: [{ var: attribute }, ...(middle ? [middle] : []), write(value, attribute)],
+    };
   };
   const branches = rows.flatMap(({ conditions, variant }) => [
     conditions.length === 1 ? write(conditions[0]) : { and: conditions.map(write) },
@@ -115,7 +123,8 @@ export function ruleOf(rows) {
 export function faultIn(rows) {
   for (const { attribute, test, value } of rows.flatMap((row) => row.conditions)) {
     if (!attribute) return "Each condition needs an attribute.";
-    if (!TESTS[test].fixed && !value) return `The condition for ${attribute} needs a value.`;
+    const isEmpty = test === ONE_OF ? !valuesIn(value).length : !value;
+    if (!TESTS[test].fixed && isEmpty) return `The condition for ${attribute} needs a value.`;
     if (TESTS[test].write === asNumber.write && isText(asNumber.write(value))) {
       return `The condition for ${attribute} needs a number.`;
     }
@@ -127,10 +136,10 @@ export function faultIn(rows) {
 export const describe = (rule) =>
   conditionsOf(rule)
     ?.map(({ attribute, test, value }) => `${attribute} ${test} ${value}`.trim())
-    .join(" and ") ?? JSON.stringify(rule);
+    .join(" and ") ?? stringify(rule);
 
-/** Returns whether JSON has a whole number that JavaScript may have rounded. */
-export const isRounded = (value) =>
+/** Returns whether JSON has a number such as 1e999, which JavaScript would write as null. */
+export const hasInfinity = (value) =>
   typeof value === "number"
-    ? Math.abs(value) > Number.MAX_SAFE_INTEGER
-    : !!value && typeof value === "object" && Object.values(value).some(isRounded);
+    ? !Number.isFinite(value)
+    : !!value && typeof value === "object" && Object.values(value).some(hasInfinity);

@@ -8,7 +8,8 @@ import { showGroups } from "../flags/groups.js";
 import { equal, fromHex, fromUtf8, toHex, toUtf8 } from "../lib/bytes.js";
 import { merge } from "../lib/diff.js";
 import { h } from "../lib/dom.js";
-import { faultIn, format } from "../lib/json.js";
+import { newDrafts } from "../lib/drafts.js";
+import { faultIn, format, isJson, piecesOf } from "../lib/json.js";
 import { hiddenIn, inLine, number, when } from "../lib/text.js";
 import { showChanges, showLine } from "./comparison.js";
 import { checkEntry, readEntry, writeEntry } from "./entry.js";
@@ -16,9 +17,19 @@ import { checkEntry, readEntry, writeEntry } from "./entry.js";
 /** @typedef {import("./entry.js").Entry} Entry */
 
 /** Values that were changed and not saved, by key. They are kept while the user looks at other keys. */
-export const drafts = /** @type {Map<string, Editor>} */ (new Map());
+export const drafts = /** @type {Map<string, Editor>} */ (newDrafts());
 
 const NOTHING = new Uint8Array();
+
+const OTHER_FORMAT = /\.(toml|ya?ml|properties|env|ini)$/i;
+/** The heading of a section in TOML or INI, such as `[server]`. */
+const SECTION = /^\s*\[[^\]\n,{]+\]/;
+
+/** Returns whether to check a text as JSON. Other formats may begin with a bracket, too. */
+function isMeantAsJson(key, text) {
+  if (!/^\s*[{[]/.test(text)) return false;
+  return key.endsWith(".json") || isJson(text) || !(OTHER_FORMAT.test(key) || SECTION.test(text));
+}
 
 export class Editor {
   /**
@@ -155,7 +166,7 @@ export class Editor {
 
   #write() {
     const hidden = this.isHex ? [] : hiddenIn(this.text);
-    const looksLikeJson = !this.isHex && /^\s*[{[]/.test(this.text);
+    const looksLikeJson = !this.isHex && isMeantAsJson(this.key, this.text);
     const fault = looksLikeJson ? faultIn(this.text) : "";
     const change = (text) => {
       this.text = text;
@@ -348,6 +359,10 @@ export class Editor {
     if (texts.includes(null)) return null;
     const [base, one, other] = /** @type {string[]} */ (texts);
     const merged = merge(base, one, other);
-    return merged === null ? null : toUtf8(merged);
+    if (merged !== null) return toUtf8(merged);
+    if (![base, one, other].every(isJson)) return null;
+    // The comparison shows JSON of one line with a line for each value, so those count as different lines.
+    const json = merge(base, one, other, piecesOf, "");
+    return json !== null && isJson(json) ? toUtf8(json) : null;
   }
 }

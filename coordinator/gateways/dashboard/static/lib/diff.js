@@ -122,25 +122,26 @@ export function diff(before, after) {
 }
 
 /**
- * Returns a text with the changes that lead to two others; null if both changed the same lines, or adjacent ones.
+ * Returns a text with the changes that lead to two others; null if both changed the same line, or inserted lines at
+ * the same place. `split` and `separator` define other units than lines.
  *
  * @param {string} base
  * @param {string} one
  * @param {string} other
  */
-export function merge(base, one, other) {
-  const lines = linesOf(base);
-  const all = [...edits(lines, linesOf(one)), ...edits(lines, linesOf(other))];
+export function merge(base, one, other, split = linesOf, separator = "\n") {
+  const lines = split(base);
+  const all = [...edits(lines, split(one)), ...edits(lines, split(other))];
   all.sort((a, b) => a.start - b.start || a.end - b.end);
   const merged = [];
   let position = 0;
   let previous = /** @type {Edit | null} */ (null);
   for (const edit of all) {
     if (previous && JSON.stringify(previous) === JSON.stringify(edit)) continue;
-    if (previous && edit.start <= previous.end) return null;
+    if (previous && (edit.start < previous.end || edit.end === previous.start)) return null;
     merged.push(...lines.slice(position, edit.start), ...edit.lines);
     position = edit.end;
     previous = edit;
   }
-  return [...merged, ...lines.slice(position)].join("\n");
+  return [...merged, ...lines.slice(position)].join(separator);
 }

@@ -9,6 +9,16 @@ const PROPERTIES = Symbol("properties");
 /** Properties that a user or a script may have changed since they were set as attributes. */
 const LIVE = new Set(["value", "checked", "selected", "disabled", "open"]);
 
+/** The field that had the focus when the user went to another address. It follows that address until the user types. */
+let released = /** @type {Element | null} */ (null);
+window.addEventListener("hashchange", (event) => {
+  if (event.isTrusted) released = document.activeElement;
+});
+window.addEventListener("input", () => (released = null), { capture: true });
+
+const isBeingEdited = (element) =>
+  element === document.activeElement && element !== released && element.matches("input, textarea");
+
 /**
  * @typedef {{tag: string, properties: Record<string, any>, children: any[]}} Description
  * @typedef {Description | Node | string | number | boolean | null | undefined | any[]} Child
@@ -30,7 +40,7 @@ export function h(tag, properties, ...children) {
 }
 
 /**
- * Makes these the children of an element. A `Node` is used as it is.
+ * Makes these the children of an element. A `Node` is used as it is. A field keeps its text while it has the focus.
  *
  * @param {Element} parent
  * @param {...Child} children
@@ -53,14 +63,24 @@ export function render(parent, ...children) {
   let next = parent.firstChild;
   for (const child of wanted) {
     const node = fit(parent, child, keyed, next);
+    // Moving a node would take the focus from it, so the nodes before it make way.
+    if (node !== next && node.parentNode === parent && node.contains(document.activeElement)) {
+      next = removeUntil(next, node);
+    }
     if (node === next) next = node.nextSibling;
     else parent.insertBefore(node, next);
   }
-  while (next) {
-    const following = next.nextSibling;
-    next.remove();
-    next = following;
+  removeUntil(next, null);
+}
+
+/** Removes a node and its following siblings up to `end`, which it keeps and returns. */
+function removeUntil(node, end) {
+  while (node && node !== end) {
+    const following = node.nextSibling;
+    node.remove();
+    node = following;
   }
+  return node;
 }
 
 /** Returns what tells a node apart from its siblings; undefined: its position. */
@@ -72,7 +92,7 @@ function identityOf(node) {
 /** Returns the node for a child: an existing one if it fits, else a new one. */
 function fit(parent, child, keyed, next) {
   if (child instanceof Node) return child;
-  if (typeof child !== "object") {
+  if (typeof child !== "object" || child instanceof Number) {
     const text = String(child);
     if (next?.nodeType !== Node.TEXT_NODE) return document.createTextNode(text);
     if (next.data !== text) next.data = text;
@@ -98,6 +118,11 @@ function create(parent, tag) {
 
 function apply(element, properties) {
   const before = element[PROPERTIES];
+  if (properties.value !== before.value && isBeingEdited(element)) {
+    // The view may lag behind the keyboard. Its value applies at the first redraw after the field has lost the focus.
+    before.value = element.value;
+    properties = { ...properties, value: element.value };
+  }
   for (const name of Object.keys(before)) {
     if (!(name in properties)) set(element, name, null, before[name]);
   }
@@ -137,3 +162,21 @@ export function oncePerFrame(draw) {
     });
   };
 }
+
+/** Returns the text of described elements, without that of buttons and of the headings of tables. */
+function textIn(child) {
+  if (Array.isArray(child)) return child.map(textIn).join("");
+  if (child == null || typeof child === "boolean") return "";
+  if (!child.tag) return String(child);
+  return ["button", "thead"].includes(child.tag) ? "" : textIn(child.children);
+}
+
+const comparable = (text) => text.replace(/\s+/g, "").toLowerCase();
+
+/**
+ * Returns whether described elements show a text. Case and white space don't count, as copying may change the latter.
+ *
+ * @param {Child} content
+ * @param {string} text
+ */
+export const shows = (content, text) => comparable(textIn(content)).includes(comparable(text));

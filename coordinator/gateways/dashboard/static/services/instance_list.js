@@ -9,7 +9,7 @@ import { filters, nothing } from "../views/listing.js";
 import { instanceButtons } from "./actions.js";
 import { authorOf, causeOf, endpointOf, isTakenOut, stateBadge } from "./wording.js";
 
-const FILTERS = ["search", "state", "zone", "tag"];
+const FILTERS = ["search", "state", "zone", "tag", "metadata"];
 const PAGE = 50;
 const REMOVED = 10;
 const REMOVED_MAX = 100;
@@ -20,14 +20,18 @@ const REMOVED_MAX = 100;
  * @param {string} service
  * @param {Listing} listing
  */
-export const readInstances = (service, listing) =>
-  read(`/services/${encodeURIComponent(service)}`, {
-    ...listing.query(...FILTERS),
+export function readInstances(service, listing) {
+  const { search, ...others } = listing.query(...FILTERS);
+  return read(`/services/${encodeURIComponent(service)}`, {
+    ...others,
+    text: search,
+    attention_first: true,
     limit: PAGE,
     // One more shows whether there are more.
     removed: listing.text("removed") ? REMOVED_MAX : REMOVED + 1,
     overview: true,
   });
+}
 
 /**
  * @param {string} service
@@ -78,7 +82,8 @@ const emptyText = (filtered) =>
 /** @param {Listing} listing */
 function filtersOf({ matching, states, zones, tags }, listing, filtered) {
   return filters(
-    listing.search("Id or address"),
+    listing.search("Id or address, or any text"),
+    listing.search("Metadata: name=value", "metadata"),
     listing.counted("State", "state", "All states", states),
     listing.counted("Zone", "zone", "All zones", zones),
     listing.counted("Tag", "tag", "All tags", tags),

@@ -1,6 +1,6 @@
 /** Every change as it happens. */
 
-import { h, oncePerFrame, render } from "../lib/dom.js";
+import { h, oncePerFrame, render, shows } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { keyFromText, keyFromUrl, keyIn, keyToUrl, textOfKey } from "../lib/keys.js";
 import { counted, inLine, number, showKey, when } from "../lib/text.js";
@@ -51,6 +51,8 @@ export class EventsView {
     this.waiting = /** @type {Event[]} */ ([]);
     this.failure = "";
     this.typing = 0;
+    /** The filters that were typed, and are not in the address yet. */
+    this.typed = /** @type {Record<string, string>} */ ({});
     /** The services that have had an event. */
     this.services = new Set([""]);
     this.naming = 0;
@@ -64,7 +66,7 @@ export class EventsView {
   /** @param {import("../routes.js").Route} route */
   show({ parameters }) {
     this.type = parameters.type ?? "";
-    this.text = textOf(parameters.text).toLowerCase();
+    this.text = textOf(parameters.text);
     const prefix = keyFromUrl(parameters.prefix ?? "");
     const system = !!parameters.system || prefix.startsWith(SYSTEM.slice(0, -1));
     if (prefix !== this.prefix || system !== this.system) {
@@ -155,24 +157,29 @@ export class EventsView {
 
   /** Changes the filter in the address, so that it can be shared. */
   #filter(changed) {
+    Object.assign(this.typed, changed);
     clearTimeout(this.typing);
     this.typing = setTimeout(() => {
       const { parameters } = currentRoute();
-      go(linkTo("events", { ...parameters, ...changed }), { replace: true });
+      go(linkTo("events", { ...parameters, ...this.typed }), { replace: true });
+      this.typed = {};
     }, TYPING_MS);
   }
 
   /** @param {Event} event */
-  #matches({ change, key, author }) {
+  #matches(event) {
+    const { change, key } = event;
     if (this.type && change.type !== this.type) return false;
     if (!this.text) return true;
-    const texts = [textOfKey(key), hiddenName(key), change.value, author];
-    return texts.some((text) => text?.toLowerCase().includes(this.text));
+    return [textOfKey(key), change.value, this.#event(event)].some((each) =>
+      shows(each, this.text),
+    );
   }
 
   #draw() {
     const shown = this.events.filter((event) => this.#matches(event));
     const { parameters } = currentRoute();
+    const typed = { ...parameters, ...this.typed };
     const choose = (type, label) =>
       h(
         "button",
@@ -196,14 +203,14 @@ export class EventsView {
           "aria-label": "Key prefix",
           autocapitalize: "none",
           spellcheck: "false",
-          value: textOfKey(this.prefix ?? "") ?? "",
+          value: textOfKey(keyFromUrl(typed.prefix ?? "")) ?? "",
           oninput: (event) => this.#filter({ prefix: keyToUrl(keyFromText(event.target.value)) }),
         }),
         h("input", {
           type: "search",
           placeholder: "Text or author",
           "aria-label": "Text or author",
-          value: textOf(parameters.text),
+          value: textOf(typed.text),
           oninput: (event) => this.#filter({ text: encodeURIComponent(event.target.value) }),
         }),
         h(

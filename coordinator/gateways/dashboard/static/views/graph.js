@@ -1,6 +1,6 @@
 /** Which services use which others: a drawing of all, or of one with its neighbours, and the same as a table. */
 
-import { h } from "../lib/dom.js";
+import { h, shows } from "../lib/dom.js";
 import { badge, below, table } from "../lib/table.js";
 import { counted, inLine, number } from "../lib/text.js";
 import { linkTo } from "../routes.js";
@@ -180,11 +180,13 @@ const GRAPH = {
   },
   draw({ dependencies, total, coverage, failed }, listing) {
     const chosen = portableName(listing.text("service"));
-    const search = listing.text("search").toLowerCase();
-    const matches = (name) =>
-      chosen ? name === chosen : `${name}\n${serviceName(name)}`.toLowerCase().includes(search);
+    const search = listing.text("search");
     const all = dependencies.map(edgeOf);
     const troubles = troublesOf(all, failed);
+    const matches = (name) =>
+      chosen
+        ? name === chosen
+        : shows(name, search) || shows([serviceName(name), troubles.get(name)], search);
     const edges = all
       .filter(({ from, to }) => matches(from) || matches(to))
       .sort((one, other) => failed.has(other.to) - failed.has(one.to));

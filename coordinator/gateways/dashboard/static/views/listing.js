@@ -39,7 +39,9 @@ export class Listing {
    * @param {...string} names
    */
   query(...names) {
-    const given = names.map((name) => [name, encodeURIComponent(this.text(name)) || null]);
+    // A text that was copied from a table or a log often has spaces around it.
+    const wanted = (name) => (name === "search" ? this.text(name).trim() : this.text(name));
+    const given = names.map((name) => [name, encodeURIComponent(wanted(name)) || null]);
     return { ...Object.fromEntries(given), next: this.tokens.at(-1) };
   }
 

@@ -1,6 +1,6 @@
 /** The table on which a view opens. Its filters and its order are part of the address. */
 
-import { h } from "../lib/dom.js";
+import { h, shows } from "../lib/dom.js";
 import { badge, table } from "../lib/table.js";
 import { ago, counted, inLine, number } from "../lib/text.js";
 import { filters, nothing } from "./listing.js";
@@ -39,15 +39,17 @@ export const healthBadge = (healths, health) => badge(...healths[health]);
  * @param {Listing} listing
  * @param {Healths} healths
  * @param {Record<string, (row: any) => number>} orders further ones; the highest number comes first
+ * @param {import("../lib/table.js").Column[]} columns the search looks in their cells
  * @returns {Page}
  */
-export function pageOf(rows, listing, healths, orders) {
+export function pageOf(rows, listing, healths, orders, columns) {
   const counts = {};
   for (const { health } of rows) counts[health] = (counts[health] ?? 0) + 1;
-  const [text, wanted] = [listing.text("search").trim().toLowerCase(), listing.text(HEALTH)];
-  const found = rows.filter(
-    ({ name, health }) => name.toLowerCase().includes(text) && (!wanted || health === wanted),
-  );
+  const [text, wanted] = [listing.text("search"), listing.text(HEALTH)];
+  const cellsOf = (row) => columns.map(({ cell }) => cell(row));
+  const found = rows
+    .filter(({ health }) => !wanted || health === wanted)
+    .filter((row) => shows(row.name, text) || shows(cellsOf(row), text));
   const ranks = Object.keys(healths);
   const all = { ...orders, [HEALTH]: (row) => -ranks.indexOf(row.health) };
   const sort = listing.text("sort") || HEALTH;

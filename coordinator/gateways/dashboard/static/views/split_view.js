@@ -1,6 +1,6 @@
 /** A table of all items, or a list beside the one that was chosen. All are read again when they change. */
 
-import { h, oncePerFrame, render } from "../lib/dom.js";
+import { h, oncePerFrame, render, shows } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
 import { counted, inLine } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
@@ -221,8 +221,10 @@ export class SplitView {
 
   #list() {
     const { noun } = this.kind;
-    const filter = this.filter.toLowerCase();
-    const matches = ({ name }) => `${name}\n${this.label(name)}`.toLowerCase().includes(filter);
+    const matches = (item) =>
+      !this.filter ||
+      shows(item.name, this.filter) ||
+      shows([this.label(item.name), this.describe(item).note], this.filter);
     const found = this.items?.filter(matches) ?? [];
     const shown = this.items && found.slice(0, this.shownMax);
     const showMore = () => {
@@ -240,12 +242,13 @@ export class SplitView {
           "aria-label": `Filter ${noun}`,
           value: this.filter,
           oninput: (event) => {
-            this.filter = event.target.value.trim();
+            this.filter = event.target.value;
             this.shownMax = PAGE;
             this.draw();
           },
           onkeydown: (event) => {
-            if (event.key === "Enter" && shown?.length) go(this.linkTo(shown[0].name));
+            if (event.key === "Enter" && !event.isComposing && shown?.length)
+              go(this.linkTo(shown[0].name));
           },
         }),
       ),

@@ -1,0 +1,68 @@
+/** The values of the comparison "is one of": as the text of a field, and as the list in a rule. */
+
+import { numberIn, stringify } from "../lib/json.js";
+
+/** As in CSV, commas separate the values. A value in quotes may contain commas, and doubles its own quotes. */
+const VALUE = /\s*"((?:[^"]|"")*)"\s*(?=,|$)|[^,]+/g;
+
+/** @param {string} text */
+export function valuesIn(text) {
+  const values = [...text.matchAll(VALUE)].map(
+    ([plain, quoted]) => quoted?.replaceAll('""', '"') ?? plain.trim(),
+  );
+  return [...new Set(values.filter(Boolean))];
+}
+
+/** @param {string[]} values */
+export const textOfValues = (values) =>
+  values
+    .map((each) => (/,|^["\s]|\s$/.test(each) ? `"${each.replaceAll('"', '""')}"` : each))
+    .join(", ");
+
+/**
+ * Returns the cells of a pasted column or row, without the quotes and the final commas that they have in source code.
+ *
+ * @param {string} text
+ */
+export const cellsIn = (text) =>
+  text
+    .split(/[\t\r\n]/)
+    .map((cell) =>
+      cell
+        .trim()
+        .replace(/,$/, "")
+        .replace(/^"([^"]*)"$/, "$1"),
+    )
+    .filter(Boolean);
+
+/**
+ * Returns the list for a rule. The operator `==` finds "42" equal to 42, but `in` does not, so the list has both.
+ *
+ * @param {string[]} values
+ */
+export const withNumbers = (values) => [
+  ...values,
+  ...values.map(numberIn).filter((each) => each !== null),
+];
+
+/** Returns the values that the list of a rule stands for, or null if a field can't show them. */
+export function valuesOf(list) {
+  if (!Array.isArray(list)) return null;
+  const values = list.filter((each) => typeof each === "string" && /^.+$/.test(each));
+  return values.length === list.length || stringify(withNumbers(values)) === stringify(list)
+    ? values
+    : null;
+}
+
+/**
+ * Returns the number of values of each list that a rule searches.
+ *
+ * @returns {number[]}
+ */
+export function listLengths(rule) {
+  if (!rule || typeof rule !== "object") return [];
+  const list = rule.in?.[1];
+  return Array.isArray(list)
+    ? [(valuesOf(list) ?? list).length]
+    : Object.values(rule).flatMap(listLengths);
+}
