@@ -33,7 +33,7 @@ export const headOf = (noun, limited, add) => (listing) => [
 ];
 
 export const none = (listing, noun) =>
-  nothing(listing.text("search") ? "Nothing has such a name." : `No ${noun}s.`);
+  nothing(listing.text("search") ? "Nothing matches this filter." : `No ${noun}s.`);
 
 /** Returns a line for each of the first items. */
 export const lines = (items, line) => [

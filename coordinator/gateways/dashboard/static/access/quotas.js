@@ -2,7 +2,8 @@
 
 import { confirmChange } from "../confirm.js";
 import { changeButton } from "../controls.js";
-import { h } from "../lib/dom.js";
+import { h, shows } from "../lib/dom.js";
+import { numberIn } from "../lib/json.js";
 import { keyFromText, keyIn, keyToUrl, textOfKey } from "../lib/keys.js";
 import { badge, below, part, table } from "../lib/table.js";
 import { inLine, number, showKey, size } from "../lib/text.js";
@@ -65,8 +66,8 @@ const edit = (kind, subject, changed) =>
         const amounts = {};
         for (const { name, label } of limits) {
           const text = values[name].trim();
-          if (!/^\d{0,15}$/.test(text)) throw new Error(`${label}: "${text}" is no whole number.`);
-          if (text) amounts[name] = Number(text);
+          if (!/^\d{0,20}$/.test(text)) throw new Error(`${label}: "${text}" is no whole number.`);
+          if (text) amounts[name] = numberIn(text);
         }
         // If the name has a quota already, the next preview shows it.
         if (!quota) subject = keyFromText(values.name);
@@ -147,9 +148,9 @@ function usageOf(users) {
 }
 
 /** Returns the first of the rows that match the filter. */
-function matching(rows, text, search, draw, empty) {
-  const found = rows.filter((row) => text(row).toLowerCase().includes(search.toLowerCase()));
-  if (!found.length) return nothing(rows.length ? "Nothing has such a name." : empty);
+function matching(rows, search, draw, empty) {
+  const found = rows.filter((row) => !search || shows(draw([row]), search));
+  if (!found.length) return nothing(rows.length ? "Nothing matches this filter." : empty);
   return [
     draw(found.slice(0, ROWS_MAX)),
     found.length > ROWS_MAX &&
@@ -183,11 +184,11 @@ export const QUOTAS = {
   draw({ quotas, users }, listing) {
     const search = listing.text("search");
     return [
-      matching(quotas, textOf, search, (rows) => quotasOf(rows, listing.load), "No quotas."),
+      matching(quotas, search, (rows) => quotasOf(rows, listing.load), "No quotas."),
       users &&
         part(
           "Usage",
-          matching(users, ({ user }) => user, search, usageOf, "Nothing is used."),
+          matching(users, search, usageOf, "Nothing is used."),
           h(
             "p",
             { class: "quiet" },

@@ -1,8 +1,9 @@
 /** The shares of the users that really get each variant, as the node calculates them. */
 
 import { h } from "../lib/dom.js";
-import { inLine } from "../lib/text.js";
+import { counted, inLine } from "../lib/text.js";
 import { describe } from "./rules.js";
+import { listLengths } from "./value_lists.js";
 
 /** Characters of a condition that are shown. */
 const CONDITION_LENGTH = 300;
@@ -25,6 +26,7 @@ export function showCondition(when) {
     null,
     inLine(text.slice(0, CONDITION_LENGTH)),
     text.length > CONDITION_LENGTH && " …",
+    listLengths(when).map((length) => ` (${counted(length, "value")})`),
   );
 }
 

@@ -5,11 +5,13 @@ import { checkEntry } from "../keys/entry.js";
 import { toUtf8 } from "../lib/bytes.js";
 import { notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
+import { stringify } from "../lib/json.js";
 import { keyFromText } from "../lib/keys.js";
 import { ago, inLine } from "../lib/text.js";
 import { read } from "../server/api.js";
 import { sentenceOf, showGroups } from "./groups.js";
 import { pathOf, PREFIX } from "./list.js";
+import { ruleDrafts } from "./rule_editor.js";
 
 /** How many variants a question lists. */
 const VARIANTS_NAMED = 10;
@@ -39,7 +41,7 @@ const confirmFlag = (name, key, describe, failed) =>
 async function groupsWith(flag, changes) {
   const { fault, groups = [] } = await checkEntry(
     keyFromText(PREFIX + flag.key),
-    toUtf8(JSON.stringify({ ...flag.definition, targeting: flag.rule, ...changes })),
+    toUtf8(stringify({ ...flag.definition, targeting: flag.rule, ...changes })),
   );
   if (fault) throw new Error(fault);
   return groups;
@@ -128,7 +130,11 @@ export const deleteFlag = (key) =>
     ],
     action: "Delete",
     danger: true,
-    apply: (write) => write("DELETE", pathOf(key)).then(() => notify(`${key} is deleted.`)),
+    apply: (write) =>
+      write("DELETE", pathOf(key)).then(() => {
+        ruleDrafts.delete(key);
+        notify(`${key} is deleted.`);
+      }),
   }));
 
 export const setRollout = (key, percent) =>
@@ -160,7 +166,7 @@ export function setRule(key, rule, base) {
     return {
       title: "Change the rule?",
       details: [
-        JSON.stringify(before) !== JSON.stringify(base) && [
+        stringify(before) !== stringify(base) && [
           caution("Somebody has changed the rule meanwhile. This replaces that change:"),
           showGroups(await groupsWith(flag, {})),
         ],

@@ -79,7 +79,7 @@ export function flagTable(flags, listing) {
       columns: COLUMNS,
       empty: nothing("A flag changes what running programs do, at once and without a new release."),
     },
-    pageOf(rows, listing, HEALTHS, orders),
+    pageOf(rows, listing, HEALTHS, orders, COLUMNS),
     listing,
   );
 }

@@ -96,7 +96,12 @@ function buttons(machine, changed) {
 export const MACHINE = {
   parameter: "machine",
   head: (listing) => backTo(linkTo(listing.path), "All machines"),
-  read: (listing) => read(pathOf(listing.text("machine")), { ...listing.query(), limit: PAGE }),
+  read: (listing) =>
+    read(pathOf(listing.text("machine")), {
+      ...listing.query(),
+      limit: PAGE,
+      attention_first: true,
+    }),
   draw: (machine, listing) => [
     h(
       "div",

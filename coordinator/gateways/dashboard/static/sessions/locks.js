@@ -77,7 +77,7 @@ export const LOCKS = {
   name: "locks",
   title: "Locks and elections",
   item: LOCK,
-  head: (listing) => filters(listing.search("Filter by name")),
+  head: (listing) => filters(listing.search("Filter by name or holder")),
   read: (listing) => read("/locks", { ...listing.query("search"), contenders: HOLDERS_SHOWN }),
   draw: (found, listing) => [
     found.locks.length > 0
@@ -89,7 +89,7 @@ export const LOCKS = {
         ])
       : nothing(
           listing.text("search")
-            ? "Nothing has such a name."
+            ? "Nothing matches this filter."
             : "No lock that you may read is held, and no election has a candidate.",
         ),
     listing.pager(found.next),

@@ -10,6 +10,7 @@ import { toUtf8 } from "../lib/bytes.js";
 import { ask, notify } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
+import { stringify } from "../lib/json.js";
 import { keyFromText, keyToUrl } from "../lib/keys.js";
 import { looksSecret, masked, secretsButton, shownOnce } from "../lib/secrets.js";
 import { badge, below, table } from "../lib/table.js";
@@ -30,7 +31,7 @@ const SHARED = "/config/application/";
 const DEFAULTS = { profile: "default", label: "main" };
 
 const bytesOf = (text) => toUtf8(text ?? "");
-const textOfValue = (value) => (typeof value === "string" ? value : JSON.stringify(value));
+const textOfValue = (value) => (typeof value === "string" ? value : stringify(value));
 const pathOf = (application) => `/config/${encodeURIComponent(application)}`;
 const linkToKey = (key) => linkTo("keys", { key: keyToUrl(keyFromText(key)) });
 

@@ -16,8 +16,7 @@ import {
   switchOn,
   variantToRollOut,
 } from "../flags/preview.js";
-import { RuleEditor, textOfRule } from "../flags/rule_editor.js";
-import { isRounded } from "../flags/rules.js";
+import { ruleDrafts, RuleEditor, textOfRule } from "../flags/rule_editor.js";
 import { flagTable, statusBadge } from "../flags/table.js";
 import { Trial } from "../flags/trial.js";
 import { showValue } from "../keys/value.js";
@@ -25,6 +24,7 @@ import { toUtf8 } from "../lib/bytes.js";
 import { ask, attempt, percentIn } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { icon } from "../lib/icons.js";
+import { stringify } from "../lib/json.js";
 import { keyFromText, keyToUrl } from "../lib/keys.js";
 import { ago, counted, duration, inLine, number } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
@@ -35,7 +35,7 @@ import { SplitView } from "./split_view.js";
 /** Shares that are offered as buttons. */
 const SHARES = [0, 1, 5, 10, 25, 50, 100];
 
-const textOfValue = (value) => (typeof value === "string" ? value : JSON.stringify(value));
+const textOfValue = (value) => (typeof value === "string" ? value : stringify(value));
 
 export class FlagsView extends SplitView {
   /** @param {HTMLElement} main */
@@ -114,7 +114,9 @@ export class FlagsView extends SplitView {
   }
 
   #editRule() {
+    const edited = this.name;
     const close = () => {
+      ruleDrafts.delete(edited);
       this.editor = null;
       this.draw();
     };
@@ -123,7 +125,8 @@ export class FlagsView extends SplitView {
       await this.load();
       close();
     };
-    this.editor = new RuleEditor(
+    this.editor = RuleEditor.open(
+      edited,
       { ...this.item.definition, targeting: this.item.rule },
       { draw: this.draw, save, close },
     );
@@ -134,6 +137,9 @@ export class FlagsView extends SplitView {
     const { item: flag } = this;
     const key = keyToUrl(keyFromText(PREFIX + this.name));
     const writable = mayWrite(keyFromText(PREFIX + this.name));
+    if (!this.editor && writable && flag.definition && ruleDrafts.get(this.name)?.isChanged) {
+      this.#editRule();
+    }
     return [
       flag.fault &&
         h(
@@ -149,7 +155,7 @@ export class FlagsView extends SplitView {
         flag.definition &&
           !this.editor &&
           changeButton(
-            writable && !isRounded(flag.rule),
+            writable,
             { onclick: () => this.#editRule() },
             icon("config"),
             flag.targeted ? "Edit the rule" : "Add a rule",
