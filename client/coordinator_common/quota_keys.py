@@ -45,3 +45,8 @@ def read_quota(value: bytes, kind: type[QuotaT]) -> QuotaT | None:
         return msgspec.json.decode(value, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError):
         return None
+
+
+def key_of(prefix: bytes, user: str) -> bytes:
+    """Returns the key that stores the quota of a prefix, or else that of a user."""
+    return PREFIXES + prefix if prefix else USERS + user.encode()

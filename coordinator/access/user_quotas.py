@@ -55,11 +55,6 @@ class Usage(NamedTuple):
     connections: int = 0
 
 
-def key_of(prefix: bytes, user: str) -> bytes:
-    """Returns the key that stores the quota of a prefix, or else that of a user."""
-    return quota_keys.PREFIXES + prefix if prefix else quota_keys.USERS + user.encode()
-
-
 class UserQuotas:
     """All methods raise RequestError. A quota is named by a prefix or by a user; the other one is empty."""
 
@@ -175,7 +170,7 @@ class UserQuotas:
         self._user.require_root()
         if bool(prefix) == bool(user):
             raise invalid("prefix", "either it or user must be given, and not be empty")
-        key = key_of(prefix, user)
+        key = quota_keys.key_of(prefix, user)
         check_key_size(self._user.limits, "prefix" if prefix else "user", key)
         return key
 

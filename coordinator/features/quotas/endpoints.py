@@ -7,7 +7,6 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.access.user_quotas import key_of
 from coordinator.gateways.http_framework.calls import HttpCall
 from coordinator.gateways.http_framework.conditions import (
     IF_MATCH,
@@ -17,7 +16,7 @@ from coordinator.gateways.http_framework.conditions import (
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.values import text_of
 from coordinator.state.commands import Compare, unchanged
-from coordinator_common.quota_keys import Amount
+from coordinator_common.quota_keys import Amount, key_of
 
 HERE = "On the node that replies."
 

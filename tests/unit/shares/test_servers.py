@@ -246,7 +246,7 @@ async def test_quotas_through_every_interface(tmp_path):
         limits, used = {"keys": 1, "size_bytes": 100}, {"keys": 1, "size_bytes": 5}
         assert (await ann.quotas())[0] == aio.Quota(b"/a/", "", limits, used)
         listed = (await http("GET", "/quotas"))[1]["quotas"]
-        assert listed[0] == {"prefix": "/a/", "limits": limits, "used": used}
+        assert listed[0] == {"prefix": "/a/", "limits": limits, "used": used, "etag": "2"}
         (usage,) = await ann.usage(node.address)
         assert (usage.user, usage.keys, usage.sessions) == ("ann", 1, 1) and usage.connections
         assert {"ann", "root"} <= {

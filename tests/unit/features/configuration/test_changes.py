@@ -94,6 +94,7 @@ async def test_a_rollout_goes_to_some_and_then_to_all(rest: Rest) -> None:
     assert (begun["percent"], begun["ended"]) == (10, False)
     (document,) = (await rest.get("/config/orders")).json["documents"]
     assert document["next"] == {
+        "etag": "3-2",
         "value": "a: 2",
         "percent": 10.0,
         "labels": {"zone": "eu"},

@@ -39,6 +39,7 @@ async def test_a_flag_is_written_and_read(stage: Stage) -> None:
     }
     groups = [{"shares": [{"variant": "on", "percent": 100}]}]
     assert found.json == summary | {
+        "default_if_on": "off",
         "definition": definition,
         "groups": groups,
         "rule": {"if": [1, "on"]},
