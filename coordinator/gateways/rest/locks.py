@@ -113,11 +113,8 @@ class LockReader:
             if slicer.due:
                 await slicer.pause()
             read = Range(queues[path].keys, limit=KEYS_MAX)
-            if (
-                path <= after
-                or query.path not in ("", shown(path))
-                or node.rights.missing(read) is not None
-            ):
+            wanted = path > after and query.path in ("", shown(path))
+            if not wanted or node.rights.missing(read) is not None:
                 continue
             # Read again, and at once: who holds a lock follows only from all its keys at one revision.
             found = node.state.range(read)
