@@ -197,7 +197,10 @@ export class FlagsView extends SplitView {
   }
 
   async #delete() {
-    if (await deleteFlag(this.name)) go(linkTo("flags"));
+    const { name } = this;
+    if (!(await deleteFlag(name))) return;
+    ruleDrafts.delete(name);
+    go(linkTo("flags"));
   }
 
   /** Returns the buttons that switch the flag on or off, and that disable or enable it. */
