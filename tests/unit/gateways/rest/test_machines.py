@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from coordinator.catalog import machines
+from coordinator.catalog import machines, registration
 from coordinator.state import commands
 from coordinator.state.model import Access
 from tests.support.waiting import until
@@ -187,7 +187,14 @@ async def test_only_the_drain_of_the_machine_counts_as_one(teams):
     assert (shown["count"], shown["drained"]) == (2, 0)
 
 
-async def test_of_two_who_drain_the_last_two_instances_at_once_one_is_refused(teams):
+async def test_of_two_who_drain_the_last_two_instances_at_once_one_is_refused(teams, monkeypatch):
+    checked, set_state = asyncio.Barrier(2), registration.set_state
+
+    async def after_both_checks(*arguments, **options):
+        await checked.wait()
+        return await set_state(*arguments, **options)
+
+    monkeypatch.setattr(registration, "set_state", after_both_checks)
     for id in "12":
         await register(teams, "shop", id)
     paths = [f"/api/v1/services/shop/{id}" for id in "12"]
