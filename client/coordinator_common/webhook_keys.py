@@ -13,6 +13,7 @@ from coordinator_common.subtrees.kinds import WEBHOOKS
 DEFINITIONS = WEBHOOKS + b"definitions/"
 SECRET_PREFIX = "whsec_"
 SECRET_BYTES = 32
+URL_SIZE_MAX = 2048
 
 Count = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 
@@ -50,6 +51,8 @@ def parse_url(url: str) -> HttpTarget:
     """Returns the target of a URL. Raises InvalidCheck."""
     if not url.startswith(("http://", "https://")):
         raise InvalidCheck("url is neither http://… nor https://…")
+    if len(url) > URL_SIZE_MAX:
+        raise InvalidCheck(f"url has more than {URL_SIZE_MAX} characters")
     target = parse_check({"kind": "http", "url": url}, "", 0, 1).target
     assert isinstance(target, HttpTarget)
     return target
