@@ -16,12 +16,7 @@ from coordinator.features.configuration.endpoints import ApplicationName, Applic
 from coordinator.features.configuration.jobs import check_document
 from coordinator.features.configuration.reading import check_size, run
 from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import (
-    IF_MATCH,
-    Conditions,
-    ETag,
-    etag_of_keys,
-)
+from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions, ETag, etag_of_keys
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.many_keys import (
     ATTEMPTS_MAX,

@@ -17,10 +17,7 @@ from coordinator.features.configuration.reading import (
     run,
 )
 from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import (
-    ETag,
-    etag_of_keys,
-)
+from coordinator.gateways.http_framework.conditions import ETag, etag_of_keys
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.values import Base64Value, TextValue, signature, text_of
 from coordinator.state.model import KeyValue

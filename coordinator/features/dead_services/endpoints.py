@@ -10,11 +10,7 @@ from coordinator.audit.entries import format_time
 from coordinator.catalog.departures import Fault
 from coordinator.features.dead_services.recorder import Recorder
 from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import (
-    IF_MATCH,
-    Conditions,
-    ETag,
-)
+from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions, ETag
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.services import catch_up

@@ -8,11 +8,7 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import (
-    IF_MATCH,
-    Conditions,
-    ETag,
-)
+from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions, ETag
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.values import text_of
 from coordinator.state.commands import Compare, unchanged

@@ -19,9 +19,7 @@ from coordinator.catalog.health import is_current
 from coordinator.catalog.instance_sessions import metadata_of, session_with
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import (
-    ETag,
-)
+from coordinator.gateways.http_framework.conditions import ETag
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.values import signature
 from coordinator.gateways.rest.instances import Which

@@ -16,9 +16,7 @@ from coordinator.catalog.declared_checks import stored_check
 from coordinator.catalog.encoding import definition_key, field_errors, is_successor
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import (
-    IF_MATCH,
-)
+from coordinator.gateways.http_framework.conditions import IF_MATCH
 from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
 from coordinator.gateways.http_framework.values import Id, session_of
 from coordinator.gateways.rest.last_healthy import conditions_for

@@ -14,11 +14,7 @@ from coordinator.catalog import listing, machines
 from coordinator.catalog.encoding import state_key
 from coordinator.catalog.subscriptions import EVERY
 from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import (
-    IF_MATCH,
-    Conditions,
-    ETag,
-)
+from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions, ETag
 from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
 from coordinator.gateways.rest.instance_details import interface_of
 from coordinator.gateways.rest.last_healthy import impact_of

@@ -11,12 +11,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import (
-    IF_MATCH,
-    Conditions,
-    ETag,
-    etag_of,
-)
+from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions, ETag, etag_of
 from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
 from coordinator.gateways.http_framework.selection import Local, Search, finds
 from coordinator.gateways.http_framework.values import Entry, Id, entry, session_of, shown

@@ -14,10 +14,7 @@ from coordinator.access import api_tokens
 from coordinator.access.account_changes import change_accounts, check_name, hash_password
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import (
-    IF_MATCH,
-    Conditions,
-)
+from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.rest.grants import Grant, list_purposes, taken_by, to_grant, to_revoke
 from coordinator.gateways.rest.users import etag_of_account

@@ -15,10 +15,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access.explain import explain
 from coordinator.audit.entries import format_time
 from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import (
-    ETag,
-    etag_of,
-)
+from coordinator.gateways.http_framework.conditions import ETag, etag_of
 from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.http_framework.selection import (
     Key,

@@ -197,10 +197,7 @@ export class FlagsView extends SplitView {
   }
 
   async #delete() {
-    const { name } = this;
-    if (!(await deleteFlag(name))) return;
-    ruleDrafts.delete(name);
-    go(linkTo("flags"));
+    if (await deleteFlag(this.name)) go(linkTo("flags"));
   }
 
   /** Returns the buttons that switch the flag on or off, and that disable or enable it. */
