@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import inspect
 import math
+import re
 from collections.abc import Mapping, Set
 from datetime import date
 from decimal import Decimal
@@ -17,6 +18,7 @@ from uuid import UUID
 
 NUMBERS = (int, float)
 """`bool` is an `int`, and counts as 0 or 1."""
+_INTEGER = re.compile(r"-?[0-9]{1,100}")
 
 
 def plain(value: Any) -> Any:
@@ -112,9 +114,12 @@ def equal(one: Any, other: Any) -> bool:
         return False
     if isinstance(one, list | Mapping) and isinstance(other, list | Mapping):
         return False
-    for container, simple in ((one, other), (other, one)):
-        if isinstance(container, list | Mapping):
-            return equal(text(container), simple)
+    for first, second in ((one, other), (other, one)):
+        if isinstance(first, list | Mapping):
+            return equal(text(first), second)
+        if isinstance(first, int) and isinstance(second, str) and _INTEGER.fullmatch(second):
+            # A conversion to a float would round long ids.
+            return first == int(second)
     return number(one) == number(other)
 
 

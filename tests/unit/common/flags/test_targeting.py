@@ -57,6 +57,8 @@ def result(rule: Any) -> Any:
         ({"!=": [{"var": "email"}, "x"]}, True),
         ({"!==": [1, 1.0]}, False),
         ({"==": [["a"], "a"]}, True),
+        ({"==": [2**60 + 1, str(2**60 + 1)]}, True),
+        ({"==": [str(2**60 + 1), 2**60]}, False),
         ({"<": [{"var": "age"}, 18]}, True),
         ({"<": [1, {"var": "score"}, 3]}, True),
         ({"<=": [1, {"var": "score"}, 2]}, False),
