@@ -325,7 +325,9 @@ def delete_if_confirmed(
             txn = client.txn().when(Prefix(prefix).mod_revision <= revision)
             try:
                 done = txn.then(Delete(prefix, prefix=True, prev=prev)).commit()
-            except LimitExceeded:
+            except LimitExceeded as error:
+                if error.reason != "TOO_MUCH_WORK":
+                    raise
                 atomic = False
             else:
                 if done:

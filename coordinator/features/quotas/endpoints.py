@@ -140,6 +140,12 @@ ENDPOINTS = (
     Endpoint(
         "PUT", "/quotas", set_quota, authorise=lambda node, _: node.require_root(), headers=IF_MATCH
     ),
-    Endpoint("DELETE", "/quotas", delete_quota, headers=IF_MATCH),
+    Endpoint(
+        "DELETE",
+        "/quotas",
+        delete_quota,
+        authorise=lambda node, _: node.require_root(),
+        headers=IF_MATCH,
+    ),
     Endpoint("GET", "/usage", show_usage),
 )
