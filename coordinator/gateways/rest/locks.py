@@ -36,6 +36,7 @@ class LocksQuery(Struct, kw_only=True):
     """Parameters for listing locks."""
 
     search: Search = ""
+    text: Search = ""
     path: Annotated[str, Meta(description="Only the one with this `path`.")] = ""
     session: (
         Annotated[Id, Meta(description="Only those of this session, and only its contenders.")]
@@ -46,6 +47,10 @@ class LocksQuery(Struct, kw_only=True):
     ] = 10
     limit: Limit = 100
     next: Next | None = None
+
+    def matches(self, path: bytes) -> bool:
+        text = shown(path)
+        return self.path in ("", text) and finds(self.search, [text])
 
 
 class Contender(Struct, kw_only=True):
@@ -99,7 +104,7 @@ class LockReader:
     async def list_locks(self, call: HttpCall, query: LocksQuery) -> Locks:
         """Returns locks, semaphores and elections with their contenders, a page at a time.
 
-        `search` looks in paths and kinds, and in the values, sessions and authors of the holders that are returned.
+        `search` looks in paths. `text` also looks in kinds, and in the returned holders' values, sessions and authors.
         Those of etcd's, ZooKeeper's and Consul's clients are recognised by the form of their keys.
         """
         node, after = call.node, position_of(query.next)
@@ -113,8 +118,7 @@ class LockReader:
             if slicer.due:
                 await slicer.pause()
             read = Range(queues[path].keys, limit=KEYS_MAX)
-            wanted = path > after and query.path in ("", shown(path))
-            if not wanted or node.rights.missing(read) is not None:
+            if path <= after or not query.matches(path) or node.rights.missing(read) is not None:
                 continue
             # Read again, and at once: who holds a lock follows only from all its keys at one revision.
             found = node.state.range(read)
@@ -124,7 +128,7 @@ class LockReader:
             if not places:
                 continue
             lock = _lock(queues[path], places, query)
-            if not _is_found(lock, query.search):
+            if not _is_found(lock, query.text):
                 continue
             room -= len(msgspec.json.encode(lock))
             if len(reply.locks) == query.limit or (reply.locks and room < 0):

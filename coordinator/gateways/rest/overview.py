@@ -62,6 +62,7 @@ class TableQuery(Struct, kw_only=True):
     """Which rows, and in which order."""
 
     search: Search = ""
+    text: Search = ""
     health: Health | None = None
     tag: Annotated[str, Meta(description="Only services with an instance that has this tag.")] = ""
     interface: Annotated[
@@ -138,8 +139,8 @@ class Tables:
     async def list_service_rows(self, call: HttpCall, query: TableQuery) -> Table:
         """Returns a table of the services, by default those first that need attention.
 
-        `search` looks in the names, versions, tags, health, states and interfaces of the rows. Services that have lost
-        all their instances are `dead` if those failed, and otherwise `empty`.
+        `search` looks in names, and in the versions and tags of the rows. `text` also looks in health, states and
+        interfaces. Services that have lost all their instances are `dead` if those failed, and otherwise `empty`.
         """
         start = position_in(query.next)
         await catch_up(call)
@@ -164,7 +165,7 @@ class Tables:
     async def list_machines(self, call: HttpCall, query: TableQuery) -> Table:
         """Returns a table of the machines, by default those first that need attention.
 
-        `search` looks in addresses, names, services, health, states and interfaces.
+        `search` looks in addresses, names and services. `text` also looks in health, states and interfaces.
         """
         start = position_in(query.next)
         await catch_up(call)
@@ -252,7 +253,8 @@ async def _table(call: HttpCall, query: TableQuery, start: int, entries: list[_E
         count_some(interfaces, row.interfaces)
         count_some(tags, entry.tags)
         if (
-            finds(query.search, [entry.text], _terms(row))
+            finds(query.search, [entry.text])
+            and finds(query.text, [entry.text], _terms(row))
             and query.health in (None, row.health)
             and (not query.tag or query.tag in entry.tags)
             and (not query.interface or query.interface in row.interfaces)

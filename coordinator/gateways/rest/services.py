@@ -244,8 +244,8 @@ class Service(Struct, kw_only=True):
 async def read_service(call: HttpCall, query: ServiceQuery) -> Reply[Service] | web.Response:
     """Returns the instances of a service.
 
-    `search` looks in ids, and in addresses with their ports. `text` also looks in states with their notes and authors,
-    and in tags, metadata, zones, versions and weights.
+    `search` looks in ids and addresses, and also takes `address:port`. `text` also looks in ports, in states with their
+    notes and authors, and in tags, metadata, zones, versions and weights.
 
     The ETag changes with each change of the service, and is the same on all nodes. With `wait` and the last ETag in
     If-None-Match, the reply comes when there is a change.
@@ -301,13 +301,15 @@ def _is_wanted(call: HttpCall, query: ServiceQuery, found: instances.Instance) -
     if query.metadata and query.metadata not in (*found.metadata, *pairs):
         return False
     host = f"[{found.address}]" if ":" in found.address else found.address
-    identity = f"{found.full_id} {found.address}", f"{host}:{found.port}"
+    identity, endpoint = f"{found.full_id} {found.address}", f"{host}:{found.port}"
+    if not finds(query.search, [identity], [endpoint.lower()]):
+        return False
     author, _ = _signature(call.node.state.get(state_key(found.service, found.id)))
     # The details are joined as in the dashboard's table, so that a copied cell is found.
     details = filter(None, (_note(found), author and f"by {author}", *found.tags, *pairs))
-    texts = *identity, ", ".join(details), found.zone, found.version
+    texts = identity, endpoint, ", ".join(details), found.zone, found.version
     terms = found.state.status, str(found.weight)
-    return finds(query.search, identity) and finds(query.text, texts, terms)
+    return finds(query.text, texts, terms)
 
 
 def audience_of(call: HttpCall, proxies: bool | None) -> Audience:

@@ -41,6 +41,7 @@ class SessionsQuery(Struct, kw_only=True):
     """Parameters for listing sessions."""
 
     search: Search = ""
+    text: Search = ""
     limit: Limit = 500
     next: Next | None = None
     local: Local = False
@@ -133,11 +134,12 @@ class SessionReader:
     async def list_sessions(self, call: HttpCall, query: SessionsQuery) -> Sessions:
         """Returns the open sessions, a page at a time.
 
-        `search` looks in ids, users, protocols, metadata and first keys.
+        `search` looks in ids, users, protocols, metadata and first keys. `text` also takes `etcd` or `native` for
+        sessions without a protocol.
         """
         after = 0 if query.next is None else _position(query.next)
         await call.read(local=query.local)
-        found, text, slicer = list[Session](), query.search, TimeSlicer(call.node.user)
+        found, slicer = list[Session](), TimeSlicer(call.node.user)
         room = call.node.limits.range_reply_size_bytes_max
         while True:
             records, more = client_sessions.list_sessions(call.node, after, BATCH)
@@ -145,7 +147,7 @@ class SessionReader:
                 if slicer.due:
                     await slicer.pause()
                 session = _session(call, self._system, record)
-                if text and not _contains(call, session, text):
+                if (query.search or query.text) and not _is_found(call, session, query):
                     continue
                 room -= len(msgspec.json.encode(session))
                 if len(found) == query.limit or (found and room < 0):
@@ -167,7 +169,8 @@ class SessionReader:
         left_s = await _time_left(call, id)
         if (record := node.state.session(id)) is None:
             raise _not_found(signed_id(id))
-        owned = map(node.state.get, islice(node.readable_keys_of(id), KEYS_SHOWN))
+        keys = _shown_keys(call, id)
+        owned = map(node.state.get, keys)
         grace_ms = record.disconnect_grace_ms
         session = _session(call, self._system, record)
         return SessionDetails(
@@ -176,25 +179,26 @@ class SessionReader:
             left_s=left_s,
             owned=[entry(kv, keys_only=True) for kv in owned if kv is not None],
             may_close=node.may_use_session(id),
-            etag=_etag(call, id),
+            etag=etag_of(keys, session.keys),
             display_names=await _services(call, [session]),
         )
 
 
-def _etag(call: HttpCall, id: int) -> str:
-    return etag_of(list(call.node.readable_keys_of(id)))
+def _shown_keys(call: HttpCall, id: int) -> list[bytes]:
+    return list(islice(call.node.readable_keys_of(id), KEYS_SHOWN))
 
 
 async def _services(call: HttpCall, sessions: list[Session]) -> dict[str, str] | UnsetType:
     return await display_names(call, (each.metadata.get("service", "") for each in sessions))
 
 
-def _contains(call: HttpCall, session: Session, text: str) -> bool:
+def _is_found(call: HttpCall, session: Session, query: SessionsQuery) -> bool:
     service = call.caller.catalog.display_name(session.metadata.get("service", ""))
     shown_metadata = session.metadata | ({"service": service} if service else {})
     pairs = (" ".join(map("=".join, each.items())) for each in (session.metadata, shown_metadata))
     texts = session.id, session.user or "", session.protocol, session.first_key or "", *pairs
-    return finds(text, texts, () if session.protocol else ("etcd", "native", "etcd or native"))
+    terms = () if session.protocol else ("etcd", "native", "etcd or native")
+    return finds(query.search, texts) and finds(query.text, texts, terms)
 
 
 def _position(next: str) -> int:
@@ -264,7 +268,8 @@ async def close_session(call: HttpCall, query: WhichSession) -> Closed:
     """Ends a session, and deletes its keys."""
     if (conditions := Conditions.of(call.request)).match is not None:
         await call.read()
-        conditions.require(_etag(call, session_id(session_of(query.id))))
+        id = session_id(session_of(query.id))
+        conditions.require(etag_of(_shown_keys(call, id), call.node.state.session_key_count(id)))
     closed = await client_sessions.close_session(call.node, session_of(query.id), call.deadline_s())
     return Closed(revision=closed.revision, deleted=closed.deleted)
 

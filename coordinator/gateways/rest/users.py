@@ -46,6 +46,7 @@ class AccountsQuery(Struct, kw_only=True):
     """Parameters for listing users or roles."""
 
     search: Search = ""
+    text: Search = ""
     name: Annotated[
         str, Meta(description="Only the one with exactly this name. The reply then has its `etag`.")
     ] = ""
@@ -115,7 +116,7 @@ class Roles(Struct, kw_only=True):
 async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
     """Returns the user itself; with the role root, all users, a page at a time.
 
-    `search` looks in names, roles, and the descriptions of tokens, or else their ids.
+    `search` looks in names. `text` also looks in roles, and in the descriptions of tokens, or else their ids.
     """
     node = call.node
     await call.read()
@@ -130,7 +131,7 @@ async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
             etag=etag_of_account(user) if query.name else UNSET,
         )
         labels = (token.description or token.id for token in found.tokens)
-        return found if finds(query.search, (user.name, *user.roles, *labels)) else None
+        return found if finds(query.text, (user.name, *user.roles, *labels)) else None
 
     def users(after: str) -> Iterable[model.User]:
         if node.rights.root:
@@ -144,7 +145,7 @@ async def list_users(call: HttpCall, query: AccountsQuery) -> Users:
 async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
     """Returns the user's roles; with the role root, all, a page at a time.
 
-    `search` looks in names, and in the `grants` if those are asked for.
+    `search` looks in names. `text` also looks in the `grants` if those are asked for.
     """
     await call.read()
 
@@ -168,7 +169,7 @@ async def list_roles(call: HttpCall, query: RolesQuery) -> Roles:
             else:
                 names = grant.name, call.caller.catalog.display_name(grant.name)
                 texts += (f"--{grant.purpose} {name}" for name in names)
-        return found if finds(query.search, texts, terms) else None
+        return found if finds(query.text, texts, terms) else None
 
     found, next = await _page(call, query, roles, describe)
     named = (grant.name for each in found for grant in each.grants or ())
@@ -198,14 +199,15 @@ async def _page(
     """Returns a page, and the token of the next one.
 
     `above` yields the records with a greater name, in ascending order. `describe` returns the item for a record, or
-    None if the search does not find it.
+    None if `text` does not find it.
     """
     after = position_of(query.next).decode(errors="replace")
     items, last, slicer = list[ItemT](), "", TimeSlicer(call.node.user)
     room = call.node.limits.range_reply_size_bytes_max
     while records := list(islice(above(after), BATCH)):
         for record in records:
-            if query.name in ("", record.name) and (item := await describe(record)) is not None:
+            named = query.name in ("", record.name) and finds(query.search, [record.name])
+            if named and (item := await describe(record)) is not None:
                 room -= len(msgspec.json.encode(item))
                 if len(items) == query.limit or (items and room < 0):
                     return items, token_of(last.encode())

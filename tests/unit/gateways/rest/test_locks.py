@@ -78,6 +78,8 @@ async def test_pages_and_filters(rest: Rest, monkeypatch) -> None:
     assert (lock["name"], lock["holders"], lock["waiting"], "next" in last) == ("a", 1, 1, False)
     (first,) = lock["contenders"]
     assert (first["session"], first["value"]) == (holder, "/locks/a/write-2")
+    assert not (await rest.get("/locks?search=native")).json["locks"]
+    assert (await rest.get("/locks?text=native")).json["locks"]
     for query, name in (("search=b", "B"), ("path=/locks/a/", "a"), (f"session={waiter}", "a")):
         (lock,) = (await listed(rest, query))["locks"]
         assert lock["name"] == name

@@ -232,6 +232,8 @@ async def test_filters_by_endpoint_metadata_and_any_text(rest: Rest) -> None:
     for query, ids in (
         ("search=10.0.0.1:80", "a"),
         ("search=[FD00::8]:81", "b"),
+        ("search=81", ""),
+        ("text=81", "b"),
         ("metadata=team", "ab"),
         ("metadata=team%3Dp", "b"),
         ("metadata=team%3Dpay%3D1", "a"),

@@ -21,10 +21,8 @@ const REMOVED_MAX = 100;
  * @param {Listing} listing
  */
 export function readInstances(service, listing) {
-  const { search, ...others } = listing.query(...FILTERS);
   return read(`/services/${encodeURIComponent(service)}`, {
-    ...others,
-    text: search,
+    ...listing.query(...FILTERS),
     attention_first: true,
     limit: PAGE,
     // One more shows whether there are more.

@@ -34,14 +34,18 @@ export class Listing {
   }
 
   /**
-   * Returns parameters for a request: those of these names that have a value, and the page.
+   * Returns parameters for a request: those of these names that have a value, and the page. The field `search`
+   * becomes the parameter `text`, which looks in all columns.
    *
    * @param {...string} names
    */
   query(...names) {
     // A text that was copied from a table or a log often has spaces around it.
-    const wanted = (name) => (name === "search" ? this.text(name).trim() : this.text(name));
-    const given = names.map((name) => [name, encodeURIComponent(wanted(name)) || null]);
+    const given = names
+      .map((name) =>
+        name === "search" ? ["text", this.text(name).trim()] : [name, this.text(name)],
+      )
+      .map(([name, value]) => [name, encodeURIComponent(value) || null]);
     return { ...Object.fromEntries(given), next: this.tokens.at(-1) };
   }
 
