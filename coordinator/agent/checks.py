@@ -62,7 +62,7 @@ class Running:
         self.initial = self.result = reported(check.definition.status, "")
         self.published = self.result
         """The result for the catalog, where a change of only the output is put off."""
-        self.counter = ResultCounter.of(self.plan, None)
+        self.counter = ResultCounter.of(self.plan, None, self.initial.status)
         self.pace = NotePace()
         self.expires_at = math.inf
         """The deadline of the result, on the loop's clock. Reports and restored results have one."""
@@ -74,7 +74,8 @@ class Running:
     def inherit(self, result: InstanceState, expires_at: float) -> None:
         """Continues from an earlier result, which keeps its deadline."""
         self.result = self.published = result
-        self.counter, self.expires_at = ResultCounter.of(self.plan, result), expires_at
+        self.counter = ResultCounter.of(self.plan, result, self.initial.status)
+        self.expires_at = expires_at
 
     def extended(self, deadline: float, old_ttl_s: float, now: float) -> float:
         """Returns a report's deadline, postponed by as much as the TTL has grown, unless it has passed."""

@@ -65,7 +65,8 @@ class ScheduledCheck:
         except InvalidCheck as error:
             self.error = str(error)
         current = known is not None and is_current(fields, instance, known)
-        self.counter = ResultCounter.of(self.check, known.state if known and current else None)
+        state = known.state if known and current else None
+        self.counter = ResultCounter.of(self.check, state, fields.get("initial"))
         self.had_result = False
         """Whether the catalog had a result of this periodic check when the instance last changed."""
         self.pace = NotePace()

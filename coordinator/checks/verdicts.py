@@ -21,6 +21,7 @@ class ResultCounter:
     __slots__ = (
         "_failures",
         "_failures_needed",
+        "_initial",
         "_successes",
         "_successes_needed",
         "_warning_at",
@@ -33,7 +34,10 @@ class ResultCounter:
         successes_before_passing: int,
         status: str | None,
         failures_before_warning: int = 0,
+        initial: str | None = None,
     ) -> None:
+        self._initial = initial
+        """The status that clients see while `status` is None."""
         self._warning_at = failures_before_warning
         self._failures_needed = failures_before_critical
         self._successes_needed = successes_before_passing
@@ -42,7 +46,7 @@ class ResultCounter:
         """`passing`, `warning` or `critical`; None: there have not been enough runs."""
 
     @classmethod
-    def of(cls, check: Check | None, known: InstanceState | None) -> Self:
+    def of(cls, check: Check | None, known: InstanceState | None, initial: str | None) -> Self:
         """Returns a counter that continues from the result `known`. An invalid check is given as None."""
         status = known.status if known is not None and known.status in RESULTS else None
         if check is None:
@@ -52,6 +56,7 @@ class ResultCounter:
             check.successes_before_passing,
             status,
             check.failures_before_warning,
+            initial,
         )
 
     def observe(self, passed: bool) -> str | None:
@@ -66,7 +71,7 @@ class ResultCounter:
             self._failures += 1
             if self._failures >= self._failures_needed:
                 self.status = "critical"
-            elif self._failures == self._warning_at and self.status == "passing":
+            elif self._failures == self._warning_at and (self.status or self._initial) == "passing":
                 self.status = "warning"
         return self.status
 

@@ -78,6 +78,10 @@ async def test_failures_before_warning(agent, consul, at):
             await api.put("agent/service/register", {"Name": "web", "Check": check})
             await until(lambda: has("passing"))
         await until(lambda: has("warning"))
+        await api.put("agent/service/deregister/web")
+        never_passes = {"Name": "web", "ID": "new", "Check": check | {"Status": "passing"}}
+        assert (await api.put("agent/service/register", never_passes)).status == 200
+        await until(lambda: has("warning"))
 
 
 @pytest.mark.ci
