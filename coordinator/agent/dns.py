@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import math
+import random
 import struct
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from ipaddress import ip_address
+from operator import itemgetter
 
 import structlog
 
 from coordinator.agent.host import AgentHost
 from coordinator.agent.memory import LastAnswers
-from coordinator.agent.nodes import ANONYMOUS, Reply
+from coordinator.agent.nodes import ANONYMOUS, Reply, Unavailable
 from coordinator.agent.outage import KnownTokens, staleness, trust_s
 from coordinator.agent.recursors import Recursors
 from coordinator.gateways.consul.errors import ConsulError
@@ -25,22 +28,34 @@ from coordinator.gateways.consul.services.host_protocol import (
     PARTIAL,
 )
 from coordinator.gateways.dns.forwarding import Address, Forwarder
-from coordinator.gateways.dns.messages import STALE_ANSWER, code_of
+from coordinator.gateways.dns.messages import (
+    MESSAGE_SIZE_BYTES_MAX,
+    STALE_ANSWER,
+    ServerInfo,
+    code_of,
+    read_answer,
+    write_answer,
+)
 from coordinator.gateways.dns.names import Labels, read_domain
 from coordinator.gateways.dns.queries import (
     AA,
+    HEADER,
     NOERROR,
     NXDOMAIN,
     OPT,
-    QUESTION_AT,
     RA,
     SERVFAIL,
     TC,
     Query,
 )
+from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.interface import STALE
 
 ATTEMPT_S = 1.0
+PATIENCE_S = 1.5
+"""How long a query waits for the nodes before it gets the last answer. Resolvers give up after 2 s (RFC 8767)."""
+SILENT_S = 10.0
+"""After a query has found all nodes silent, the last answers are served at once for this long, or until one replies."""
 QUESTIONS_MAX = 256
 """In progress at the same time; further ones get SERVFAIL, or the last answer."""
 REMEMBERED_SIZE_BYTES_MAX = 2 * 1024 * 1024
@@ -48,6 +63,8 @@ REFUSED_S = 2.0
 """How long a refused token is not sent again."""
 LOG_PERIOD_S = 60.0
 
+_INFO = ServerInfo(DnsSettings().dns_udp_size_bytes_max)
+_WHOLE, _SHORTENED = "whole", "shortened"
 _USUAL_DOMAIN = (b"consul",)
 _EMPTY_OPTIONS = struct.Struct(">BH6xH")
 _HINT = "set acl.tokens.dns to a token with the policy builtin/dns, or let the user dns discover the services"
@@ -69,7 +86,8 @@ class Answers(Forwarder):
         named = filter(None, (host.options.domain, host.options.alt_domain))
         self._domains = sorted(map(read_domain, named), key=len, reverse=True)
         self._remembered: LastAnswers[bytes] = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
-        self._waiting = 0
+        self._lookups: set[asyncio.Task[bytes | None]] = set()
+        self._silent_until = -math.inf
         self._token = ""
         """That with which the remembered answers were found."""
         self._refused: dict[str, float] = {}
@@ -85,6 +103,12 @@ class Answers(Forwarder):
                 return answer and _with_flags(answer, RA if self._resolvers else 0, hidden)
         return await super().ask(query, packet, stream=stream)
 
+    async def close(self) -> None:
+        """Ends the lookups that have outlasted their queries."""
+        for lookup in self._lookups:
+            lookup.cancel()
+        await asyncio.gather(*self._lookups, return_exceptions=True)
+
     def _wishes(self, query: Query, stream: bool, own: Labels) -> dict[str, object]:
         """Returns the parameters for the agent's settings. `own`: the domain that the name is in, if any."""
         name = query.labels[: -len(own)]
@@ -98,42 +122,82 @@ class Answers(Forwarder):
     ) -> bytes | None:
         if (token := self._host.token_of_caller(self._host.tokens["dns"])) != self._token:
             self._token, self._remembered = token, LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
-        question = query.question.lower(), query.flags, query.edns, query.udp_size, stream
-        age_s_max = min(self._config.age_s_max, trust_s(self._host))
-        last = self._remembered.get(question, min(age_s_max, self._tokens.age_s_max(token)))
-        nodes, answer = self._host.nodes, None
-        if (last is None or not nodes.down) and self._waiting < QUESTIONS_MAX:
-            self._waiting += 1
-            try:
-                wishes = self._wishes(query, stream, own)
-                parameters = [*(staleness(age_s_max) or ["consistent"]), *["tcp"] * stream]
-                parameters += (f"{name}={value}" for name, value in wishes.items())
-                reply = await self._find(packet, "&".join(parameters))
-                answer = reply.checked()
-                if wishes and FOLLOWED not in reply.headers:
-                    hint = "upgrade the nodes, and give them a dns_consul_domain"
-                    self._warn("a node ignores dns_config and the agent's domains", hint=hint)
-            except ConsulError as error:
-                if error.code == 403:
-                    self._warn("the cluster refuses the agent's DNS queries", reason=error.message)
-                    self._remembered.drop(question)
-                    return None
-            finally:
-                self._waiting -= 1
-        if answer is not None and (last is None or code_of(answer) != SERVFAIL):
-            if code_of(answer) == NXDOMAIN and PARTIAL in reply.headers:
-                name = b".".join(query.labels).decode(errors="replace")
-                self._warn(
-                    "DNS finds no such name, perhaps for lack of rights", name=name, hint=_HINT
-                )
-            if code_of(answer) in (NOERROR, NXDOMAIN):
-                self._remembered.put(question, answer, len(answer))
-            return _marked(answer, query, stream) if STALE in reply.headers else answer
-        if last is None:
+        known, answer = self._last(query, stream) is not None, None
+        if not (known and self._host.nodes.down) and len(self._lookups) < QUESTIONS_MAX:
+            lookup = asyncio.create_task(self._look_up(query, packet, stream, own))
+            self._lookups.add(lookup)
+            lookup.add_done_callback(self._lookups.discard)
+            silent = asyncio.get_running_loop().time() < self._silent_until
+            patience_s = 0 if silent else PATIENCE_S
+            await asyncio.wait([lookup], timeout=patience_s if known else None)
+            answer = lookup.result() if lookup.done() else None
+        if answer is not None and code_of(answer) != SERVFAIL:
+            return answer
+        last = self._last(query, stream)
+        return answer if last is None else self._rewritten(last, query, stream)
+
+    @property
+    def _age_s_max(self) -> float:
+        return min(self._config.age_s_max, trust_s(self._host))
+
+    async def _look_up(
+        self, query: Query, packet: bytes, stream: bool, own: Labels
+    ) -> bytes | None:
+        """Returns the answer of a node, and remembers it."""
+        wishes, clock = self._wishes(query, stream, own), asyncio.get_running_loop().time
+        parameters = [*(staleness(self._age_s_max) or ["consistent"]), *["tcp"] * stream]
+        parameters += (f"{name}={value}" for name, value in wishes.items())
+        began, token = clock(), self._token
+        try:
+            reply = await self._find(packet, "&".join(parameters))
+            self._silent_until = -math.inf
+            answer = reply.checked()
+        except ConsulError as error:
+            if error.code == 403:
+                self._warn("the cluster refuses the agent's DNS queries", reason=error.message)
+                self._remembered = LastAnswers(REMEMBERED_SIZE_BYTES_MAX)
+            elif isinstance(error, Unavailable) and clock() - began > ATTEMPT_S / 2:
+                # Nodes that fail at once delay nobody, so the next query may wait for them.
+                self._silent_until = clock() + SILENT_S
             return None
-        # The id, and the case of the name.
-        start = packet[:2] + last[0][2:QUESTION_AT] + query.question
-        return _marked(start + last[0][len(start) :], query, stream)
+        if wishes and FOLLOWED not in reply.headers:
+            hint = "upgrade the nodes, and give them a dns_consul_domain"
+            self._warn("a node ignores dns_config and the agent's domains", hint=hint)
+        if code_of(answer) == NXDOMAIN and PARTIAL in reply.headers:
+            name = b".".join(query.labels).decode(errors="replace")
+            self._warn("DNS finds no such name, perhaps for lack of rights", name=name, hint=_HINT)
+        if code_of(answer) in (NOERROR, NXDOMAIN) and token == self._token:
+            self._remember(answer, query, stream)
+        return _marked(answer, query, stream) if STALE in reply.headers else answer
+
+    def _remember(self, answer: bytes, query: Query, stream: bool) -> None:
+        """Keeps an answer. One that was shortened for a datagram does not replace the whole one."""
+        _, flags, _, count, _, _ = HEADER.unpack_from(answer)
+        limited = not (stream or query.edns) and 0 < self._config.udp_answer_limit <= count
+        forms: list[str | int] = [_WHOLE]
+        if flags & TC or limited:
+            forms = [_room(query, stream), _SHORTENED] if count else []
+        for form in forms:
+            self._remembered.put((query.labels, query.type, form), answer, len(answer))
+
+    def _last(self, query: Query, stream: bool) -> bytes | None:
+        """Returns the newest answer that is whole or was shortened to this query's size, or else any shortened one."""
+        age_s_max = min(self._age_s_max, self._tokens.age_s_max(self._token))
+        *suitable, shortened = (
+            self._remembered.get((query.labels, query.type, form), age_s_max)
+            for form in (_WHOLE, _room(query, stream), _SHORTENED)
+        )
+        found = min(filter(None, suitable), key=itemgetter(1), default=shortened)
+        return None if found is None else found[0]
+
+    def _rewritten(self, last: bytes, query: Query, stream: bool) -> bytes:
+        """Returns a remembered answer with the flags, the options and the size that this query asks for."""
+        answer, limit = read_answer(query, last), self._config.udp_answer_limit
+        if not (stream or query.edns) and 0 < limit < len(answer.records):
+            start = random.randint(0, len(answer.records) - limit)
+            some = answer.records[start : start + limit]
+            answer = replace(answer, records=some, more=bool(self._config.enable_truncate))
+        return _marked(write_answer(query, answer, _INFO, _room(query, stream)), query, stream)
 
     async def _find(self, packet: bytes, parameters: str) -> Reply:
         """Returns the reply of a node. Host names that the recursors don't know are left to the node's resolver."""
@@ -169,6 +233,10 @@ class Answers(Forwarder):
             log.warning(event, **fields)
 
 
+def _room(query: Query, stream: bool) -> int:
+    return MESSAGE_SIZE_BYTES_MAX if stream else min(query.udp_size, _INFO.udp_size)
+
+
 def _with_flags(answer: bytes, add: int = 0, remove: int = 0) -> bytes:
     flags = int.from_bytes(answer[2:4]) & ~remove | add
     return answer[:2] + flags.to_bytes(2) + answer[4:]
@@ -176,8 +244,7 @@ def _with_flags(answer: bytes, add: int = 0, remove: int = 0) -> bytes:
 
 def _marked(answer: bytes, query: Query, stream: bool) -> bytes:
     """Returns an answer as one that may be outdated: not authoritative, and with an extended error if that fits."""
-    room = 65_535 if stream else query.udp_size
     marked = answer[:-2] + STALE_ANSWER
     ends_with_options = _EMPTY_OPTIONS.unpack(answer[-_EMPTY_OPTIONS.size :]) == (0, OPT, 0)
-    fits = query.edns and ends_with_options and len(marked) <= room
+    fits = query.edns and ends_with_options and len(marked) <= _room(query, stream)
     return _with_flags(marked if fits else answer, remove=AA)

@@ -39,6 +39,7 @@ class Folder:
         self._registry = self._path / "registrations.json"
         self._results = self._path / "results.json"
         self._tokens = self._path / "acl-tokens.json"
+        self._authentication_off = self._path / "authentication-off"
 
     def node_id(self) -> str:
         """Returns the id of the host, which is created at the first start. Raises ConfigError."""
@@ -85,6 +86,17 @@ class Folder:
         """An empty one is forgotten. Raises ConfigError or OSError."""
         tokens = {name: each for name, each in (self.tokens() | {kind: token}).items() if each}
         private.replace(self._tokens, msgspec.json.encode(tokens))
+
+    def authentication_was_off(self) -> bool:
+        """Returns whether the cluster had authentication off when the agent last heard from it."""
+        return self._authentication_off.exists()
+
+    def save_authentication(self, *, off: bool) -> None:
+        """Raises OSError."""
+        if off:
+            private.replace(self._authentication_off, b"")
+        else:
+            self._authentication_off.unlink(missing_ok=True)
 
     def results(self) -> tuple[dict[str, SavedResult], float]:
         """Returns the saved results by the ids of their checks, and the Unix time at which they were saved."""

@@ -59,6 +59,8 @@ class AgentHost:
         self._first = config
         self._load = load
         self._folder = folder
+        self.authentication_was_off = folder.authentication_was_off()
+        """Whether the cluster had authentication off when it last replied, even if that was before a restart."""
         self.tokens = self._tokens_of(config)
         """By their kinds; see `Options.tokens`."""
         self._ignored = config.ignored
@@ -178,6 +180,14 @@ class AgentHost:
             self.tokens[kind] = token
             self.sync.wake()
             log.info("a token was set through the API", kind=kind)
+
+    async def note_authentication(self, *, off: bool) -> None:
+        if off != self.authentication_was_off:
+            self.authentication_was_off = off
+            try:
+                await asyncio.to_thread(self._folder.save_authentication, off=off)
+            except OSError as error:
+                log.error("can't save whether authentication is off", reason=str(error))
 
     async def _adopt(self, registry: Registry) -> None:
         if (remembered := registry.remembered()) != self.registry.remembered():

@@ -259,7 +259,12 @@ class Nodes:
                         await sink(response)
                         return Reply(response.status, response.headers, b"")
                     reply = Reply(response.status, response.headers, await response.read())
-        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
+        except aiohttp.ClientConnectorError as error:
+            # The error's own text contains the repr of the TLS context.
+            reason = error.__cause__ or error.strerror
+            text = f"Cannot connect to host {error.host}:{error.port}: {reason}"
+            raise _Failed(text, sent=False) from None
+        except aiohttp.ConnectionTimeoutError as error:
             raise _Failed(str(error), sent=False) from None
         except (aiohttp.ClientError, OSError) as error:
             raise _Failed(str(error) or "the node does not answer", sent=True) from None

@@ -80,9 +80,9 @@ class KnownTokens:
         return known is not None and known.ends_at_s <= asyncio.get_running_loop().time()
 
     def _of_services(self) -> set[str]:
-        """Returns the tokens with which programs have registered, also before the agent was restarted."""
-        services = self._host.registry.services.values()
-        return {self._host.token_of_caller(each.token) for each in services if not each.from_file}
+        """Returns the tokens with which programs and files have registered, also before the agent was restarted."""
+        tokens = (each.registrant for each in self._host.registry.services.values())
+        return {self._host.token_of_caller(token) for token in tokens if token is not None}
 
     def age_s_max(self, token: str) -> float:
         """Returns how old an answer to a token may be: older ones were given with rights that it may have lost."""

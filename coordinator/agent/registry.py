@@ -36,6 +36,11 @@ class LocalService(msgspec.Struct, frozen=True):
     """With which it is written to the catalog; empty: the default."""
     from_file: bool = False
 
+    @property
+    def registrant(self) -> str | None:
+        """The token that its caller has sent, or that its file names. It is None if the file names no token."""
+        return None if self.from_file and not self.token else self.token
+
 
 class LocalCheck(msgspec.Struct, frozen=True):
     """A check of a service, or of the host."""

@@ -18,11 +18,12 @@ from coordinator.gateways.consul.services.host_protocol import CONTROL, NONE, RE
 AGE_S_MAX = 30.0
 """How long an answer of the cluster is used, as with Consul's `acl.token_ttl`; in an outage, until that is over."""
 ANSWERS_MAX = 4_096
+_UNKNOWN = "the rights of this token are not known"
 
 
 def _require(level: int | None, access: int) -> None:
     if level is None:
-        raise Unavailable("the rights of this token are not known")
+        raise Unavailable(_UNKNOWN)
     if level < access:
         raise ConsulError(403, "Permission denied")
 
@@ -87,9 +88,14 @@ class Rights:
         return {id: access.get(name, self._presumed(token, id)) for id, name in names.items()}
 
     def _presumed(self, token: str, id: str) -> int | None:
-        """In an outage, a token may change what it has registered, unless its rights are known to have changed."""
+        """In an outage, a token may change what it has registered, unless its rights are known to have changed.
+
+        If authentication was last off, and the agent's settings expect no tokens, every caller may.
+        """
+        if self._host.authentication_was_off and not self._host.options.expects_tokens:
+            return WRITE
         service, sent = self._host.registry.services.get(id), self._host.token_of_caller(token)
-        own = service is not None and not service.from_file and service.token == token
+        own = service is not None and service.registrant == token
         changed = self._tokens.age_s_max(sent) < math.inf or self._host.sync.denied.get(id) == sent
         return WRITE if own and not changed else None
 
@@ -121,7 +127,11 @@ class Rights:
         if (await self._access(token, [name])).get(name, WRITE) < WRITE:
             raise ConsulError(403, "Permission denied")
 
-    async def readable(self, token: str) -> set[str]:
-        """Returns the ids of the services that the caller may see, with the host."""
+    async def readable(self, token: str, ids: set[str]) -> set[str]:
+        """Returns those of `ids` that the caller may see. Raises if unknown rights would leave the result empty."""
         found = await self._by_id(token, [HOST, *self._host.registry.services])
-        return {id for id, level in found.items() if level is not None and level >= READ}
+        levels = {id: level for id, level in found.items() if id in ids}
+        visible = {id for id, level in levels.items() if level is not None and level >= READ}
+        if not visible and None in levels.values():
+            raise Unavailable(_UNKNOWN)
+        return visible

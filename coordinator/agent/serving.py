@@ -137,7 +137,9 @@ async def running(
         stack.push_async_callback(runner.cleanup)
         for each in http:
             await web.SockSite(runner, each, backlog=BACKLOG).start()
-        listener = _dns_listener(host, known, places)
+        answers = Answers(host, places.recursors, known)
+        stack.push_async_callback(answers.close)
+        listener = _dns_listener(answers, places)
         stack.push_async_callback(listener.drain, STOP_S)
         for each in tcp:
             stack.callback((await loop.create_server(listener.connection, sock=each)).close)
@@ -171,12 +173,11 @@ def _bound(address: Address, kind: socket.SocketKind) -> socket.socket:
     return bound
 
 
-def _dns_listener(host: AgentHost, known: KnownTokens, places: Places) -> Listener:
+def _dns_listener(answers: Answers, places: Places) -> Listener:
     defaults = DnsSettings()
     local = all(is_loopback(address) for address, _ in places.dns)
     rates = None if local else ResponseRateLimit(defaults.dns_large_answers_per_s_max)
     info = ServerInfo(defaults.dns_udp_size_bytes_max, recursive=bool(places.recursors))
-    answers = Answers(host, places.recursors, known)
     return Listener(Responder(None, info, rates), answers, defaults.dns_tcp_idle_ms / 1000)
 
 

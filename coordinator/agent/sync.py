@@ -62,6 +62,10 @@ class Wanted(Protocol):
         """Returns a service, or the host; None: there is none."""
         ...
 
+    async def note_authentication(self, *, off: bool) -> None:
+        """Keeps for the next start whether the cluster has authentication off."""
+        ...
+
 
 class Sync:
     """Sends heartbeats, and writes what differs. All these requests can be repeated."""
@@ -179,6 +183,8 @@ class Sync:
             body = await self.ask("PUT", protocol.HEARTBEAT, b"", token, former=former)
             pulse = msgspec.json.decode(body, type=protocol.Pulse)
         except (ConsulError, msgspec.DecodeError) as error:
+            if isinstance(error, ConsulError) and error.code == 403:
+                await self._wanted.note_authentication(off=False)
             self._nodes.down = isinstance(error, Unavailable)
             kind = "no node can be reached" if self._nodes.down else str(error)
             if kind != self._trouble:
@@ -205,6 +211,7 @@ class Sync:
         self._former = [name for name, ended in pulse.former.items() if ended]
         if self._former:
             self.wake()
+        await self._wanted.note_authentication(off=not pulse.authentication)
         return True
 
     async def repair(self) -> None:
@@ -291,10 +298,13 @@ class Sync:
             await self._update_listed()
         # Until the reply, either version may be there.
         written = self._written.pop(id, None)
-        if written is not None and entry is not None and mark is None:
+        lost = written is not None and entry is not None and mark is None
+        if lost and id == HOST:
+            log.warning("the cluster has marked this host as failed or removed it; it joins again")
+        elif lost:
             log.warning(
                 "the catalog has lost an entry of this host, which the agent registers again",
-                id=id or "host",
+                id=id,
                 remedy="to remove it for good, deregister it at the agent",
             )
         hold_s = self._identity.ttl_s / 5

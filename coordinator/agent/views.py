@@ -7,6 +7,7 @@ import contextlib
 import hashlib
 import time
 from collections import Counter
+from collections.abc import Iterable
 
 import msgspec
 from aiohttp import web
@@ -46,9 +47,9 @@ class Views:
             ("GET", "health/service/name/*", self.health_by_name),
         )
 
-    async def _visible(self, request: web.Request) -> list[str]:
-        """Returns the ids of the services that the caller may see; the first may be the host."""
-        readable = await self._rights.readable(token_of(request))
+    async def _visible(self, request: web.Request, ids: Iterable[str]) -> list[str]:
+        """Returns those of `ids` that the caller may see; the first may be the host."""
+        readable = await self._rights.readable(token_of(request), set(ids))
         return sorted(readable & {HOST, *self._host.registry.services})
 
     async def describe(self, request: web.Request) -> web.Response:
@@ -74,7 +75,7 @@ class Views:
 
     async def services(self, request: web.Request) -> web.Response:
         matches = Filter(request.query.get("filter", ""), replies.Service)
-        found = map(self._service, filter(None, await self._visible(request)))
+        found = map(self._service, await self._visible(request, self._host.registry.services))
         return reply({service.id: service for service in found if matches(service)})
 
     async def service(self, request: web.Request) -> web.Response:
@@ -96,21 +97,23 @@ class Views:
 
     async def checks(self, request: web.Request) -> web.Response:
         matches = Filter(request.query.get("filter", ""), replies.Check)
-        found = (check for id in await self._visible(request) for check in self._checks(id))
+        registry = self._host.registry
+        ids = [*registry.maintenance, *(check.service_id for check in registry.checks.values())]
+        found = (check for id in await self._visible(request, ids) for check in self._checks(id))
         return reply({check.check_id: check for check in found if matches(check)})
 
     async def health_by_id(self, request: web.Request) -> web.Response:
         id = request.match_info["name"]
-        if not id or id not in await self._visible(request):
+        if not id or id not in await self._visible(request, [id]):
             missing = {"AggregatedStatus": "critical", "Service": None, "Checks": None}
             return as_wanted(request, missing, f"ServiceId {id} not found", 404)
         status, document = self._health(id)
         return as_wanted(request, document, status, STATUSES[status])
 
     async def health_by_name(self, request: web.Request) -> web.Response:
-        name, ids = request.match_info["name"], await self._visible(request)
-        services = self._host.registry.services
-        found = [self._health(id) for id in ids if id and services[id].definition.name == name]
+        name, services = request.match_info["name"], self._host.registry.services
+        ids = [id for id, service in services.items() if service.definition.name == name]
+        found = [self._health(id) for id in await self._visible(request, ids)]
         if not found:
             return as_wanted(request, [], f"ServiceName {name} Not Found", 404)
         worst = max((status for status, _ in found), key=list(STATUSES).index)

@@ -18,9 +18,10 @@ from coordinator.gateways.dns.queries import (
     TC,
     UDP_SIZE_BYTES_PLAIN,
     Query,
+    skip_name,
 )
-from coordinator.gateways.dns.records import Record, wire_of
-from coordinator.gateways.dns.subsets import for_client
+from coordinator.gateways.dns.records import Record, read_record, wire_of
+from coordinator.gateways.dns.subsets import for_client, ring_of
 
 MESSAGE_SIZE_BYTES_MAX = 65_535
 SHUFFLED_MAX = 64
@@ -29,6 +30,7 @@ _POINTERS_END = 0x4000
 _RECORD_SIZE_BYTES_MIN = 12
 _ANNOUNCED_SIZE_BYTES_MAX = 1_232
 """The OPT record of an answer says how large queries may be. This size crosses networks unfragmented."""
+_CONTENT_SIZE = struct.Struct(">8xH")
 _OPTIONS = struct.Struct(">BHHIH")
 STALE_ANSWER = struct.pack(">4H", 6, 15, 2, 3)
 """The end of an OPT record: the length of its options, and the extended error 3 (RFC 8914)."""
@@ -138,6 +140,22 @@ def _fitting(
         if end + (with_pointers if end <= _POINTERS_END else with_names) > message.room:
             return first[:count]
     return first
+
+
+def read_answer(query: Query, message: bytes) -> Answer:
+    """Returns what `write_answer` has encoded for the same name and type, as an answer that is not authoritative."""
+    _, flags, _, answers, authorities, additionals = HEADER.unpack_from(message)
+    end, parts = HEADER.size + len(query.question), []
+    for _ in range(answers + authorities + additionals):
+        name_at, body_at = end, skip_name(message, end)
+        if message[name_at] >= 0xC0:
+            name_at = int.from_bytes(message[name_at:body_at]) % _POINTERS_END
+        end = body_at + _CONTENT_SIZE.size + _CONTENT_SIZE.unpack_from(message, body_at)[0]
+        parts.append((message[name_at : skip_name(message, name_at)], message[body_at:end]))
+    addresses = dict(parts[answers + authorities :])
+    records = ring_of([read_record(body, addresses) for _, body in parts[:answers]], wire_of)
+    domain, authority = parts[answers] if authorities else (b"", b"")
+    return Answer(flags & 0xF, records, authority, len(domain), own=False, more=bool(flags & TC))
 
 
 def code_of(message: bytes) -> int:

@@ -109,7 +109,8 @@ def _read_name(packet: bytes, position: int) -> tuple[tuple[bytes, ...], int]:
     return tuple(labels), position + 1
 
 
-def _skip_name(packet: bytes, position: int) -> int:
+def skip_name(packet: bytes, position: int) -> int:
+    """Returns the end of the name that begins at `position`. Raises ValueError or IndexError."""
     while size := packet[position]:
         if size >= 0xC0:
             return position + 2
@@ -126,7 +127,7 @@ def _with_options(
     found = query
     for number in range(before + additionals):
         root = packet[position] == 0
-        position = _skip_name(packet, position)
+        position = skip_name(packet, position)
         type, size, ttl, length = _RECORD.unpack_from(packet, position)
         position += _RECORD.size + length
         if position > len(packet):

@@ -37,6 +37,15 @@ def wire_of(record: Record) -> bytes:
     return record.wire
 
 
+def read_record(body: bytes, addresses: Mapping[bytes, bytes]) -> Record:
+    """Returns a record from its encoding without the name. `addresses` has the `extra` of each encoded target."""
+    wire = QUESTION_NAME + body
+    target_at = {SRV: _TARGET_AT_SRV, NS: _TARGET_AT_NS}.get(_HEAD.unpack_from(body)[0])
+    if target_at and (extra := addresses.get(wire[target_at:])):
+        return Record(wire, target_at, extra)
+    return Record(wire)
+
+
 def _body(type: int, ttl: int, content: bytes) -> bytes:
     return _HEAD.pack(type, IN, ttl, len(content)) + content
 
