@@ -84,12 +84,13 @@ def test_quotas_and_the_audit_log(page, root):
     row.get_by_text("1 of 1 full").wait_for()
     rows(page, "Usage").get_by_text("root").wait_for()
     check_view(page, "quotas")
-    with notice(page, '"1k" is no whole number'):
-        for text in ("1k", "2000"):
-            row.get_by_role("button", name="Edit").click()
-            dialog.get_by_label("Keys").fill(text)
-            page.keyboard.press("Enter")
-            dialog.wait_for(state="detached")
+    row.get_by_role("button", name="Edit").click()
+    dialog.get_by_label("Keys").fill("1k")
+    page.keyboard.press("Enter")
+    dialog.get_by_text('"1k" is no whole number').wait_for()
+    assert dialog.get_by_label("Keys").input_value() == "1k"
+    dialog.get_by_label("Keys").fill("2000")
+    page.keyboard.press("Enter")
     row.get_by_text("1 of 2,000").wait_for()
     row.get_by_role("button", name="Delete").click()
     dialog.get_by_role("button", name="Delete").click()

@@ -363,3 +363,29 @@ def test_a_second_click_does_not_close_the_secret_of_a_token(page, colleague):
     check_view(page, "token-secret")
     button(page, "dialog Done").click()
     page.get_by_role("dialog").wait_for(state="detached")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", ["Rename", "Delete-all", "Delete"])
+def test_a_busy_key_is_named_and_can_be_included(page, colleague, name):
+    colleague.do(put("/@/busy"), put("/@/calm"))
+    page.goto(colleague.fill("/#/keys?key=/@/busy" if name == "Delete" else "/#/keys?folder=/@/"))
+    button(page, name.replace("-", " ")).click()
+    dialog, regardless = page.get_by_role("dialog"), page.get_by_label("Also include")
+    dialog.wait_for()
+    assert not regardless.count()
+    colleague.do(put("/@/busy"))
+    confirm(page)
+    assert not regardless.is_checked()
+    assert "/busy" in dialog.inner_text() and "/calm" not in dialog.inner_text()
+    check_view(page, f"busy-{name.lower()}")
+    regardless.check()
+    colleague.do(put("/@/busy"))
+    if name == "Rename":
+        confirm(page)
+        dialog.get_by_text("keys at the target already").wait_for()
+        assert regardless.is_checked() and "/busy" in dialog.inner_text()
+        check_view(page, "mistake-in-field")
+        page.get_by_label("New name").fill("/free/")
+    confirm(page)
+    assert colleague.send("GET", "/key?name=/@/busy").status == 404

@@ -44,6 +44,10 @@ def leave_a_draft(page):
 
 
 def assert_fresh(page):
+    page.wait_for_function("() => !window.memory")
+    page.get_by_role("tree").wait_for()
+    assert page.url.endswith("/#/keys")
+    page.goto(KEY)
     page.locator(".value").get_by_text("loaded").wait_for()
     assert "typed" not in page.content() + page.url and not page.evaluate("window.memory")
 

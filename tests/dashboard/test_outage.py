@@ -63,6 +63,7 @@ def test_lost_majority(page, nodes, root):
     log_in(page, "root", "wrong")
     page.get_by_role("alert").get_by_text("password is wrong").wait_for()
     log_in(page, "root")
+    page.goto("/#/services/web")
     main.get_by_text("web-1").first.wait_for()
     for tab in page.get_by_role("navigation", name="Views").get_by_role("link").all():
         view = tab.get_attribute("href").removeprefix("#/")

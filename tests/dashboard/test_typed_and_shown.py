@@ -224,3 +224,26 @@ def test_only_json_is_called_invalid_json(page, client):
         page.get_by_role("heading", name=key).wait_for()
         page.get_by_role("button", name="Edit").click()
         assert ("No valid JSON" in page.locator(".remarks").inner_text()) == warned, key
+
+
+def test_a_list_from_source_code_is_split_at_its_commas(page, client):
+    client.put_flag("source", FLAG)
+    page.goto("/#/flags/source")
+    page.get_by_role("button", name="Add a rule").click()
+    page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+    text = """1, 2,\n"a", "b",\n'c', 'd, e',\nO'Neil, 3"""
+    page.evaluate("(text) => navigator.clipboard.writeText(text)", text)
+    page.get_by_label("Value").press("Control+V")
+    assert page.get_by_label("Value").input_value() == """1, 2, a, b, c, "d, e", O'Neil, 3"""
+    page.get_by_role("button", name="Cancel").click()
+
+
+def test_an_unusable_version_offers_no_restore(page, client):
+    for value in ("{}", "{", '{"a": 1}'):
+        client.put("/config/mended/default.json", value)
+    page.goto("/#/keys?key=/config/mended/default.json&show=history")
+    broken = page.locator(".history .version").nth(1)
+    broken.locator(".unfold").click()
+    broken.get_by_text("can't be used").wait_for()
+    assert not broken.get_by_text("Restore").count()
+    assert page.get_by_role("button", name="Restore revision").count() == 1

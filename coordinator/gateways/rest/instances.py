@@ -19,7 +19,7 @@ from coordinator.gateways.http_framework.calls import HttpCall
 from coordinator.gateways.http_framework.conditions import IF_MATCH
 from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
 from coordinator.gateways.http_framework.values import Id, session_of
-from coordinator.gateways.rest.last_healthy import conditions_for
+from coordinator.gateways.rest.last_healthy import write_if_match
 from coordinator.gateways.rest.sessions import Alive, TtlSeconds, renew, ttl_ms_of
 from coordinator.state.model import Access, KeyValue, signed_id
 
@@ -214,15 +214,15 @@ class WhoseInstance(Which, kw_only=True):
 
 async def set_state(call: HttpCall, query: WhoseInstance, body: StateChange) -> Changed:
     """Sets the state of an instance, for example to take it out of service."""
-    revision = await registration.set_state(
-        call.node,
-        query.service,
-        query.instance,
-        _status(body.state),
-        body.reason,
-        call.deadline_s(),
-        session=query.owner(),
-        conditions=await conditions_for(call, query.service, query.instance),
+    node, service, id, session = call.node, query.service, query.instance, query.owner()
+    status, deadline = _status(body.state), call.deadline_s()
+    revision = await write_if_match(
+        call,
+        service,
+        id,
+        lambda conditions: registration.set_state(
+            node, service, id, status, body.reason, deadline, session=session, conditions=conditions
+        ),
     )
     return Changed(revision=revision)
 
@@ -230,9 +230,13 @@ async def set_state(call: HttpCall, query: WhoseInstance, body: StateChange) -> 
 async def deregister(call: HttpCall, query: WhoseInstance) -> Changed:
     """Removes an instance."""
     node, service, id, session = call.node, query.service, query.instance, query.owner()
-    conditions = await conditions_for(call, service, id)
-    removed = await registration.deregister(
-        node, service, id, call.deadline_s(), session=session, conditions=conditions
+    removed = await write_if_match(
+        call,
+        service,
+        id,
+        lambda conditions: registration.deregister(
+            node, service, id, call.deadline_s(), session=session, conditions=conditions
+        ),
     )
     metadata = instance_sessions.metadata_of(service, id)
     await instance_sessions.close_if_unused(node, metadata, removed.session, call.deadline_s())

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
-from typing import NamedTuple
+import random
+from collections.abc import Awaitable, Callable, Container, Sequence
+from typing import NamedTuple, TypeVar
 
 from coordinator.catalog.encoding import check_service_field, definition_key, state_key
 from coordinator.catalog.instances import Instance, portable_id
-from coordinator.errors import outdated
+from coordinator.catalog.writes import ATTEMPTS_MAX, changed_meanwhile
+from coordinator.errors import RequestError, outdated
 from coordinator.gateways.http_framework.calls import HttpCall
 from coordinator.gateways.http_framework.conditions import Conditions, etag_of
 from coordinator.gateways.http_framework.many_keys import nothing_new
@@ -15,12 +17,19 @@ from coordinator.gateways.rest.services import catch_up
 from coordinator.state.commands import Compare, Selector, unchanged
 from coordinator.work.steps import TimeSlicer
 
+T = TypeVar("T")
+
 
 async def _other_healthy(
     call: HttpCall, service: str, ids: Container[str], slicer: TimeSlicer
 ) -> Instance | None:
-    """Returns a healthy instance of a service that has none of these ids, if there is one."""
-    for each in call.caller.catalog.service(service):
+    """Returns a healthy instance of a service that has none of these ids, if there is one.
+
+    The search begins at a random place, so that repeated attempts do not all depend on the same busy instance.
+    """
+    instances = list(call.caller.catalog.service(service))
+    start = random.randint(0, len(instances))
+    for each in instances[start:] + instances[:start]:
         await slicer.step()
         if each.healthy and each.id not in ids:
             return each
@@ -55,7 +64,7 @@ async def impact_of(call: HttpCall, instances: Sequence[Instance]) -> Impact:
     return Impact(stranded, remaining, etag_of(facts, stranded))
 
 
-async def conditions_for(call: HttpCall, service: str, id: str) -> tuple[Compare, ...]:
+async def _conditions_for(call: HttpCall, service: str, id: str) -> tuple[Compare, ...]:
     """Checks `If-Match` for an instance, and returns the comparisons for its transaction. Raises RequestError.
 
     They include an instance that stays healthy, so that of two operators who drain the last two, one gets a warning.
@@ -74,3 +83,20 @@ async def conditions_for(call: HttpCall, service: str, id: str) -> tuple[Compare
         compares.append(unchanged(definition_key(each.service, each.id), each.mod_revision))
         compares.append(nothing_new(Selector(state_key(each.service, each.id)), seen))
     return tuple(compares)
+
+
+async def write_if_match(
+    call: HttpCall, service: str, id: str, write: Callable[[tuple[Compare, ...]], Awaitable[T]]
+) -> T:
+    """Calls `write` with the comparisons that enforce `If-Match` for an instance. Raises RequestError.
+
+    The comparisons can fail although the client's condition still holds, so that is checked again after a race.
+    """
+    for _ in range(ATTEMPTS_MAX):
+        conditions = await _conditions_for(call, service, id)
+        try:
+            return await write(conditions)
+        except RequestError as error:
+            if error.reason != "OUTDATED":
+                raise
+    raise changed_meanwhile()

@@ -52,6 +52,8 @@ JSON_LINES, CSV = "application/jsonl", "text/csv"
 
 SUMMARY_PAGE = 500
 """The number of keys that a summary takes from the state at a time."""
+SUMMARY_NAMES_MAX = 10
+"""The largest number of recently written keys that a summary names."""
 
 _BLIND = Mode(overwrite=True, blind=True)
 
@@ -121,6 +123,9 @@ class SummaryQuery(Struct, kw_only=True):
 
     prefix: Prefix | None = None
     key: Annotated[bytes, Meta(description="One key, instead of `prefix`.")] | None = None
+    since: (
+        Annotated[Revision, Meta(description="Report the keys written after this revision.")] | None
+    ) = None
 
 
 class ExportSummary(Struct, kw_only=True):
@@ -130,6 +135,10 @@ class ExportSummary(Struct, kw_only=True):
     keys: Annotated[int, Meta(description="The number of all selected keys.")]
     left_out: Annotated[int, Meta(description="How many of them an export or a copy leaves out.")]
     movable: Annotated[bool, Meta(description="Whether all of them can be renamed.")]
+    written: Annotated[int, Meta(description="How many of them were written after `since`.")] = 0
+    first_written: Annotated[
+        list[str], Meta(description="The first few written keys, as text for display.")
+    ]
 
 
 class ImportQuery(Struct, kw_only=True):
@@ -332,7 +341,9 @@ class SubtreeApi:
                 raise invalid("prefix", "excludes key")
             selector = Selector(one_key(node.limits, query.key))
         await call.read()
-        found = ExportSummary(revision=node.state.revision, keys=0, left_out=0, movable=True)
+        found = ExportSummary(
+            revision=node.state.revision, keys=0, left_out=0, movable=True, first_written=[]
+        )
         after, slicer = b"", TimeSlicer(node.user)
         while True:
             wanted = Range(selector, found.revision, SUMMARY_PAGE, start_after=after)
@@ -344,6 +355,10 @@ class SubtreeApi:
                 found.keys += 1
                 found.left_out += not TABLE[kind].copied
                 found.movable = found.movable and self._is_movable(kv, kind)
+                if query.since is not None and kv.mod_revision > query.since:
+                    found.written += 1
+                    if found.written <= SUMMARY_NAMES_MAX:
+                        found.first_written.append(kv.key.decode(errors="backslashreplace"))
             if not page.more:
                 return found
 
@@ -384,7 +399,9 @@ class SubtreeApi:
                 plan.compares.append(nothing_new(selector, revision))
                 plan.ops[:0] = [DeleteRange(Selector(key)) for key in missing]
             if (shown := query.revision) is not None:
-                plan.compares += [nothing_new(Selector(key), shown) for key in (*keys, *missing)]
+                await _require_unwritten(node, (*keys, *missing), shown)
+                if keys and not query.replace:
+                    _guard(plan, keys, revision)
             if (written := await plan.run()) is not None:
                 texts = [*plan.notes.values()].count(TEXT_LEFT_OUT)
                 return Imported(
@@ -396,9 +413,31 @@ class SubtreeApi:
             if shown is not None and plan.revisions:
                 message = "only a part is written, as others have changed keys meanwhile"
                 raise RequestError(Status.ABORTED, "KEY_CHANGED", message)
-            if shown is not None:
-                raise outdated()
         raise keys_changed()
+
+
+async def _require_unwritten(node: UserNode, keys: Sequence[bytes], revision: int) -> None:
+    """Raises RequestError if one of the keys was written after a revision."""
+    slicer = TimeSlicer(node.user)
+    for key in keys:
+        await slicer.step()
+        if (kv := node.state.get(key)) is not None and kv.mod_revision > revision:
+            raise outdated()
+
+
+def _guard(plan: Plan, ascending: Sequence[bytes], revision: int) -> None:
+    """Makes a plan fail if one of the keys is written after a revision.
+
+    If there is no room for a comparison of each key, their whole range is compared. That is only the second choice,
+    because the range may contain other keys that are busy, or that the user may not read.
+    """
+    former = plan.compares
+    plan.compares = [*former, *(nothing_new(Selector(key), revision) for key in ascending)]
+    try:
+        plan.check_size()
+    except RequestError:
+        span = Selector(ascending[0], ascending[-1] + b"\0")
+        plan.compares = [*former, nothing_new(span, revision)]
 
 
 async def _parse(

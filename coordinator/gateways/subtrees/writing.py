@@ -225,15 +225,24 @@ class Plan:
                 error.message += f"; a part is written: try again, or run `coordctl undo {undo}`"
             raise
 
-    def _transactions(self) -> list[tuple[UserNode, Txn]]:
-        """A transaction has one author. So other owners get one each, and the deletes then come last."""
-        user, compares, ops = self._user, tuple(self.compares), tuple(self.ops)
-        owned = [put for pairs in self._owned.values() for _, put in pairs]
+    def check_size(self) -> None:
+        """Raises RequestError if the plan is too large for one transaction."""
         more = many_keys.OPERATION_OVERHEAD_BYTES * len(self._znodes) + self._acl_bytes
         more += sum(len(each.key) for each in self._znodes) + sum(
             len(each.key) for each in self._folders
         )
-        many_keys.check_size(user.limits, compares, (*ops, *owned), more)
+        many_keys.check_size(
+            self._user.limits, self.compares, (*self.ops, *self._owned_puts()), more
+        )
+
+    def _owned_puts(self) -> list[Put]:
+        return [put for pairs in self._owned.values() for _, put in pairs]
+
+    def _transactions(self) -> list[tuple[UserNode, Txn]]:
+        """A transaction has one author. So other owners get one each, and the deletes then come last."""
+        user, compares, ops = self._user, tuple(self.compares), tuple(self.ops)
+        owned = self._owned_puts()
+        self.check_size()
         if not (ops or owned or self._folders_change):
             return []
         puts = tuple(op for op in ops if isinstance(op, Put))

@@ -29,9 +29,15 @@ export const outdated = () => new Failure(412, { reason: "OUTDATED" });
 /** Returns a warning for a preview. */
 export const caution = (...text) => h("p", { class: "caution", role: "alert" }, text);
 
+/** Returns whether other input might avoid an error. That is not so if the login has ended or the node has failed. */
+const isCorrectable = (error) =>
+  !(error instanceof Failure) ||
+  (error.status >= 400 && error.status < 500 && error.status !== 401);
+
 /**
  * Shows a preview, and applies it if the user confirms. If the node refuses it as outdated, shows a new preview, with
- * what the user has typed. Returns whether the change was made.
+ * what the user has typed. After a mistake in a field, shows the same preview with the error.
+ * Returns whether the change was made.
  *
  * @param {string} name Identifies the dialog. Each name needs a row in tests/dashboard/test_confirmations.py.
  * @param {() => Promise<Preview>} load Reads the current data. It throws if the change is no longer possible.
@@ -40,10 +46,13 @@ export const caution = (...text) => h("p", { class: "caution", role: "alert" }, 
 export async function confirmChange(name, load, failed = showFailure) {
   const typed = {};
   try {
-    for (let again = false; ; again = true) {
-      const { title, text, details, action, etag, apply, ...options } = await load();
-      // A double click on a button loads the preview twice.
-      if (!again && document.querySelector("dialog[open]")) return false;
+    let preview = await load();
+    // A double click on a button loads the preview twice.
+    if (document.querySelector("dialog[open]")) return false;
+    let again = false;
+    let mistake = "";
+    for (;;) {
+      const { title, text, details, action, etag, apply, ...options } = preview;
       const content = h(
         "div",
         { class: "stack", "data-preview": name },
@@ -54,6 +63,7 @@ export async function confirmChange(name, load, failed = showFailure) {
           ),
         text && h("p", null, text),
         details,
+        mistake && h("p", { class: "fault", role: "alert" }, mistake),
       );
       const values = await showForm(title, content, action, { ...options, typed, wary: again });
       if (!values) return false;
@@ -65,7 +75,10 @@ export async function confirmChange(name, load, failed = showFailure) {
         );
         return true;
       } catch (error) {
-        if (!(error instanceof Failure && OUTDATED.includes(error.reason))) throw error;
+        again = error instanceof Failure && OUTDATED.includes(error.reason);
+        mistake = again ? "" : /** @type {Error} */ (error).message;
+        if (again) preview = await load();
+        else if (!options.fields?.length || !isCorrectable(error)) throw error;
       }
     }
   } catch (error) {

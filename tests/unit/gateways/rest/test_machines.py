@@ -208,3 +208,22 @@ async def test_of_two_who_drain_the_last_two_instances_at_once_one_is_refused(te
     replies = await asyncio.gather(*map(drain, paths))
     assert sorted(reply.status for reply in replies) == [200, 412]
     assert (await teams.do("root", "GET", MACHINE)).json["last_healthy_of"] == ["shop"]
+
+
+async def test_a_racing_write_to_another_instance_does_not_refuse_a_drain(teams, monkeypatch):
+    racing, set_state = ["2", "3"], registration.set_state
+
+    async def after_a_race(*arguments, **options):
+        while racing:
+            await register(teams, "shop", racing.pop(), port=81)
+        return await set_state(*arguments, **options)
+
+    for id in "123":
+        await register(teams, "shop", id)
+    monkeypatch.setattr(registration, "set_state", after_a_race)
+    path = "/api/v1/services/shop/1"
+    etag = (await teams.do("root", "GET", path)).json["etag"]
+    await teams.do(
+        "root", "POST", f"{path}/state", {"state": "draining"}, **{"If-Match": f'"{etag}"'}
+    )
+    assert not racing and teams.catalog.instance("shop", "1").state.status == "draining"

@@ -4,6 +4,8 @@ import { numberIn, stringify } from "../lib/json.js";
 
 /** As in CSV, commas separate the values. A value in quotes may contain commas, and doubles its own quotes. */
 const VALUE = /\s*"((?:[^"]|"")*)"\s*(?=,|$)|[^,]+/g;
+/** In source code, a value in either kind of quotes may contain commas. */
+const LITERAL = /\s*(?:"[^"]*"|'[^']*')\s*(?=,|$)|[^,]+/g;
 
 /** @param {string} text */
 export function valuesIn(text) {
@@ -20,20 +22,20 @@ export const textOfValues = (values) =>
     .join(", ");
 
 /**
- * Returns the cells of a pasted column or row, without the quotes and the final commas that they have in source code.
+ * Returns the cells of a pasted column or row, without their quotes. If a line ends with a comma, the text is a list
+ * from source code, in which commas also separate the values within a line.
  *
  * @param {string} text
  */
-export const cellsIn = (text) =>
-  text
-    .split(/[\t\r\n]/)
-    .map((cell) =>
-      cell
-        .trim()
-        .replace(/,$/, "")
-        .replace(/^"([^"]*)"$/, "$1"),
-    )
+export function cellsIn(text) {
+  const lines = text.split(/[\t\r\n]/).map((line) => line.trim());
+  const cells = lines.some((line) => line.endsWith(","))
+    ? lines.flatMap((line) => line.match(LITERAL) ?? [])
+    : lines;
+  return cells
+    .map((cell) => cell.trim().replace(/^"([^"]*)"$|^'([^']*)'$/, "$1$2"))
     .filter(Boolean);
+}
 
 /**
  * Returns the list for a rule. The operator `==` finds "42" equal to 42, but `in` does not, so the list has both.

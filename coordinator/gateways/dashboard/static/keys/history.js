@@ -7,6 +7,7 @@ import { icon } from "../lib/icons.js";
 import { keyFields } from "../lib/keys.js";
 import { hasSecret, shownOnce } from "../lib/secrets.js";
 import { inLine, number, size, when } from "../lib/text.js";
+import { mayWrite } from "../server/account.js";
 import { change } from "../server/api.js";
 import { showChanges } from "./comparison.js";
 import { checkEntry, readEntry, readVersions } from "./entry.js";
@@ -30,6 +31,8 @@ export class History {
     this.opened = /** @type {Map<number, () => import("../lib/dom.js").Child>} */ (new Map());
     /** Whether one of them has had a secret. */
     this.hasSecrets = false;
+    /** Why programs can't use a version, by revision. A version is checked whenever it is opened or restored. */
+    this.faults = /** @type {Map<number, string | undefined>} */ (new Map());
     this.load();
   }
 
@@ -50,6 +53,13 @@ export class History {
     return (await readEntry(this.key, version.revision)).bytes;
   }
 
+  /** Asks the node why programs could not use a version. Returns the reason, if there is one. */
+  async #check(revision, bytes) {
+    const { fault } = await checkEntry(this.key, bytes);
+    this.faults.set(revision, fault);
+    return fault;
+  }
+
   /** Opens or closes a version. */
   async #toggle(index) {
     const versions = this.versions ?? [];
@@ -62,6 +72,8 @@ export class History {
           this.#bytesOf(versions[index]),
           this.#bytesOf(versions[index + 1]),
         ]);
+        // If this check fails, Restore repeats it and reports the error.
+        if (!deleted && mayWrite(this.key)) this.#check(revision, now).then(this.draw, () => {});
         const same = !deleted && !now.length && !before.length;
         this.hasSecrets ||= [before, now].some((bytes) => hasSecret(this.key, bytes));
         this.opened.set(
@@ -88,7 +100,7 @@ export class History {
   async #restore(version, entry) {
     try {
       const { bytes } = await readEntry(this.key, version.revision);
-      const { fault } = await checkEntry(this.key, bytes);
+      const fault = await this.#check(version.revision, bytes);
       if (fault) throw new Error(`That version can't be used: ${fault}`);
       await change("POST", "/restore", {
         ...keyFields(this.key, "key"),
@@ -116,6 +128,7 @@ export class History {
       { class: "history" },
       this.versions.map((version, index) => {
         const changes = this.opened.get(version.revision);
+        const fault = this.faults.get(version.revision);
         const current = version.revision === entry?.revision;
         return h(
           "li",
@@ -137,11 +150,12 @@ export class History {
               h("span", null, version.author ? inLine(version.author) : ""),
               h("span", { class: "quiet" }, version.deleted ? "deleted" : size(version.size)),
             ),
+            fault && h("span", { class: "badge", title: fault }, "can't be used"),
             current
               ? h("span", { class: "badge" }, "current")
               : !version.deleted &&
                   changeButton(
-                    writable,
+                    writable && !fault,
                     {
                       class: "small",
                       "aria-label": `Restore revision ${version.revision}`,

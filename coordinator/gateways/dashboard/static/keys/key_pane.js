@@ -10,11 +10,12 @@ import { hasSecret, maskedBytes, secretsButton } from "../lib/secrets.js";
 import { counted, inLine, number, showKey, size, when } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { mayWrite, mayWriteSome } from "../server/account.js";
+import { change } from "../server/api.js";
 import { hindrance } from "../server/connection.js";
 import { drafts, Editor } from "./editor.js";
 import { readEntry } from "./entry.js";
 import { History } from "./history.js";
-import { copyKeys, possibleMoves } from "./moving.js";
+import { copyKeys, possibleMoves, regardlessField } from "./moving.js";
 import { formsOf, showValue } from "./value.js";
 
 const FORMS = { json: "JSON", text: "Text", hex: "Hex" };
@@ -67,7 +68,7 @@ export class KeyPane {
 
   /** @param {{key: string}[]} changes */
   apply(changes) {
-    if (!changes.some((change) => change.key === this.key)) return;
+    if (!changes.some((each) => each.key === this.key)) return;
     this.load();
     this.history?.load();
   }
@@ -100,8 +101,10 @@ export class KeyPane {
 
   #delete() {
     const { key } = this;
+    let entry;
     return confirmChange("delete-key", async () => {
-      const entry = await readEntry(key);
+      const former = entry;
+      entry = await readEntry(key);
       return {
         title: "Delete this key?",
         text: [
@@ -110,10 +113,12 @@ export class KeyPane {
           " is deleted. Its history remains for a while.",
         ],
         details: this.#facts(entry),
+        fields: regardlessField(former),
         action: "Delete",
         danger: true,
         etag: entry.revision,
-        apply: (write) => write("DELETE", "/key", undefined, { name: keyToUrl(key) }),
+        apply: (write, { regardless }) =>
+          (regardless ? change : write)("DELETE", "/key", undefined, { name: keyToUrl(key) }),
       };
     });
   }

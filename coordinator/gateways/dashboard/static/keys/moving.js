@@ -4,7 +4,7 @@ import { caution, confirmChange, outdated } from "../confirm.js";
 import { attempt, notify, showDialog, showFailure } from "../lib/dialog.js";
 import { h, render } from "../lib/dom.js";
 import { keyFields, keyFromText, keyToUrl, textOfKey } from "../lib/keys.js";
-import { counted, number, showKey } from "../lib/text.js";
+import { counted, inLine, number, showKey } from "../lib/text.js";
 import { mayReadAll } from "../server/account.js";
 import { read, send, urlOf } from "../server/api.js";
 
@@ -12,8 +12,30 @@ const LEFT_OUT =
   "Keys of sessions, such as instances and locks, and the cluster's own records are left out.";
 
 /** Counts one key, or the keys with a prefix, and those of them that an export or a copy leaves out. */
-const summarise = (name, isPrefix = name.endsWith("/")) =>
-  read("/export/summary", { [isPrefix ? "prefix" : "key"]: keyToUrl(name) });
+const summarise = (name, isPrefix = name.endsWith("/"), since = undefined) =>
+  read("/export/summary", { [isPrefix ? "prefix" : "key"]: keyToUrl(name), since });
+
+/** Returns the checkbox of a repeated preview. Without it, a key that a program keeps writing would block the change. */
+export const regardlessField = (repeated) =>
+  repeated
+    ? [
+        {
+          name: "regardless",
+          label: "Also include what is written until I confirm",
+          checkbox: true,
+        },
+      ]
+    : [];
+
+const showWritten = ({ written, first_written: names }) =>
+  written > 0 &&
+  h(
+    "p",
+    null,
+    "Written since the last preview: ",
+    names.map((name, index) => [index > 0 && ", ", h("code", null, inLine(name))]),
+    written > names.length && ` and ${number(written - names.length)} more`,
+  );
 
 const showLeftOut = (subject, { keys, left_out: leftOut }) =>
   leftOut > 0 &&
@@ -44,8 +66,10 @@ export async function copyKeys(from, { move }) {
   const below = from.endsWith("/");
   const [action, done] = move ? ["Rename", "renamed"] : ["Copy", "copied"];
   let to = "";
+  let summary;
   const confirmed = await confirmChange("copy-keys", async () => {
-    const summary = await summarise(from);
+    const former = summary;
+    summary = await summarise(from, below, former?.revision);
     if (!movesOf(summary)[move ? "rename" : "copy"])
       throw new Error(`Keys that are gone, in use, or the cluster's own can't be ${done}.`);
     return {
@@ -55,8 +79,11 @@ export async function copyKeys(from, { move }) {
         h("code", null, showKey(from)),
         ` ${summary.keys === 1 ? "is" : "are"} ${done}, in one step. Existing keys are not overwritten.`,
       ],
-      details: !move && showLeftOut("The copy", summary),
-      fields: [{ name: "to", label: "New name", value: textOfKey(from) ?? "", code: true }],
+      details: [showWritten(summary), !move && showLeftOut("The copy", summary)],
+      fields: [
+        { name: "to", label: "New name", value: textOfKey(from) ?? "", code: true },
+        ...regardlessField(former),
+      ],
       action,
       etag: null,
       async apply(write, values) {
@@ -67,7 +94,7 @@ export async function copyKeys(from, { move }) {
           ...keyFields(from, "from"),
           ...keyFields(to, "to"),
           move,
-          revision: summary.revision,
+          revision: values.regardless ? null : summary.revision,
         };
         const { keys, left_out: leftOut } = await write("POST", "/copy", document);
         const rest = leftOut ? `; ${number(leftOut)} of sessions left out` : "";
@@ -83,9 +110,11 @@ export async function copyKeys(from, { move }) {
  *
  * @param {string} prefix
  */
-export const deleteKeys = (prefix) =>
-  confirmChange("delete-keys", async () => {
-    const summary = await summarise(prefix, true);
+export function deleteKeys(prefix) {
+  let summary;
+  return confirmChange("delete-keys", async () => {
+    const former = summary;
+    summary = await summarise(prefix, true, former?.revision);
     if (!summary.keys) throw new Error("The keys are gone already.");
     return {
       title: "Delete all these keys?",
@@ -95,13 +124,14 @@ export const deleteKeys = (prefix) =>
         summary.keys === 1 ? " is deleted." : " are deleted, in one step.",
         !summary.left_out && " If you export them first, you can restore them later.",
       ],
-      details: showLeftOut("An export", summary),
+      details: [showWritten(summary), showLeftOut("An export", summary)],
+      fields: regardlessField(former),
       action: "Delete all",
       danger: true,
       etag: null,
-      async apply(write) {
+      async apply(write, { regardless }) {
         const keys = keyFields(prefix, "prefix");
-        const compare = [{ ...keys, is: "<=", revision: summary.revision }];
+        const compare = regardless ? [] : [{ ...keys, is: "<=", revision: summary.revision }];
         const then = [{ delete: keys }];
         const run = async (transaction) => {
           if (!(await write("POST", "/txn", transaction)).succeeded) throw outdated();
@@ -116,6 +146,7 @@ export const deleteKeys = (prefix) =>
       },
     };
   });
+}
 
 /**
  * Lets the browser save all keys with a prefix in a file.
@@ -187,11 +218,10 @@ export async function importKeys(prefix) {
       "Delete keys that are not in the file",
     ),
   );
+  let summary;
   await confirmChange("import-keys", async () => {
-    const query = { prefix: keyToUrl(prefix) };
-    const { count, revision } = mayReadAll(prefix)
-      ? await read("/range", { ...query, limit: 1, keys_only: true })
-      : {};
+    const former = summary;
+    summary = mayReadAll(prefix) ? await summarise(prefix, true, former?.revision) : {};
     return {
       title: "Import",
       text: [
@@ -203,18 +233,24 @@ export async function importKeys(prefix) {
         ],
       ],
       details: [
-        count > 0 &&
+        summary.keys > 0 &&
           h(
             "p",
             null,
-            `This folder has ${counted(count, "key")}. Those that the file also has are overwritten.`,
+            `This folder has ${counted(summary.keys, "key")}. Those that the file also has are overwritten.`,
           ),
+        showWritten(summary),
         choices,
       ],
+      fields: regardlessField(former),
       action: "Import",
       etag: null,
-      async apply() {
-        const url = urlOf("/import", { ...query, revision, replace: replace ? 1 : null });
+      async apply(_write, { regardless }) {
+        const url = urlOf("/import", {
+          prefix: keyToUrl(prefix),
+          revision: regardless ? null : summary.revision,
+          replace: replace ? 1 : null,
+        });
         const result = await (await send(url, { method: "POST", body: file })).json();
         const deleted = result.deleted ? `, ${number(result.deleted)} deleted` : "";
         const leftOut = result.left_out ? `, ${number(result.left_out)} left out` : "";

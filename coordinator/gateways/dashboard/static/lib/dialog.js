@@ -62,6 +62,7 @@ export function showDialog(title, draw, { wide = false, sticky = false } = {}) {
  * @property {string} [value]
  * @property {string} [placeholder]
  * @property {boolean} [code] whether it is a name of a key
+ * @property {boolean} [checkbox] The value of a checkbox is "yes" if it is checked, and otherwise empty.
  */
 
 /**
@@ -90,6 +91,32 @@ export const ask = (title, text, action, options) =>
 export async function showForm(title, content, action, options = {}) {
   const { danger, wide, wary, fields = [], typed = {} } = options;
   const valueOf = (field) => typed[field.name] ?? field.value ?? "";
+  const textField = (field, index) =>
+    h(
+      "label",
+      null,
+      field.label,
+      h("input", {
+        class: field.code ? "code" : null,
+        value: valueOf(field),
+        placeholder: field.placeholder,
+        autocapitalize: "none",
+        spellcheck: "false",
+        autofocus: !wary && index === 0,
+        oninput: (event) => (typed[field.name] = event.target.value),
+      }),
+    );
+  const checkbox = (field) =>
+    h(
+      "label",
+      { class: "check" },
+      h("input", {
+        type: "checkbox",
+        checked: !!valueOf(field),
+        onchange: (event) => (typed[field.name] = event.target.checked ? "yes" : ""),
+      }),
+      field.label,
+    );
   const draw = (close) =>
     h(
       "form",
@@ -100,22 +127,7 @@ export async function showForm(title, content, action, options = {}) {
         },
       },
       content,
-      fields.map((field, index) =>
-        h(
-          "label",
-          null,
-          field.label,
-          h("input", {
-            class: field.code ? "code" : null,
-            value: valueOf(field),
-            placeholder: field.placeholder,
-            autocapitalize: "none",
-            spellcheck: "false",
-            autofocus: !wary && index === 0,
-            oninput: (event) => (typed[field.name] = event.target.value),
-          }),
-        ),
-      ),
+      fields.map((field, index) => (field.checkbox ? checkbox(field) : textField(field, index))),
       h(
         "footer",
         null,

@@ -63,10 +63,8 @@ export function endIfUserLeft() {
   discardDrafts();
   // The node may be slow to send the new page.
   render(document.body, "The login has ended. Loading …");
-  // The address keeps naming what is open, but loses the filters, which the user has typed.
-  const { view, name, parameters } = currentRoute();
-  const path = name ? `${view}/${encodeURIComponent(name)}` : view;
-  history.replaceState(null, "", linkTo(path, { key: parameters.key, folder: parameters.folder }));
+  // The rest of the address names what the user has opened or typed.
+  history.replaceState(null, "", linkTo(currentRoute().view));
   // A step in the browser's history would cancel the reload.
   window.addEventListener("hashchange", () => location.reload());
   location.reload();
