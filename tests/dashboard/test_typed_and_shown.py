@@ -235,6 +235,23 @@ def test_a_list_from_source_code_is_split_at_its_commas(page, client):
     page.evaluate("(text) => navigator.clipboard.writeText(text)", text)
     page.get_by_label("Value").press("Control+V")
     assert page.get_by_label("Value").input_value() == """1, 2, a, b, c, "d, e", O'Neil, 3"""
+    page.evaluate("(text) => navigator.clipboard.writeText(text)", '["a", 7]')
+    page.get_by_label("Value").clear()
+    page.get_by_label("Value").press("Control+V")
+    assert page.get_by_label("Value").input_value() == "a, 7"
+    page.get_by_role("button", name="Cancel").click()
+
+
+def test_a_condition_ignores_outer_spaces_and_needs_a_real_version(page, client):
+    client.put_flag("spaces", FLAG)
+    page.goto("/#/flags/spaces")
+    page.get_by_role("button", name="Add a rule").click()
+    page.get_by_label("Attribute", exact=True).fill(" plan ")
+    page.get_by_label("Value").fill(" pro ")
+    page.get_by_label("Comparison").select_option("is a version from")
+    page.get_by_role("button", name="Review changes").click()
+    page.get_by_text("needs a version").wait_for()
+    assert '[{"var":"plan"},">=","pro"]' in page.get_by_label("As JSON").input_value()
     page.get_by_role("button", name="Cancel").click()
 
 

@@ -275,14 +275,14 @@ async def change_rollout(call: HttpCall, query: ApplicationPath, body: Rollout) 
     for _ in range(ATTEMPTS_MAX):
         await call.read()
         kv = call.node.state.get(next_key)
-        following = _change(None if kv is None else read_next(kv.value), body)
-        ended = body.cancel or following.percent == 100
-        operations: list[Put | DeleteRange] = [DeleteRange(Selector(next_key))]
         same = [unchanged(next_key, 0 if kv is None else kv.mod_revision)]
         if conditions.match is not None:
             now = call.node.state.get(key)
             conditions.require(etag_of_keys([each for each in (now, kv) if each is not None]))
             same.append(as_found(key, now))
+        following = _change(None if kv is None else read_next(kv.value), body)
+        ended = body.cancel or following.percent == 100
+        operations: list[Put | DeleteRange] = [DeleteRange(Selector(next_key))]
         if not ended:
             operations = [Put(next_key, following.encode())]
         elif not body.cancel:

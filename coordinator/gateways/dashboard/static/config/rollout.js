@@ -25,8 +25,14 @@ export function rolloutButtons(path, key, changed) {
       const { value = "", next } =
         (await read(path)).documents.find((each) => each.key === key) ?? {};
       if (!next) throw new Error("The rollout has ended meanwhile.");
+      const labels = Object.entries(next.labels).map(([name, wanted]) => `${name}=${wanted}`);
+      const labelled = labels.length ? `, and all with ${labels.join(" and ")},` : "";
       const details = [
-        h("p", null, `${next.percent} % of the instances have these changes now:`),
+        h(
+          "p",
+          null,
+          inLine(`${next.percent} % of the instances${labelled} have these changes now:`),
+        ),
         showChanges(toUtf8(value), toUtf8(next.value), key),
       ];
       return { details, wide: true, etag: next.etag, ...describe(next) };

@@ -12,9 +12,9 @@ export const ONE_OF = "is one of";
 
 const isText = (value) => typeof value === "string";
 const asText = {
-  // A field would drop line ends.
-  read: (value) => (isText(value) && !/[\r\n]/.test(value) ? value : null),
-  write: (text) => text,
+  // A field drops line ends, and spaces around a pasted value are not meant. Such texts can only be edited as JSON.
+  read: (value) => (isText(value) && !/^\s|[\r\n]|\s$/.test(value) ? value : null),
+  write: (text) => text.trim(),
 };
 const asNumber = {
   read: (value) => (typeof value === "number" || value instanceof Number ? String(value) : null),
@@ -67,7 +67,7 @@ function conditionOf(rule) {
     const given = argumentsOf(rule, operator);
     if (given?.length !== (middle ? 3 : 2) || (middle && given[1] !== middle)) continue;
     const [attribute, value] = [given[0]?.var, read(given.at(-1))];
-    if (isText(attribute) && value !== null) return { attribute, test, value };
+    if (asText.read(attribute) !== null && value !== null) return { attribute, test, value };
   }
   return null;
 }
@@ -104,9 +104,8 @@ export function rowsOf(rule) {
 export function ruleOf(rows) {
   const write = ({ attribute, test, value }) => {
     const { operator, middle, write } = TESTS[test];
-    return {
-      [operator]: [{ var: attribute }, ...(middle ? [middle] : []), write(value, attribute)],
-    };
+    const name = attribute.trim();
+    return { [operator]: [{ var: name }, ...(middle ? [middle] : []), write(value, name)] };
   };
   const branches = rows.flatMap(({ conditions, variant }) => [
     conditions.length === 1 ? write(conditions[0]) : { and: conditions.map(write) },
@@ -122,11 +121,14 @@ export function ruleOf(rows) {
  */
 export function faultIn(rows) {
   for (const { attribute, test, value } of rows.flatMap((row) => row.conditions)) {
-    if (!attribute) return "Each condition needs an attribute.";
-    const isEmpty = test === ONE_OF ? !valuesIn(value).length : !value;
+    if (!attribute.trim()) return "Each condition needs an attribute.";
+    const isEmpty = test === ONE_OF ? !valuesIn(value).length : !value.trim();
     if (!TESTS[test].fixed && isEmpty) return `The condition for ${attribute} needs a value.`;
     if (TESTS[test].write === asNumber.write && isText(asNumber.write(value))) {
       return `The condition for ${attribute} needs a number.`;
+    }
+    if (TESTS[test].operator === "sem_ver" && !/^\s*v?\d+(\.\d+){0,2}([-+]\S+)?\s*$/i.test(value)) {
+      return `The condition for ${attribute} needs a version such as 1.2.0.`;
     }
   }
   return "";

@@ -22,16 +22,18 @@ export const textOfValues = (values) =>
     .join(", ");
 
 /**
- * Returns the cells of a pasted column or row, without their quotes. If a line ends with a comma, the text is a list
- * from source code, in which commas also separate the values within a line.
+ * Returns the cells of a pasted column or row, without their quotes. If it is in brackets, or a line ends with a comma,
+ * the text is a list from source code, in which commas also separate the values within a line.
  *
  * @param {string} text
  */
 export function cellsIn(text) {
-  const lines = text.split(/[\t\r\n]/).map((line) => line.trim());
-  const cells = lines.some((line) => line.endsWith(","))
-    ? lines.flatMap((line) => line.match(LITERAL) ?? [])
-    : lines;
+  const [, inner] = /^\s*\[([^[\]]*)\]\s*$/.exec(text) ?? [];
+  const lines = (inner ?? text).split(/[\t\r\n]/).map((line) => line.trim());
+  const cells =
+    inner || lines.some((line) => line.endsWith(","))
+      ? lines.flatMap((line) => line.match(LITERAL) ?? [])
+      : lines;
   return cells
     .map((cell) => cell.trim().replace(/^"([^"]*)"$|^'([^']*)'$/, "$1$2"))
     .filter(Boolean);
