@@ -389,3 +389,29 @@ def test_a_busy_key_is_named_and_can_be_included(page, colleague, name):
         page.get_by_label("New name").fill("/free/")
     confirm(page)
     assert colleague.send("GET", "/key?name=/@/busy").status == 404
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", ["pending"])
+def test_a_change_is_shown_as_pending_until_the_node_answers(page, colleague):
+    colleague.do(flag(50))
+    held, pending = [], page.get_by_text("has not confirmed your change yet")
+    page.route("**/flags/pending/off*", lambda route: held.append(route))
+    page.goto("/#/flags/pending")
+    button(page, "Switch off").click()
+    button(page, "dialog Switch off").click()
+    pending.wait_for()
+    held[0].continue_()
+    pending.wait_for(state="detached")
+    button(page, "Switch on").wait_for()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", ["finished"])
+def test_a_rollback_says_that_it_restores_a_rollout(page, colleague):
+    colleague.do(*ROWS["finish-rollout"].setup)
+    (document,) = json.loads(colleague.read("/config/@"))["documents"]
+    colleague.do(("POST", "/config/@/rollout", {"key": document["key"], "percent": 100}))
+    page.goto(colleague.fill(f"/#/{ROWS['roll-back'].view}"))
+    button(page, "Roll back.*").first.click()
+    page.get_by_text("This restores a rollout").wait_for()

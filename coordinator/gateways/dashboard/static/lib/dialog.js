@@ -155,12 +155,12 @@ export function percentIn(text) {
 }
 
 /**
- * Tells the user what happened, for a few seconds.
+ * Tells the user what happened, for a few seconds or `until` a promise is settled.
  *
  * @param {import("./dom.js").Child} text
- * @param {{failed?: boolean}} [options]
+ * @param {{failed?: boolean, until?: Promise<unknown>}} [options]
  */
-export function notify(text, { failed = false } = {}) {
+export function notify(text, { failed = false, until } = {}) {
   const notice = document.createElement("div");
   notice.className = failed ? "notice failed" : "notice";
   const remove = () => notice.remove();
@@ -174,7 +174,8 @@ export function notify(text, { failed = false } = {}) {
     ),
   );
   document.getElementById("notices")?.append(notice);
-  setTimeout(remove, failed ? 2 * NOTICE_MS : NOTICE_MS);
+  if (until) until.then(remove, remove);
+  else setTimeout(remove, failed ? 2 * NOTICE_MS : NOTICE_MS);
 }
 
 /** Tells the user about an error. */

@@ -76,6 +76,8 @@ function buttons(machine, changed) {
         text: [
           `Sets ${counted(now.in_service, "instance")} to draining: current work is finished, and callers send no more.`,
           now.partial && " Services that you may not see are left as they are.",
+          machine.instances.some((each) => !each.may_set_state) &&
+            " You may not drain all of them, and will be told which ones remain.",
         ],
         details: warnOfLast(now.last_healthy_of),
         fields: [REASON],

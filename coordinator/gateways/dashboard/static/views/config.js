@@ -3,7 +3,7 @@
 import { nameInKeys, readReports, refusals, showPrograms } from "../config/programs.js";
 import { rolloutButtons } from "../config/rollout.js";
 import { applicationTable } from "../config/table.js";
-import { confirmChange } from "../confirm.js";
+import { caution, confirmChange } from "../confirm.js";
 import { changeButton, readOnly } from "../controls.js";
 import { showChanges } from "../keys/comparison.js";
 import { toUtf8 } from "../lib/bytes.js";
@@ -455,6 +455,11 @@ export class ConfigView extends SplitView {
         title: `Roll back to revision ${number(revision)}?`,
         text: gap,
         details: [
+          turned.some(({ key, after }) => key.endsWith("+next") && after != null) &&
+            caution(
+              "This restores a rollout, so some instances get its version. ",
+              "To avoid that, roll back to a revision before the rollout began.",
+            ),
           h("p", null, "This changes ", counted(turned.length, "document"), ", in one step:"),
           h("div", null, showDifferences(turned)),
         ],
