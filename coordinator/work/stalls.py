@@ -5,6 +5,7 @@ While the timer of `lateness.py` is overdue, a thread samples the loop's stack.
 
 from __future__ import annotations
 
+import gc
 import sys
 import threading
 import time
@@ -79,10 +80,25 @@ class StallMonitor:
         while not self._stopped.wait(max(self._due_at - time.monotonic(), 0.0) + SAMPLE_PAUSE_S):
             ticks = self._ticks
             if time.monotonic() > self._due_at + SAMPLE_PAUSE_S / 2:
-                places = list(_places(sys._current_frames().get(watched)))
+                places = _sample(watched)
                 tick, earlier = self._samples
                 earlier = earlier[1 - SAMPLES_MAX :] if tick == ticks else ()
                 self._samples = ticks, (*earlier, " < ".join(places[:FRAMES_MAX]))
+
+
+def _sample(thread: int) -> list[str]:
+    """Returns the places in the stack of another thread.
+
+    On Python 3.11, creating a frame object can start a garbage collection. Its finalizers let the other thread go on
+    and free that frame, which crashes the process. So the collector is off meanwhile.
+    """
+    collecting = gc.isenabled()
+    gc.disable()
+    try:
+        return list(_places(sys._current_frames().get(thread)))
+    finally:
+        if collecting:
+            gc.enable()
 
 
 def _places(frame: FrameType | None) -> Iterator[str]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+import threading
 import time
 
 import pytest
@@ -34,6 +36,12 @@ def test_the_log_names_what_held_the_loop(monkeypatch):
         timer.tick(time.monotonic(), time.monotonic())
     assert measures.loop_stalls >= 1
     assert lines[0]["event"] == "the event loop stalled" and "hold_the_loop" in lines[0]["cause"]
+
+
+def test_no_collection_can_begin_during_a_sample(monkeypatch):
+    monkeypatch.setattr(stalls, "_places", lambda frame: iter([gc.isenabled()]))
+    assert stalls._sample(threading.get_ident()) == [False]
+    assert gc.isenabled()
 
 
 def test_a_last_sample_from_after_the_work_does_not_hide_it():
