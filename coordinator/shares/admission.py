@@ -21,6 +21,7 @@ from coordinator.shares.quota_table import LimitedPrefix
 from coordinator.state.commands import (
     DeleteRange,
     Put,
+    Txn,
 )
 from coordinator.state.description import Description
 from coordinator.state.keyspace import parent_of
@@ -207,8 +208,10 @@ class Admission:
 
 
 def _changes_quotas(command: Description) -> bool:
-    """Returns whether a command writes or deletes one quota, and does nothing else."""
-    op = command.effect
+    """Returns whether a command writes or deletes one quota, perhaps on a condition, and does nothing else."""
+    op: object = command.effect
+    if isinstance(op, Txn) and len(op.success) == 1 and not op.failure:
+        op = op.success[0]
     if isinstance(op, DeleteRange):
         return op.selector.end is None and op.selector.key.startswith(quota_keys.ROOT)
     return isinstance(op, Put) and op.key.startswith(quota_keys.ROOT)
