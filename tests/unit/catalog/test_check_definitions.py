@@ -81,7 +81,7 @@ WRONG = [
     *(("http", {name: value}, name) for name, value in (
         ("url", "health"), ("url", ""), ("url", "ftp://a/"), ("url", "http://"), ("url", "http://a:x/"),
         ("url", "http://u:p@a/"), ("url", "http://a:99999/"), ("url", "http://[::1/"), ("url", "/a b"),
-        ("url", "http://a:0/"), ("url", "/" * 3000), ("url", "http://ä/"), ("url", "/x#y"), ("url", ["/"]),
+        ("url", "http://a:0/"), ("url", "/" * 16_385), ("url", "http://ä/"), ("url", "/x#y"), ("url", ["/"]),
         ("method", "DELETE"), ("method", []),
         ("headers", []), ("headers", {"a b": ""}), ("headers", {"a": "x\ny"}), ("headers", {"a": 1}),
         ("headers", {"Transfer-Encoding": "chunked"}), ("headers", {f"h{n}": "" for n in range(33)}), ("status", 200),
