@@ -386,8 +386,12 @@ class CheckRunner:
         if instance is None or revision is None or not scheduled.matches(instance):
             return
         known = self._catalog.result(*scheduled.pair, scheduled.name)
+        if scheduled.was_reset(known):
+            # The catalog reports no change if the deleted result was that of an earlier run.
+            self._schedule_checks(instance)
+            return
         result = verdict(outcome_of(failure), scheduled.counter, scheduled.startup)
-        if result is None or scheduled.was_reset(known):
+        if result is None:
             return
         status, now = result.status, self._loop.time()
         of_node = scheduled.alias is not None and not scheduled.alias.id

@@ -324,3 +324,18 @@ async def test_a_check_whose_result_was_deleted_begins_anew(
         in_flight.set_result(None)
         await probes.answer("refused")
         assert on.status("i") == "starting"
+
+
+async def test_a_check_goes_on_when_the_result_of_an_earlier_run_is_deleted(monkeypatch) -> None:
+    probes = ScriptedProbes(monkeypatch)
+    async with stage() as on:
+        await on.register("i", 1, tcp=TCP)
+        await probes.answer(None)
+        in_flight = await probes.waiting()
+        monkeypatch.setattr("tests.unit.checks.stage.SESSION", SESSION + 1)
+        await on.register("i", 1, tcp=TCP)
+        await on.wait_status("i", "starting")
+        in_flight.set_result(None)
+        await on.propose(DeleteRange(Selector(RESULT)))
+        await probes.answer(None, None, None)
+        await on.wait_status("i", "passing")
