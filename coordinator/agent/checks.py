@@ -32,7 +32,10 @@ FIRST_RUN_S = 1.0
 RESTORED_S_MAX = 60.0
 """How long a result counts after it was saved, unless its check runs again. A TTL check has its own deadline."""
 CLOCK_STEP_S_MAX = 1.0
-"""If the results were saved further in the future than this, the clock was set back, and their age is unknown."""
+"""Saved results are discarded if their time lies more than this far in the future.
+
+The system's clock was then set back, so their age is unknown.
+"""
 ALIAS_WAIT_S = 30.0
 """A lost right does not end a blocking query, so an alias of another host notices it after this time."""
 _OF_EXIT_CODE: dict[int | None, str] = {0: "passing", 1: "warning"}
@@ -163,7 +166,7 @@ class Checks:
                 self._expire(running)
 
     def update(self, registry: Registry) -> None:
-        """Runs exactly the checks of a registry."""
+        """Starts the registry's new and changed checks, and stops the checks that it no longer has."""
         self._registry = registry
         for id in self.running.keys() - registry.checks.keys():
             self.running.pop(id).stop()
@@ -214,7 +217,8 @@ class Checks:
     def _expire(self, running: Running) -> None:
         if running.type == TTL:
             self._set(running, _EXPIRED)
-        elif running.result.status != "critical":
+        elif running.result.status != "critical" and running.initial.status != "passing":
+            # A restored result gives way to the initial status, but that must never make a service look healthier.
             running.counter.status = None
             self._set(running, running.initial)
 

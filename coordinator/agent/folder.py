@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import uuid
 from collections.abc import Mapping
 from pathlib import Path
@@ -88,11 +89,14 @@ class Folder:
         private.replace(self._tokens, msgspec.json.encode(tokens))
 
     def authentication_was_off(self) -> bool:
-        """Returns whether the cluster had authentication off when the agent last heard from it."""
-        return self._authentication_off.exists()
+        """Returns whether the cluster had authentication off when the agent last heard from it.
+
+        A read-only folder is not trusted, because the agent could not have recorded a later change in it.
+        """
+        return self._authentication_off.exists() and os.access(self._path, os.W_OK)
 
     def save_authentication(self, *, off: bool) -> None:
-        """Raises OSError."""
+        """Records for the agent's next start whether the cluster has authentication off. Raises OSError."""
         if off:
             private.replace(self._authentication_off, b"")
         else:

@@ -61,6 +61,8 @@ class AgentHost:
         self._folder = folder
         self.authentication_was_off = folder.authentication_was_off()
         """Whether the cluster had authentication off when it last replied, even if that was before a restart."""
+        self._saved_authentication_off: bool | None = None
+        """The value in the data folder. It is None until a save succeeds, so each heartbeat tries again."""
         self.tokens = self._tokens_of(config)
         """By their kinds; see `Options.tokens`."""
         self._ignored = config.ignored
@@ -182,12 +184,16 @@ class AgentHost:
             log.info("a token was set through the API", kind=kind)
 
     async def note_authentication(self, *, off: bool) -> None:
-        if off != self.authentication_was_off:
-            self.authentication_was_off = off
-            try:
-                await asyncio.to_thread(self._folder.save_authentication, off=off)
-            except OSError as error:
-                log.error("can't save whether authentication is off", reason=str(error))
+        self.authentication_was_off = off
+        if off == self._saved_authentication_off:
+            return
+        try:
+            await asyncio.to_thread(self._folder.save_authentication, off=off)
+        except OSError as error:
+            log.error("can't save whether authentication is off", reason=str(error))
+            self._saved_authentication_off = None
+        else:
+            self._saved_authentication_off = off
 
     async def _adopt(self, registry: Registry) -> None:
         if (remembered := registry.remembered()) != self.registry.remembered():

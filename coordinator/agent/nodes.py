@@ -164,6 +164,7 @@ class Nodes:
                 if not self.cluster.is_checked(self._urls[number]):
                     if await self.cluster.check(self._urls[number]):
                         continue
+                    self._reachable.discard(self._urls[number])
                     raise _Failed("the node belongs to another cluster", sent=False)
                 reply = await self._send(method, url, body, token, limit_s, repeatable, sink)
                 if reply.status == 403 and NOT_APPLIED in reply.headers and isinstance(body, bytes):
@@ -203,7 +204,7 @@ class Nodes:
         """Like `ask`, for a read that must not wait for a cluster that is down. It tries each node at most once.
 
         While the cluster is down, only the nodes that still reply to heartbeats are asked: without a quorum, they can
-        answer from their last state.
+        answer from their last state. Each of those heartbeats has verified that the node belongs to this cluster.
         """
         if not self.down:
             return await self.ask(

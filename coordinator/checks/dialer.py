@@ -28,6 +28,8 @@ class Dialer:
 
     def __init__(self, resolver: Resolver, ends_at: float, *, loopback: bool) -> None:
         self.ends_at = ends_at
+        self.request_was_sent = False
+        """Whether a server may have received an HTTP request, which can have side effects."""
         self._resolver = resolver
         self._loopback = loopback
         self._attempts: dict[asyncio.Task[Any], Address] = {}

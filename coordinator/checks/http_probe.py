@@ -142,7 +142,7 @@ def _connected() -> TolerantHandler:
 
 
 class HttpProbe:
-    """Sends each request over a new connection. aiohttp repeats an idempotent one once if that breaks."""
+    """Runs HTTP checks. Each request uses a new connection, to find out whether a new client would be served."""
 
     def __init__(self, body_bytes_max: int, quoted_bytes_max: int) -> None:
         self._body_bytes_max = body_bytes_max
@@ -173,6 +173,7 @@ class HttpProbe:
         for _ in range(REDIRECTS_MAX + 1):
             request = partial(self._request, target, dialer)
             async with await dialer.dial(target.host, target.port, request) as response:
+                dialer.request_was_sent = True
                 location = response.headers.get("Location")
                 if not (target.redirects and response.status in REDIRECTS and location):
                     return await self._finish(target, response, dialer.ends_at)
@@ -199,6 +200,8 @@ class HttpProbe:
                 server_hostname=certified_name(target) if target.tls else None,
             )
         except (aiohttp.ClientError, ValueError) as error:
+            if not isinstance(error, aiohttp.ClientConnectorError):
+                dialer.request_was_sent = True
             raise Unreachable(f"{address}: {explain(error)}") from error
 
     async def _finish(

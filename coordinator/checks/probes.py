@@ -68,17 +68,19 @@ class Prober:
     async def _probe(self, check: Check, ends_at: float) -> str | None:
         if (target := check.target) is None:
             return None
+        new_dialer = partial(Dialer, self._resolver, ends_at, loopback=check.loopback)
+        dialer = new_dialer()
         try:
-            return await self._probe_target(check, target, ends_at)
+            return await self._probe_target(check, target, dialer)
         except Unreachable:
-            if target.tls and target.server_name in LOOPBACK_HOSTS:
+            if target.tls and target.server_name in LOOPBACK_HOSTS and not dialer.request_was_sent:
                 # That name means the target's own machine, so a certificate for the machine's address is valid too.
+                by_address = replace(target, server_name="")
                 with suppress(Unreachable):
-                    return await self._probe_target(check, replace(target, server_name=""), ends_at)
+                    return await self._probe_target(check, by_address, new_dialer())
             raise
 
-    async def _probe_target(self, check: Check, target: Target, ends_at: float) -> str | None:
-        dialer = Dialer(self._resolver, ends_at, loopback=check.loopback)
+    async def _probe_target(self, check: Check, target: Target, dialer: Dialer) -> str | None:
         match target:
             case HttpTarget():
                 return await self._http.probe(target, dialer)

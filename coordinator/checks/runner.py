@@ -225,7 +225,11 @@ class CheckRunner:
         for name, seen in instance.checks.items():
             scheduled = checks.get(name)
             known = self._catalog.result(*pair, name)
-            if scheduled is None or not scheduled.matches(instance) or scheduled.was_reset(known):
+            if (
+                scheduled is None
+                or not scheduled.matches(instance)
+                or scheduled.result_was_deleted(known)
+            ):
                 if scheduled is not None:
                     self._forget(scheduled)
                 scheduled = checks[name] = self._new_check(instance, name, known, now)
@@ -386,8 +390,8 @@ class CheckRunner:
         if instance is None or revision is None or not scheduled.matches(instance):
             return
         known = self._catalog.result(*scheduled.pair, scheduled.name)
-        if scheduled.was_reset(known):
-            # The catalog reports no change if the deleted result was that of an earlier run.
+        if scheduled.result_was_deleted(known):
+            # The catalog reports no change if the deleted result was from before the program's restart.
             self._schedule_checks(instance)
             return
         result = verdict(outcome_of(failure), scheduled.counter, scheduled.startup)

@@ -103,11 +103,14 @@ class ScheduledCheck:
         return None if self.check is None else self.check.alias
 
     def matches(self, instance: Instance) -> bool:
-        """Whether the instance is still the same run of its program, and declares exactly this check."""
+        """Returns whether the instance's program has not restarted or moved, and still declares exactly this check."""
         return self.basis == _basis(instance, self.name)
 
-    def was_reset(self, known: CheckResult | None) -> bool:
-        """Whether the stored result was deleted. Only that shows a new run that has the same fields and session."""
+    def result_was_deleted(self, known: CheckResult | None) -> bool:
+        """Returns whether the stored result was deleted, as it is when a restarted program registers.
+
+        The successes and failures that led to a deleted result must not count towards the next result.
+        """
         return self.had_result and known is None
 
     def note_status(self, status: str, now: float) -> None:

@@ -66,10 +66,12 @@ class Cable:
     def __init__(self, port: int) -> None:
         (self.port,) = find_free_ports(1)
         self._target = port
+        self.tls = None
+        """With a server's TLS context, the cable accepts only TLS after the next `connect`."""
         self._tasks: set[asyncio.Task] = set()
 
     async def connect(self) -> None:
-        self._server = await asyncio.start_server(self._serve, "127.0.0.1", self.port)
+        self._server = await asyncio.start_server(self._serve, "127.0.0.1", self.port, ssl=self.tls)
 
     async def cut(self) -> None:
         self._server.close()

@@ -114,3 +114,21 @@ async def test_in_an_outage_only_a_node_that_still_replies_is_read():
             with pytest.raises(Unavailable):
                 await nodes.read_promptly("GET", "a", b"", token="", attempt_s=10)
         assert [each.host for each in seen[3:]] == [seen[1].host] * 2
+
+
+async def test_in_an_outage_a_node_of_another_cluster_is_not_read(monkeypatch):
+    async def find(_, url):
+        return 2 if url in moved else 1
+
+    moved = set()
+    monkeypatch.setattr(Nodes, "_find_cluster", find)
+    async with scripted("refuses", "refuses", "breaks") as (nodes, seen):
+        await nodes.cluster.choose()
+        for _ in range(2):
+            with pytest.raises(Unavailable):
+                await write(nodes, repeatable=True, retry_s=0)
+            moved.add(f"http://{seen[0].host}")
+        nodes.down = True
+        with pytest.raises(Unavailable):
+            await nodes.read_promptly("GET", "a", b"", token="", attempt_s=10)
+        assert len(seen) == 3

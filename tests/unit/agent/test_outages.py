@@ -1,6 +1,7 @@
 """What an agent serves while its cluster is away."""
 
 import asyncio
+import ssl
 
 import dns.asyncquery
 import dns.flags
@@ -9,6 +10,7 @@ import dns.rcode
 import pytest
 from structlog.testing import capture_logs
 
+from coordinator.agent.folder import Folder
 from coordinator.agent.nodes import Nodes, Unavailable
 from coordinator_common.tls import Tls
 from tests.support.certificates import Authority
@@ -21,6 +23,18 @@ from tests.unit.agent.test_host import machine_user
 pytestmark = pytest.mark.ci
 
 WEB = {"name": "web", "check": {"ttl": "1h"}}
+
+
+@pytest.fixture(params=["plain", "tls"])
+async def cable(request, cable, tmp_path_factory, monkeypatch):
+    if request.param == "tls":
+        authority = Authority(tmp_path_factory.mktemp("authority"))
+        monkeypatch.setenv("COORDINATOR_CACERT", str(authority.file))
+        cable.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        cable.tls.load_cert_chain(*authority.issue("node", "127.0.0.1"))
+        await cable.cut()
+        await cable.connect()
+    return cable
 
 
 async def statuses_for(agent, **token):
@@ -45,6 +59,24 @@ async def test_a_restart_remembers_that_authentication_was_off(consul, cable, tm
     async with agent.running():
         assert await statuses_for(agent) == {200 if since == "nothing" else 500}
         assert (await agent.put("agent/token/agent_recovery", {"Token": "a"})).status == 500
+
+
+async def test_a_failed_record_of_authentication_is_repeated(consul, agent, tmp_path, monkeypatch):
+    folder, failures = Folder(str(tmp_path / "data")), []
+
+    def fail(_, *, off):
+        failures.append(off)
+        raise OSError("Input/output error")
+
+    async with agent.running():
+        assert folder.authentication_was_off()
+        with monkeypatch.context() as patch:
+            patch.setattr(Folder, "save_authentication", fail)
+            patch.setattr("os.access", lambda *_: False)
+            await consul.user("root")
+            await until(lambda: failures)
+            assert not folder.authentication_was_off()
+        await until(lambda: not folder.authentication_was_off(), 5)
 
 
 async def test_the_token_in_a_file_acts_on_its_service(consul, cable, tmp_path):

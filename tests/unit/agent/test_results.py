@@ -178,6 +178,15 @@ async def test_a_restart_keeps_only_results_of_the_same_probe(agent, consul, pro
         await listed(consul, "critical")
 
 
+async def test_an_expired_warning_does_not_become_passing(agent, probes):
+    agent.write("web", service=WEB | {"Check": PROBE | {"Status": "passing"}})
+    async with agent.running():
+        await probes.answer(Warned("status 429"))
+    async with agent.running():
+        agent.host.checks.expire_restored()
+        assert await status(agent) == "warning"
+
+
 @pytest.mark.parametrize("authentication", [False, True])
 async def test_a_lost_host_returns_without_its_old_results(
     consul, tmp_path, probes, authentication

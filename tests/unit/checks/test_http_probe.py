@@ -249,6 +249,22 @@ async def test_a_name_of_the_loopback_also_accepts_the_certificate_of_the_host(
         assert (await run(address[1], kind=kind, server_name=name, **place) is None) == passes
 
 
+@pytest.mark.parametrize("reply", [b"", b"HTTP/1.1 307 x\r\nLocation: ftp://a/\r\n\r\n"])
+async def test_a_name_of_the_loopback_does_not_repeat_a_request(certified, reply) -> None:
+    requests = []
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer):
+            requests.append(await reader.read(4096))
+            writer.write(reply)
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0, ssl=certified) as server:
+        port = server.sockets[0].getsockname()[1]
+        fields = {"method": "POST", "redirects": True, "tls_verify": False}
+        assert await run(port, url=f"https://127.0.0.1:{port}/", server_name="localhost", **fields)
+    assert len(requests) == 1
+
+
 async def test_errors_of_tls_are_reported() -> None:
     # This server closes the connection after the first bytes, which are not HTTP.
     async def end(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
