@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import faulthandler
+import gc
 import math
 import os
 import signal
@@ -533,7 +534,9 @@ def end_within(seconds: float, loop: asyncio.AbstractEventLoop) -> None:
     def end() -> None:
         log.critical("the node did not stop in time and is killed; its threads and tasks follow")
         faulthandler.dump_traceback(all_threads=True)
-        # The event loop still runs in another thread, so the tasks may change meanwhile.
+        # The event loop still runs in another thread, so the tasks may change meanwhile. On Python 3.11, a garbage
+        # collection would even let that thread free a frame while it is being read.
+        gc.disable()
         with contextlib.suppress(Exception):
             for task in asyncio.all_tasks(loop):
                 print(task.get_name(), *_await_chain(task.get_coro()), sep="\n  ", file=sys.stderr)

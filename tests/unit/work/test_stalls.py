@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import gc
+import signal
 import threading
 import time
 
@@ -14,39 +14,68 @@ from coordinator.work import stalls
 from coordinator.work.lateness import Lateness
 
 
-@pytest.mark.ci
-def test_the_log_names_what_held_the_loop(monkeypatch):
+@pytest.fixture
+def timer():
+    return Lateness()
+
+
+@pytest.fixture
+def monitor(timer, monkeypatch):
     # No other delay is logged first.
     monkeypatch.setattr(stalls, "LOG_PAUSE_S", 0)
-    measures, timer = Measures(), Lateness()
-    monitor = stalls.StallMonitor(measures, timer)
+    monitor, handler = (
+        stalls.StallMonitor(Measures(), timer),
+        signal.getsignal(stalls.SAMPLE_SIGNAL),
+    )
+    others = set(threading.enumerate())
+    monitor.start()
+    (thread,) = (each for each in set(threading.enumerate()) - others if each.name == "stalls")
+    yield monitor
+    monitor.stop()
+    thread.join()
+    signal.signal(stalls.SAMPLE_SIGNAL, handler)
 
-    def hold_the_loop():
-        ends_at = time.thread_time() + 2 * stalls.STALL_S
-        # More samples than a busy machine may have added before, and than the one that may follow.
-        wanted = 2 * len(monitor._samples[1]) + 4
-        while time.thread_time() < ends_at or len(monitor._samples[1]) < wanted:
-            pass
-        monitor._stopped.set()
 
+def stall(timer, work):
+    """Holds the loop with `work`, and returns the line of the log."""
     with capture_logs() as lines:
-        monitor.start()
         timer.tick(time.monotonic(), time.monotonic())
-        hold_the_loop()
+        work()
         timer.tick(time.monotonic(), time.monotonic())
-    assert measures.loop_stalls >= 1
-    assert lines[0]["event"] == "the event loop stalled" and "hold_the_loop" in lines[0]["cause"]
+    assert lines[0]["event"] == "the event loop stalled"
+    return lines[0]
 
 
-def test_no_collection_can_begin_during_a_sample(monkeypatch):
-    monkeypatch.setattr(stalls, "_places", lambda frame: iter([gc.isenabled()]))
-    assert stalls._sample(threading.get_ident()) == [False]
-    assert gc.isenabled()
+def compute():
+    ends_at = time.thread_time() + 4 * stalls.STALL_S
+    while time.thread_time() < ends_at:
+        pass
 
 
-def test_a_last_sample_from_after_the_work_does_not_hide_it():
-    monitor = stalls.StallMonitor(Measures(), Lateness())
-    monitor._samples = 0, ("work", "work", "select")
+def block():
+    """Waits in a single call into C, as a read from a slow disk does."""
+    with (lock := threading.Lock()):
+        lock.acquire(timeout=6 * stalls.STALL_S)
+
+
+@pytest.mark.ci
+def test_the_log_names_what_held_the_loop(monitor, timer):
+    assert "compute" in stall(timer, compute)["cause"]
+    assert "block" in stall(timer, block)["place"]
+    assert monitor._measures.loop_stalls == 2
+
+
+@pytest.mark.ci
+def test_only_the_loop_reads_its_frames_and_not_too_often(monitor, timer, monkeypatch):
+    readers = []
+    monkeypatch.setattr(stalls, "SAMPLES_MAX", 2)
+    monkeypatch.setattr(stalls, "_places", lambda _: readers.append(threading.get_ident()) or ())
+    stall(timer, compute)
+    # The requests before and after the stall have their own limits.
+    assert set(readers) == {threading.get_ident()} and len(readers) <= 6
+
+
+def test_a_last_sample_from_after_the_work_does_not_hide_it(timer):
     with capture_logs() as lines:
-        monitor._report(delay_s=1.0, used_s=1.0)
+        stalls.StallMonitor(Measures(), timer)._report(1.0, 1.0, {"work": 0.9, "select": 0.1})
     assert lines[0]["cause"] == "work"
