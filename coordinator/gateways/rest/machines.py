@@ -61,6 +61,9 @@ class Machine(Struct, kw_only=True):
     ]
     drained: Annotated[int, Meta(description="How many were drained with the machine.")]
     may_drain: Annotated[bool, Meta(description="Whether the user may write the state of any.")]
+    may_drain_all: Annotated[
+        bool, Meta(description="Whether the user may drain every instance that is in service.")
+    ]
     last_healthy_of: Annotated[
         list[str], Meta(description="The services whose only healthy instances run on it.")
     ]
@@ -140,6 +143,7 @@ class MachineApi:
             in_service=0,
             drained=0,
             may_drain=False,
+            may_drain_all=True,
             last_healthy_of=impact.stranded,
             etag=impact.etag,
             partial=not call.caller.catalog.shows(EVERY),
@@ -154,11 +158,13 @@ class MachineApi:
         )
         for position, instance in enumerate(ordered):
             await slicer.step()
-            machine.in_service += instance.state.status not in OPERATORS_STATUSES
+            put = Put(state_key(instance.service, instance.id), b"")
+            writable = node.rights.missing(put) is None
+            machine.may_drain |= writable
+            if instance.state.status not in OPERATORS_STATUSES:
+                machine.in_service += 1
+                machine.may_drain_all &= writable and may_use(instance.session)
             machine.drained += machines.is_drained(instance.state)
-            if not machine.may_drain:
-                put = Put(state_key(instance.service, instance.id), b"")
-                machine.may_drain = node.rights.missing(put) is None
             if position < start or machine.next:
                 continue
             described = MachineInstance(

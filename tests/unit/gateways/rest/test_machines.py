@@ -118,6 +118,8 @@ async def test_a_user_learns_which_instances_it_could_not_drain(teams):
     assert "/services/bank/" in reply.json["instances"][0]["error"]
     assert states(teams) == {"bank": "passing", "shop": "draining"}
     assert not (await teams.read(MACHINE))["may_drain"]
+    for user, allowed in (("shop", False), ("root", True)):
+        assert (await teams.do(user, "GET", MACHINE)).json["may_drain_all"] is allowed
     assert (await teams.ask("reader", "POST", f"{MACHINE}/drain", b"{")).status == 403
 
 

@@ -74,10 +74,10 @@ function buttons(machine, changed) {
       return {
         title: `Drain ${address}`,
         text: [
-          `Sets ${counted(now.in_service, "instance")} to draining: current work is finished, and callers send no more.`,
-          now.partial && " Services that you may not see are left as they are.",
-          machine.instances.some((each) => !each.may_set_state) &&
+          `Sets ${now.may_drain_all ? "" : "up to "}${counted(now.in_service, "instance")} to draining: current work is finished, and callers send no more.`,
+          !now.may_drain_all &&
             " You may not drain all of them, and will be told which ones remain.",
+          now.partial && " Services that you may not see are left as they are.",
         ],
         details: warnOfLast(now.last_healthy_of),
         fields: [REASON],
