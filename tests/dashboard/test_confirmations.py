@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections import Counter
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -13,6 +14,7 @@ import pytest
 from coordinator.gateways import dashboard
 from tests.dashboard import test_access
 from tests.dashboard.checks import check_view, notice
+from tests.dashboard.conftest import visit
 from tests.dashboard.test_access import open_as
 
 pytestmark = [pytest.mark.xdist_group("dashboard")]
@@ -21,6 +23,7 @@ nodes, root = test_access.nodes, test_access.root
 
 STATIC = Path(dashboard.__file__).parent / "static"
 AGAIN = "This has changed meanwhile"
+PENDING = "has not confirmed your change yet"
 LAST = "the last healthy instance of"
 
 
@@ -280,6 +283,13 @@ def button(page, label):
     return within.get_by_role("button", name=re.compile(f"^{pattern}$"))
 
 
+def choose_file(page, key):
+    line = json.dumps({"key": key, "value": "imported"}).encode()
+    page.get_by_label("File with").set_input_files(
+        {"name": "keys.jsonl", "mimeType": "text/plain", "buffer": line}
+    )
+
+
 def confirm(page):
     with page.expect_response(lambda response: response.request.method != "GET"):
         page.locator("dialog footer button").last.click()
@@ -297,10 +307,7 @@ def test_a_confirmation_applies_to_what_was_shown(page, colleague, name):
         page.get_by_label("As JSON").fill('{"if": [{"var": "qa"}, "on"]}')
         button(page, "Review changes").click()
     if name == "import-keys":
-        line = json.dumps({"key": f"/{name}/b", "value": "imported"}).encode()
-        page.get_by_label("File with").set_input_files(
-            {"name": "keys.jsonl", "mimeType": "text/plain", "buffer": line}
-        )
+        choose_file(page, f"/{name}/b")
     assert row.shows not in preview.inner_text()
     if row.typed:
         page.get_by_label(row.typed[0]).fill(row.typed[1])
@@ -391,19 +398,80 @@ def test_a_busy_key_is_named_and_can_be_included(page, colleague, name):
     assert colleague.send("GET", "/key?name=/@/busy").status == 404
 
 
+@contextmanager
+def unanswered(page):
+    """Withholds all requests except GET from the node until the block ends, and yields the list of them."""
+    held = []
+    page.route(
+        "**/api/v1/**",
+        lambda route: route.continue_() if route.request.method == "GET" else held.append(route),
+    )
+    try:
+        yield held
+    finally:
+        for route in held:
+            route.continue_()
+        page.unroute("**/api/v1/**")
+
+
+SLOW_CHANGES = {
+    "slow-switch": ([flag(50)], "flags/@", ["Switch off", "dialog Switch off"]),
+    "slow-import": ([put("/@/a")], "keys?folder=/@/", ["Import", "dialog Import"]),
+    "slow-delete": ([put("/@")], "keys?key=/@", ["Delete", "dialog Delete"]),
+    "slow-resume": (
+        [register("a"), ("POST", "/services/@/a/state", {"state": "draining"})],
+        "services/@",
+        ["Resume a"],
+    ),
+    "slow-undrain": (
+        [register("a", "10.0.0.3"), ("POST", "/machines/10.0.0.3/drain", {})],
+        "machines?machine=10.0.0.3",
+        ["Undrain machine"],
+    ),
+}
+
+
 @pytest.mark.full
-@pytest.mark.parametrize("name", ["pending"])
-def test_a_change_is_shown_as_pending_until_the_node_answers(page, colleague):
+@pytest.mark.parametrize("name", SLOW_CHANGES)
+def test_a_change_is_shown_as_pending_until_the_node_answers(page, colleague, name):
+    setup, view, (*opening, last) = SLOW_CHANGES[name]
+    colleague.do(*setup)
+    page.goto(colleague.fill(f"/#/{view}"))
+    for label in opening:
+        button(page, label).click()
+    button(page, last).wait_for()
+    if name == "slow-import":
+        choose_file(page, f"/{name}/b")
+    if name == "slow-delete":
+        colleague.do(put("/@"))
+        confirm(page)
+        page.get_by_label("Also include").check()
+    with unanswered(page) as held:
+        button(page, last).click()
+        page.get_by_text(PENDING).wait_for()
+        if name == "slow-switch":
+            check_view(page, "pending")
+    page.get_by_text(PENDING).wait_for(state="detached")
+    assert held[0].request.response().ok
+    if name == "slow-switch":
+        button(page, "Switch on").wait_for()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", ["slow-preview"])
+def test_a_slow_preview_is_not_shown_as_a_pending_change(page, colleague):
     colleague.do(flag(50))
-    held, pending = [], page.get_by_text("has not confirmed your change yet")
-    page.route("**/flags/pending/off*", lambda route: held.append(route))
-    page.goto("/#/flags/pending")
-    button(page, "Switch off").click()
-    button(page, "dialog Switch off").click()
-    pending.wait_for()
-    held[0].continue_()
-    pending.wait_for(state="detached")
-    button(page, "Switch on").wait_for()
+    page.goto("/#/flags/slow-preview")
+    with unanswered(page):
+        with page.expect_request("**/explain"):
+            page.locator(".trial input").first.fill("ann")
+            page.keyboard.press("Enter")
+        with page.expect_request("**/check/flag*"):
+            button(page, "25 %").click()
+        # The browser runs timers in order, so this one fires after those that would show the notice.
+        page.evaluate("new Promise((resolve) => setTimeout(resolve, 1000))")
+        assert not page.get_by_text(PENDING).count()
+    page.get_by_role("dialog").wait_for()
 
 
 @pytest.mark.full
@@ -415,3 +483,29 @@ def test_a_rollback_says_that_it_restores_a_rollout(page, colleague):
     page.goto(colleague.fill(f"/#/{ROWS['roll-back'].view}"))
     button(page, "Roll back.*").first.click()
     page.get_by_text("This restores a rollout").wait_for()
+    check_view(page, "restores-rollout")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", ["limited"])
+def test_draining_a_machine_warns_of_missing_rights_beyond_the_first_page(
+    browser, nodes, colleague
+):
+    instance = {"address": "10.0.0.4", "port": 80, "ttl_s": 600}
+    colleague.do(
+        (
+            "PATCH",
+            "/roles?name=shop",
+            {"grant": {"access": "read", "kind": "prefix", "key": "/services/web/"}},
+        ),
+        ("PUT", "/services/web/a", instance),
+    )
+    with visit(browser, nodes.nodes[0].client) as page:
+        open_as(page, "ann", "channels")
+        ann = Colleague(page, nodes, page.evaluate("localStorage['coordinator.token']"), "shop")
+        ann.do(*(register(f"s{number}", instance["address"]) for number in range(50)))
+        page.goto("/#/machines?machine=10.0.0.4")
+        button(page, "Drain machine").click()
+        assert "web" not in page.locator("main table").inner_text()
+        assert "You may not drain all of them" in page.get_by_role("dialog").inner_text()
+        check_view(page, "drain-limited")

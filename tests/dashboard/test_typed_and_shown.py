@@ -262,5 +262,6 @@ def test_an_unusable_version_offers_no_restore(page, client):
     broken = page.locator(".history .version").nth(1)
     broken.locator(".unfold").click()
     broken.get_by_text("can't be used").wait_for()
+    check_view(page, "unusable-version")
     assert not broken.get_by_text("Restore").count()
     assert page.get_by_role("button", name="Restore revision").count() == 1

@@ -1,12 +1,11 @@
 /** The dialog that previews a change, and makes it only if the data is still what the preview showed. */
 
-import { notify, showFailure, showForm } from "./lib/dialog.js";
+import { showFailure, showForm } from "./lib/dialog.js";
 import { h } from "./lib/dom.js";
 import { change, Failure } from "./server/api.js";
 
 /** The reasons with which the node refuses a change whose preview is outdated. */
 const OUTDATED = ["OUTDATED", "REVISION_MISMATCH", "SOURCE_CHANGED", "COMPACTED"];
-const PENDING_MS = 1000;
 
 /**
  * @typedef {import("./lib/dom.js").Child} Child
@@ -34,13 +33,6 @@ export const caution = (...text) => h("p", { class: "caution", role: "alert" }, 
 const isCorrectable = (error) =>
   !(error instanceof Failure) ||
   (error.status >= 400 && error.status < 500 && error.status !== 401);
-
-/** Returns the result of a request, and says so while it is slow, because its closed dialog looks like a success. */
-function reportIfSlow(request) {
-  const text = "The node has not confirmed your change yet. It may still be applied.";
-  const timer = setTimeout(() => notify(text, { until: request }), PENDING_MS);
-  return request.finally(() => clearTimeout(timer));
-}
 
 /**
  * Shows a preview, and applies it if the user confirms. If the node refuses it as outdated, shows a new preview, with
@@ -78,7 +70,7 @@ export async function confirmChange(name, load, failed = showFailure) {
       const headers = etag === null ? undefined : { "If-Match": `"${etag}"` };
       try {
         await apply(
-          (method, path, body, query) => reportIfSlow(change(method, path, body, query, headers)),
+          (method, path, body, query) => change(method, path, body, query, { headers }),
           values,
         );
         return true;

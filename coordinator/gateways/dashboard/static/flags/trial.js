@@ -52,7 +52,7 @@ export class Trial {
       // As text, so that large numbers stay what they are.
       const body = `{"user": ${stringify(user || null)}, "attributes": ${attributes}}`;
       const found = await (
-        await send(urlOf(`${pathOf(name)}/explain`), { method: "POST", body })
+        await send(urlOf(`${pathOf(name)}/explain`), { method: "POST", body, readOnly: true })
       ).json();
       shown = [
         h(

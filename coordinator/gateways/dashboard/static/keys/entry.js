@@ -80,7 +80,8 @@ export async function checkEntry(key, bytes) {
   const url = urlOf(check.path, {
     key: keyToUrl(check.whole ? key : key.slice(check.prefix.length)),
   });
-  return (await send(url, { method: "POST", body: /** @type {BodyInit} */ (bytes) })).json();
+  const body = /** @type {BodyInit} */ (bytes);
+  return (await send(url, { method: "POST", body, readOnly: true })).json();
 }
 
 /**

@@ -16,7 +16,7 @@ import {
   mayWriteSome,
   readableBelow,
 } from "../server/account.js";
-import { change, read } from "../server/api.js";
+import { read } from "../server/api.js";
 import { drafts, Editor } from "./editor.js";
 import { copyKeys, deleteKeys, exportKeys, importKeys, possibleMoves } from "./moving.js";
 

@@ -150,7 +150,7 @@ export class History {
               h("span", null, version.author ? inLine(version.author) : ""),
               h("span", { class: "quiet" }, version.deleted ? "deleted" : size(version.size)),
             ),
-            fault && h("span", { class: "badge", title: fault }, "can't be used"),
+            fault && h("span", { class: "badge bad", title: fault }, "can't be used"),
             current
               ? h("span", { class: "badge" }, "current")
               : !version.deleted &&

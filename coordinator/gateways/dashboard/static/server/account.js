@@ -54,7 +54,7 @@ credentials.renew = async () => {
  */
 export async function logIn(user, password) {
   credentials.keep("");
-  const { token } = await change("POST", "/login", { user, password });
+  const { token } = await change("POST", "/login", { user, password }, {}, { readOnly: true });
   // This comes first, so that no page of another user can send the new token.
   noteUser(user);
   credentials.keep(token);

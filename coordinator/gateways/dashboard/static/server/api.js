@@ -1,11 +1,20 @@
 /** Requests to the HTTP API of the node that served this page. */
 
+import { notify } from "../lib/dialog.js";
 import { parse, stringify } from "../lib/json.js";
 import { credentials, endIfUserLeft } from "./credentials.js";
 import { noteServiceNames } from "./service_names.js";
 
 const ROOT = "/api/v1";
 const JSON_BODY = { "Content-Type": "application/json" };
+const PENDING_MS = 1000;
+
+/**
+ * @typedef {object} Options
+ * @property {Record<string, string>} [headers]
+ * @property {boolean} [readOnly] Whether the request changes no data, and so is never reported as a pending change.
+ *   By default, that is only assumed of GET.
+ */
 
 /** Why a request failed. */
 export class Failure extends Error {
@@ -49,10 +58,23 @@ export function urlOf(path, parameters = {}) {
 }
 
 /**
+ * Shows a notice if the node has not answered a change after `PENDING_MS`, and removes it when the request ends.
+ * Without it, a change that waits for a hung node would look finished, because its dialog has already closed.
+ *
+ * @param {Promise<Response>} request
+ */
+function reportIfSlow(request) {
+  const text = "The node has not confirmed your change yet. It may still be applied.";
+  const timer = setTimeout(() => notify(text, { until: request }), PENDING_MS);
+  const cancel = () => clearTimeout(timer);
+  request.then(cancel, cancel);
+}
+
+/**
  * Returns the response to a request, whose method `json` keeps large integers exact. Throws a Failure if it is an error.
  *
  * @param {string} url from `urlOf`
- * @param {Omit<RequestInit, "headers"> & {headers?: Record<string, string>, renewed?: boolean}} [options]
+ * @param {Omit<RequestInit, "headers"> & Options & {renewed?: boolean}} [options]
  * @returns {Promise<Response>}
  */
 export async function send(url, options = {}) {
@@ -64,9 +86,12 @@ export async function send(url, options = {}) {
     ...(token && { Authorization: `Bearer ${token}` }),
     ...options.headers,
   };
+  const { method = "GET", readOnly = method === "GET" } = options;
   let response;
   try {
-    response = await fetch(url, { cache: "no-store", ...options, headers });
+    const request = fetch(url, { cache: "no-store", ...options, headers });
+    if (!readOnly) reportIfSlow(request);
+    response = await request;
   } catch (error) {
     if (options.signal?.aborted) throw error;
     throw new Failure(0, {});
@@ -109,11 +134,11 @@ export const read = async (path, parameters, signal) =>
  * @param {string} path
  * @param {unknown} [document]
  * @param {Parameters<typeof urlOf>[1]} [parameters]
- * @param {Record<string, string>} [headers]
+ * @param {Options} [options]
  * @returns {Promise<any>}
  */
-export async function change(method, path, document, parameters, headers) {
+export async function change(method, path, document, parameters, { headers, readOnly } = {}) {
   const body = document === undefined ? undefined : stringify(document);
-  const options = { method, body, headers: { ...JSON_BODY, ...headers } };
+  const options = { method, body, readOnly, headers: { ...JSON_BODY, ...headers } };
   return (await send(urlOf(path, parameters), options)).json();
 }

@@ -9,7 +9,7 @@ import { below, clipped, clippedPairs, mappingOf, part, properties, table } from
 import { counted, inLine, number, showKey, size } from "../lib/text.js";
 import { go, linkTo } from "../routes.js";
 import { isRoot } from "../server/account.js";
-import { change, read } from "../server/api.js";
+import { read } from "../server/api.js";
 import { secondary, showMissing } from "../server/secondary.js";
 import { serviceName } from "../server/service_names.js";
 import { interfaceName } from "../services/wording.js";

@@ -2,7 +2,6 @@
 
 import { Chart, SPAN_MS } from "../lib/chart.js";
 import { h, oncePerFrame, render } from "../lib/dom.js";
-import { icon } from "../lib/icons.js";
 import { counted, duration, inLine, inPart, number, size, when } from "../lib/text.js";
 import { read, urlOf } from "../server/api.js";
 import { showMissing } from "../server/secondary.js";

@@ -17,7 +17,7 @@ import { badge, below, table } from "../lib/table.js";
 import { ago, counted, inLine, number, showKey, when } from "../lib/text.js";
 import { go, linkTo, textOf } from "../routes.js";
 import { mayReadAll, mayWriteAll, mayWriteSome } from "../server/account.js";
-import { change, read } from "../server/api.js";
+import { read } from "../server/api.js";
 import { showMissing } from "../server/secondary.js";
 import { SplitView } from "./split_view.js";
 

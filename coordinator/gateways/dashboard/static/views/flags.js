@@ -108,7 +108,9 @@ export class FlagsView extends SplitView {
     if (!answer?.name) return;
     const definition = { variants: { on: true, off: false }, defaultVariant: "off" };
     const created = await attempt(() =>
-      change("PUT", pathOf(answer.name), definition, undefined, { "If-None-Match": "*" }),
+      change("PUT", pathOf(answer.name), definition, undefined, {
+        headers: { "If-None-Match": "*" },
+      }),
     );
     if (created) go(this.linkTo(answer.name));
   }

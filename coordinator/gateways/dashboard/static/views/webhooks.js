@@ -41,7 +41,13 @@ function buttonsOf({ id, state }, changed) {
   };
   const test = () =>
     attempt(async () => {
-      const { accepted, error } = await change("POST", `${path}/test`);
+      const { accepted, error } = await change(
+        "POST",
+        `${path}/test`,
+        undefined,
+        {},
+        { readOnly: true },
+      );
       const text = accepted ? "The target accepted the test." : `The test failed: ${error}`;
       notify(text, { failed: !accepted });
     });
