@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 from tests.parts import history, newcomer
-from tests.parts.commands import Command, Result, make, module, pytest, run
+from tests.parts.commands import NOT_RUN, Command, Result, make, module, pytest, run
 from tests.parts.table import CI, GRPCIO, PARTS, Part
 
 MUTATIONS = 50
@@ -20,13 +20,55 @@ SLICE_S_MAX = 180
 """After this time, the slice begins no further test."""
 RUN_S_MAX = 34 * 60
 """Nor does the slice begin a test after this time of the whole run, so that a slow machine stays within its time."""
-NEWCOMER_SLICES = 4
-"""The part `newcomer` repeats one of this many slices of `make test`. The commit decides which."""
-LONG_LEFT_S_MIN = 5 * 60
-"""A slice includes the longest tests only if this much of that time is left."""
+NEWCOMER_SETS = 8
+"""The part `newcomer` runs one of this many sets of the files of `make test`. The commit decides which."""
+LOWEST_SETS = 2
+"""The part `lowest` runs the files that WITH_LOWEST names, and one of this many sets of the files in its folders."""
 SIMULATED_SEEDS = 40
 IN_BACKGROUND = ("check", "simulation")
 """These parts don't depend on timing, so they use the CPU time that the parts before them leave."""
+BESIDE = {"upgrade": "forks", "wheel": "eureka", "newcomer": "lowest"}
+"""These pairs of parts run at the same time. Alone, either part would leave a core idle for much of its time."""
+FORKING_SERVERS = (
+    "uwsgi",
+    "uwsgi-threads",
+    "uwsgi-hooks",
+    "uwsgi-mule",
+    "uwsgi-busy",
+    "gunicorn",
+    "celery",
+)
+IN_EVERY_RUN = {
+    "upgrades": ["tests/faults/test_last_release.py::test_an_upgrade_and_the_way_back[last]"],
+    "clients": [
+        f"tests/clients/test_forking_servers.py::test_workers_inherit_a_client[{server}-http2]"
+        for server in FORKING_SERVERS
+    ],
+    "sick": [
+        "tests/sick/test_troubles.py::test_a_sick_node_is_no_worse_than_a_dead_one[disk-hangs-leader]",
+        "tests/sick/test_troubles.py::test_nobody_loses_anything_in_a_short_break[follower]",
+    ],
+    "grpcio": [
+        "tests/cluster/test_failover.py",
+        "tests/cluster/test_client_async.py",
+        "tests/cluster/test_client_sync.py",
+        "tests/cluster/test_sessions.py",
+        "tests/cluster/test_watchers.py",
+        "tests/unit/api",
+    ],
+    "etcd": [
+        "tests/etcd/test_scenario.py",
+        "tests/etcd/test_streams.py",
+        "tests/etcd/test_json.py",
+        "tests/etcd/test_etcdctl.py::test_every_command",
+    ],
+    "zookeeper": ["tests/zookeeper/test_programs.py::test_zkcli"],
+    "consul": ["tests/consul/test_requests.py"],
+}
+"""The short forms run these tests of the parts of `make test-all`, so the slice leaves them out.
+
+Random programs and faults are not listed, because the slice runs them with another seed.
+"""
 WITH_LOWEST = (
     "tests/cluster/test_client_async.py",
     "tests/cluster/test_client_sync.py",
@@ -55,8 +97,8 @@ def slice_of(parts: Sequence[Part], commit: str, left_s: int = RUN_S_MAX) -> Com
     """Returns one of the slices of these parts. The commit decides which."""
     slices = [(part, f"{n + 1}/{part.slices}") for part in parts for n in range(part.slices)]
     part, which = slices[zlib.crc32(commit.encode()) % len(slices)]
-    short = ["--no-long"] if left_s < LONG_LEFT_S_MIN else []
-    command = selected(part, seed_of(commit), f"--slice={which}", *short)
+    repeated = [f"--deselect={name}" for name in IN_EVERY_RUN.get(part.name, [])]
+    command = selected(part, seed_of(commit), f"--slice={which}", "--no-long", *repeated)
     return replace(command, words=(*command.words, f"--time-limit={min(SLICE_S_MAX, left_s)}"))
 
 
@@ -68,46 +110,28 @@ def selected(part: Part, seed: int, *selection: str) -> Command:
     return replace(command, variables=variables, note=note)
 
 
+def set_of_files(seed: int, count: int) -> str:
+    return f"--files={seed % count + 1}/{count}"
+
+
 def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
     """Returns the parts. Those that mostly wait for other processes come first."""
     seed = seed_of(commit)
     seeds = f"{seed}..{seed + SIMULATED_SEEDS - 1}"
-    repeated = f"--slice={seed % NEWCOMER_SLICES + 1}/{NEWCOMER_SLICES}"
     two = ("-n2", "--dist=loadfile")
     return {
-        "upgrade": [
-            pytest(
-                "-n2",
-                "tests/faults/test_last_release.py::test_an_upgrade_and_the_way_back[last]",
-                "tests/faults/test_upgrade.py::test_members_of_the_second_release_keep_the_same_state",
-            )
-        ],
+        "upgrade": [pytest(*IN_EVERY_RUN["upgrades"])],
+        "forks": [pytest(*IN_EVERY_RUN["clients"])],
         "faults": [pytest("tests/faults/test_rounds.py::test_a_round")],
-        "sick": [pytest("tests/sick", "-k", "disk-hangs-leader or (short_break and follower)")],
-        "forks": [pytest("tests/clients/test_forking_servers.py", "-k", "http2")],
+        "sick": [pytest(*IN_EVERY_RUN["sick"])],
         "wheel": [make("try-install")],
-        "grpcio": [
-            pytest(
-                *two,
-                "-m",
-                "not full",
-                "tests/cluster/test_failover.py",
-                "tests/cluster/test_client_async.py",
-                "tests/cluster/test_client_sync.py",
-                "tests/cluster/test_sessions.py",
-                "tests/cluster/test_watchers.py",
-                "tests/unit/api",
-                **GRPCIO,
-            )
-        ],
+        "eureka": [pytest("tests/eureka/test_programs.py", PROGRAMS="3")],
+        "grpcio": [pytest(*two, "-m", "not full", *IN_EVERY_RUN["grpcio"], **GRPCIO)],
         "etcd": [
             pytest(
                 *two,
                 "tests/etcd/test_programs.py",
-                "tests/etcd/test_scenario.py",
-                "tests/etcd/test_streams.py",
-                "tests/etcd/test_json.py",
-                "tests/etcd/test_etcdctl.py::test_every_command",
+                *IN_EVERY_RUN["etcd"],
                 "-k",
                 "not newest",
                 PROGRAMS="20",
@@ -117,7 +141,7 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
             pytest(
                 *two,
                 "tests/zookeeper/differential",
-                "tests/zookeeper/test_programs.py::test_zkcli",
+                *IN_EVERY_RUN["zookeeper"],
                 "-k",
                 "debian or zkcli",
                 PROGRAMS="20",
@@ -128,18 +152,22 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
                 *two,
                 "tests/consul/test_programs.py",
                 "tests/consul/test_service_programs.py",
-                "tests/consul/test_requests.py",
+                *IN_EVERY_RUN["consul"],
                 PROGRAMS="10",
             )
         ],
-        "eureka": [pytest("tests/eureka/test_programs.py", PROGRAMS="3")],
         "docs": [PARTS["docs"].command()],
         "check": [make("check")],
-        "simulation": [module("tests.simulation", "--seeds", seeds, "--jobs", "2")],
         "test": [make("test")],
+        "simulation": [module("tests.simulation", "--seeds", seeds, "--jobs", "2")],
         "ci": [CI.command()],
         "newcomer": [
-            module(newcomer.__name__, newcomer.NEWEST, "SEED=1", f"ARGS=--quiet {repeated}")
+            module(
+                newcomer.__name__,
+                newcomer.NEWEST,
+                "SEED=1",
+                f"ARGS=--quiet -n2 {set_of_files(seed, NEWCOMER_SETS)}",
+            )
         ],
         "lowest": [
             module(
@@ -147,7 +175,7 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
                 newcomer.OLDEST,
                 "SEED=1",
                 "PINS=tests/pins/lowest.txt",
-                f"ARGS=--quiet -m 'not full' {' '.join(WITH_LOWEST)}",
+                f"ARGS=--quiet -n2 {set_of_files(seed, LOWEST_SETS)} -m 'not full' {' '.join(WITH_LOWEST)}",
             )
         ],
         "mutations": [selected(PARTS["mutations"], 1, f"--recent={MUTATIONS}")],
@@ -155,32 +183,41 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
     }
 
 
-def run_in_background(name: str, commands: Sequence[Command]) -> tuple[Result, bytes]:
-    """Runs a part at the lowest priority. Returns its result and its output."""
+def run_aside(name: str, commands: Sequence[Command]) -> tuple[Result, bytes]:
+    """Runs a part while another one prints its output. Returns the result and the output."""
     output = io.BytesIO()
-    niced = [replace(each, words=("nice", "-n", "19", *each.words)) for each in commands]
-    return run(name, niced, output), output.getvalue()
+    return run(name, commands, output), output.getvalue()
+
+
+def at_lowest_priority(commands: Sequence[Command]) -> list[Command]:
+    return [replace(each, words=("nice", "-n", "19", *each.words)) for each in commands]
 
 
 def run_parts(names: Sequence[str], commit: str) -> Iterator[Result]:
-    """Yields the results in the order of the names, up to the first failure."""
+    """Yields the results in the order of the names. After a failure, no further part begins."""
     ends_at = time.monotonic() + RUN_S_MAX - int(os.environ.get("INSTALL_S", "0"))
-    with ThreadPoolExecutor(1) as background:
+    parts, failed = plan(commit), False
+    with ThreadPoolExecutor(1) as background, ThreadPoolExecutor(1) as beside:
         begun = {
-            name: background.submit(run_in_background, name, plan(commit)[name])
+            name: background.submit(run_aside, name, at_lowest_priority(parts[name]))
             for name in names[1:]
             if name in IN_BACKGROUND
         }
-        for name in names:
-            if name in begun:
+        for index, name in enumerate(names):
+            if name in begun and not begun[name].cancelled():
                 result, output = begun[name].result()
-                print(output.decode(errors="replace"), end="", flush=True)
+                if result.status or not failed:
+                    print(output.decode(errors="replace"), end="", flush=True)
+            elif failed:
+                result = Result(name, 0, 0, f"{NOT_RUN} an earlier part failed.")
             else:
+                if (partner := BESIDE.get(name)) in names[index:]:
+                    begun[partner] = beside.submit(run_aside, partner, parts[partner])
                 result = run(name, plan(commit, int(ends_at - time.monotonic()))[name])
             yield result
             if result.status:
+                failed = True
                 background.shutdown(cancel_futures=True)
-                return
 
 
 def main(names: list[str]) -> int:

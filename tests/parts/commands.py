@@ -14,7 +14,9 @@ from typing import BinaryIO
 
 ROOT = Path(__file__).resolve().parents[2]
 MAKE = ("make", "--no-print-directory")
-PYTEST_SUMMARY = re.compile(r"(\d+ (?:passed|failed|skipped|deselected|error).*) in [\d.]+s")
+OUT_OF_TIME = "out of time"
+"""In pytest's summary, this is the outcome of the tests that a time limit has left out."""
+COUNT = re.compile(rf"(\d+) (passed|failed|skipped|deselected|errors?|{OUT_OF_TIME})\b")
 NOT_RUN = "Not run:"
 """A command begins its last line with these words if it had to leave out all of its work."""
 
@@ -55,15 +57,21 @@ class Result:
 
     def __str__(self) -> str:
         minutes, seconds = divmod(round(self.took_s), 60)
-        summary = PYTEST_SUMMARY.search(self.last_line)
-        counts = summary[1] if summary else ""
+        counts = {outcome: number for number, outcome in COUNT.findall(self.last_line)}
+        details = ", ".join(f"{number} {outcome}" for outcome, number in counts.items())
         if self.status:
             verdict = "FAILED"
-        elif self.last_line.startswith(NOT_RUN) or (counts and " passed" not in counts):
+        elif self.last_line.startswith(NOT_RUN):
+            verdict, details = "NOT RUN", self.last_line.removeprefix(NOT_RUN).strip()
+        elif not counts:
+            verdict, details = "passed", "as a script, which counts no tests"
+        elif not int(counts.get("passed", 0)):
             verdict = "NOT RUN"
+        elif OUT_OF_TIME in counts:
+            verdict = "CUT SHORT"
         else:
             verdict = "passed"
-        return f"{self.name:12}{minutes:3}:{seconds:02}  {verdict:9}{counts}".rstrip()
+        return f"{self.name:12}{minutes:3}:{seconds:02}  {verdict:8} {details}".rstrip()
 
 
 def run(name: str, commands: Sequence[Command], file: BinaryIO | None = None) -> Result:

@@ -6,11 +6,12 @@ import argparse
 import os
 import re
 import time
+import zlib
 from pathlib import Path
 
 import pytest
 
-from tests.parts.skips import OUT_OF_TIME
+from tests.parts.commands import OUT_OF_TIME
 from tests.parts.table import QUICK
 
 LONG = (
@@ -21,8 +22,10 @@ LONG = (
     "tests/cluster/test_etcd_registries.py",
     "tests/faults/test_rounds.py::test_many_rounds",
     "tests/faults/test_memory.py",
+    "tests/faults/test_operations.py",
+    "tests/simulation/test_seeds.py::test_many_seeds",
 )
-"""Tests that take up to ten minutes each. A slice begins with them."""
+"""Tests that take up to ten minutes each. They don't fit into `.ci/run`, so only `make test-all` runs them."""
 BUILDS_ETCD = "[newest]"
 """Ends the names of tests that first build etcd, which takes as long."""
 MARKS_OF_FILE = re.compile(r"^pytestmark = .*(\n .*)*", re.MULTILINE)
@@ -31,9 +34,10 @@ BEGAN_S = pytest.StashKey[float]()
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--slice", type=fraction, metavar="N/M", help="run the Nth of M slices")
+    parser.addoption("--files", type=fraction, metavar="N/M", help="run the Nth of M sets of files")
     parser.addoption("--recent", type=int, metavar="N", help="try N mutations of recent changes")
     parser.addoption("--time-limit", type=float, metavar="S", help="begin no test after S seconds")
-    parser.addoption("--no-long", action="store_true", help="skip the few longest tests")
+    parser.addoption("--no-long", action="store_true", help="leave out the longest tests")
 
 
 def fraction(text: str) -> tuple[int, int]:
@@ -46,15 +50,17 @@ def fraction(text: str) -> tuple[int, int]:
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     config.stash[BEGAN_S] = time.monotonic()
+    kept = [item for item in items if not (config.option.no_long and is_long(item))]
     if config.option.slice:
         number, count = config.option.slice
         # Neighbours stay together, as they often share a costly fixture.
-        kept = items[len(items) * (number - 1) // count : len(items) * number // count]
+        kept = kept[len(kept) * (number - 1) // count : len(kept) * number // count]
         # Each test comes first with some seed, so a time limit excludes none for good.
         first = int(os.environ.get("SEED") or 0) % max(len(kept), 1)
-        kept = sorted(kept[first:] + kept[:first], key=is_long, reverse=True)
-        config.hook.pytest_deselected(items=[*{*items} - {*kept}])
-        items[:] = kept
+        kept = kept[first:] + kept[:first]
+    if left_out := {*items} - {*kept}:
+        config.hook.pytest_deselected(items=[*left_out])
+    items[:] = kept
 
 
 def is_long(item: pytest.Item) -> bool:
@@ -62,8 +68,14 @@ def is_long(item: pytest.Item) -> bool:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Saves the import of files without quick tests, if only those are wanted."""
-    if not collection_path.match("test_*.py") or config.option.markexpr != QUICK.marks:
+    """Saves the import of files that `--files` leaves out, and of slow files if only quick tests are wanted."""
+    if not collection_path.match("test_*.py"):
+        return None
+    if config.option.files:
+        number, count = config.option.files
+        if zlib.crc32(collection_path.name.encode()) % count != number - 1:
+            return True
+    if config.option.markexpr != QUICK.marks:
         return None
     marks = MARKS_OF_FILE.search(collection_path.read_text(encoding="utf-8"))
     return bool(marks and re.search(r"pytest\.mark\.(full|ci)\b", marks[0])) or None
@@ -73,6 +85,4 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 def pytest_runtest_setup(item: pytest.Item) -> None:
     limit_s = item.config.option.time_limit
     if limit_s is not None and time.monotonic() - item.config.stash[BEGAN_S] >= limit_s:
-        pytest.skip(OUT_OF_TIME)
-    if item.config.option.no_long and is_long(item):
         pytest.skip(OUT_OF_TIME)

@@ -9,8 +9,8 @@ import pytest
 
 from tests.faults import releases
 from tests.parts import history
+from tests.parts.commands import OUT_OF_TIME
 
-OUT_OF_TIME = "the time for this slice is used up"
 REASONS = (
     OUT_OF_TIME,
     # The other gRPC server is tested with it.
@@ -34,15 +34,27 @@ def allowed(reason: str) -> bool:
     return reason.startswith(REASONS)
 
 
+def reason_of(skipped: pytest.TestReport | pytest.CollectReport) -> str:
+    text = skipped.longrepr[2] if isinstance(skipped.longrepr, tuple) else "expected to fail"
+    return text.removeprefix("Skipped: ")
+
+
 def judge(report: pytest.TestReport | pytest.CollectReport) -> None:
     if report.skipped and os.environ.get("SKIPS_FAIL"):
-        text = report.longrepr[2] if isinstance(report.longrepr, tuple) else "expected to fail"
-        reason = text.removeprefix("Skipped: ")
+        reason = reason_of(report)
         if not allowed(reason):
             report.outcome = "failed"
             report.longrepr = f"Skipped for a reason that is not in tests/parts/skips.py: {reason}"
             # pytest does not count the failure of a test that has this.
             vars(report).pop("wasxfail", None)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_report_teststatus(report: pytest.TestReport) -> tuple[str, str, str] | None:
+    """Counts the tests that a time limit has left out separately from other skipped tests."""
+    if report.skipped and reason_of(report) == OUT_OF_TIME:
+        return OUT_OF_TIME, "s", "SKIPPED"
+    return None
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import posixpath
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import PurePosixPath
 
 from tests.parts.commands import Command, pytest
 
@@ -23,7 +23,7 @@ class Part:
     paths: tuple[str, ...]
     marks: str = "full"
     slices: int = 0
-    """Into how many slices `.ci/run` divides it, each of a minute or two; 0: it takes no slice of this part."""
+    """Into how many slices `.ci/run` divides it, each of about a minute; 0: it takes no slice of this part."""
     processes: int = 2
     """Tests of real clusters depend on timing, so only two run at a time."""
     by_file: bool = True
@@ -38,7 +38,7 @@ class Part:
             f"--ignore={path}"
             for other in BY_FOLDER
             for path in other.paths
-            if self in BY_FOLDER and other is not self and within(path, self.paths)
+            if other is not self and within(path, self.paths) and self in BY_FOLDER
         ]
         spread = BY_FILE if self.by_file else ("--maxschedchunk=1",)
         words = ("-m", self.marks, f"-n{self.processes}", *spread, *inner, *(paths or self.paths))
@@ -64,7 +64,7 @@ ON_GRPCIO = Part(
         "tests/unit/test_costs.py",
     ),
     "not full",
-    slices=3,
+    slices=12,
     processes=MANY,
     variables=GRPCIO,
 )
@@ -85,35 +85,35 @@ BY_FOLDER = (
             "tests/test_tidy.py",
             "tests/unit",
         ),
-        slices=2,
+        slices=40,
     ),
     Part("docs", ("tests/test_docs.py",), processes=1),
-    Part("guides", ("tests/guides",), slices=4, needs=("memcached", "patroni")),
-    Part("dashboard", ("tests/dashboard",), slices=2, processes=1, needs=("browser",)),
-    Part("cluster", ("tests/cluster",), slices=8),
-    Part("push", ("tests/cluster/push",), slices=4, needs=("browser",)),
+    Part("guides", ("tests/guides",), slices=9, needs=("memcached", "patroni")),
+    Part("dashboard", ("tests/dashboard",), slices=30, processes=1, needs=("browser",)),
+    Part("cluster", ("tests/cluster",), slices=30),
+    Part("push", ("tests/cluster/push",), slices=8, needs=("browser",)),
     Part(
         "upgrades",
         ("tests/faults/test_last_release.py", "tests/faults/test_upgrade.py"),
-        slices=3,
+        slices=4,
         by_file=False,
     ),
-    Part("faults", ("tests/faults",), slices=6, by_file=False),
+    Part("faults", ("tests/faults",), slices=8, by_file=False),
     Part("sick", ("tests/sick",), slices=8, by_file=False),
-    Part("etcd", ("tests/etcd",), slices=6),
-    Part("zookeeper", ("tests/zookeeper",), slices=6),
-    Part("consul", ("tests/consul",), slices=6),
-    Part("eureka", ("tests/eureka",), slices=3),
-    Part("clients", ("tests/clients",), slices=8),
+    Part("etcd", ("tests/etcd",), slices=12),
+    Part("zookeeper", ("tests/zookeeper",), slices=12),
+    Part("consul", ("tests/consul",), slices=20),
+    Part("eureka", ("tests/eureka",), slices=10),
+    Part("clients", ("tests/clients",), slices=24),
     Part("containers", ("tests/containers",), needs=("helm", "podman-tools")),
     Part("kubernetes", ("tests/kubernetes",), processes=1, needs=("kubelet-tools",)),
     Part("systemd", ("tests/systemd",), processes=1, needs=("qemu",)),
-    Part("simulation", ("tests/simulation",), slices=8, by_file=False),
-    Part("mutations", ("tests/mutations",), slices=8, processes=3, by_file=False),
+    Part("simulation", ("tests/simulation",), slices=16, by_file=False),
+    Part("mutations", ("tests/mutations",), slices=45, processes=3, by_file=False),
     Part(
         "fuzz",
         ("tests/cluster/test_http.py", "tests/fuzz"),
-        slices=6,
+        slices=14,
         by_file=False,
         needs=("fuzzers",),
     ),
@@ -125,5 +125,5 @@ PARTS = {part.name: part for part in (QUICK, CI, ON_GRPCIO, *BY_FOLDER)}
 
 def within(path: str, folders: Sequence[str]) -> bool:
     """Returns whether a folder, a file or a test is one of these paths, or below one."""
-    file = PurePosixPath(path.partition("::")[0])
-    return any(file.is_relative_to(folder) for folder in folders)
+    file = f"{posixpath.normpath(path.partition('::')[0])}/"
+    return any(file.startswith(f"{posixpath.normpath(folder)}/") for folder in folders)

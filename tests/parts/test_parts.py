@@ -11,9 +11,11 @@ from pathlib import Path
 import pytest
 
 from tests.parts import ci, history
-from tests.parts.commands import ROOT, Command, Result
+from tests.parts.commands import ROOT, Command, Result, run
 from tests.parts.selection import LONG
 from tests.parts.table import BY_FOLDER, PARTS, within
+
+PLUGINS = ("-p", "tests.parts.skips", "-p", "tests.parts.selection")
 
 
 @pytest.fixture(autouse=True)
@@ -54,7 +56,7 @@ def test_commits_choose_every_slice():
         "kubernetes",
         "systemd",
     }
-    slices = [ci.slice_of(parts, str(commit)) for commit in range(1000)]
+    slices = [ci.slice_of(parts, str(commit)) for commit in range(4000)]
     assert len({each.words for each in slices}) == sum(part.slices for part in parts)
     assert len({each.variables["SEED"] for each in slices}) == len(slices)
     assert all(f"SEED={each.variables['SEED']} " in each.note for each in slices)
@@ -76,8 +78,51 @@ def test_a_run_stops_at_the_first_failure(monkeypatch, capfd, in_background):
     assert ci.main([]) == 1
     output = capfd.readouterr().out
     assert "reached" not in output and output.endswith(".ci/run bad\n")
+    if "last" not in in_background:
+        assert "\nlast          0:00  NOT RUN  an earlier part failed.\n" in output
     assert ci.main(["test", "last"]) == 0
-    assert re.search(r"\nlast +\d+:\d\d  passed\n3 passed\n$", capfd.readouterr().out)
+    assert re.search(
+        r"\nlast +\d+:\d\d  passed   as a script, [a-z ]+\n3 passed\n$", capfd.readouterr().out
+    )
+
+
+@pytest.mark.parametrize("failing", ["first", "second"])
+def test_a_pair_runs_at_the_same_time_and_either_part_fails_the_run(
+    monkeypatch, capfd, tmp_path, failing
+):
+    # Opening a named pipe blocks until its other end is opened.
+    os.mkfifo(pipe := tmp_path / "pipe")
+    parts = {
+        "first": [Command(("sh", "-c", 'echo 2 passed >"$0"; echo 1 passed', str(pipe)))],
+        "second": [Command(("cat", str(pipe)))],
+    }
+    parts[failing].append(Command(("false",)))
+    monkeypatch.setattr(ci, "BESIDE", {"first": "second"})
+    monkeypatch.setattr(ci, "plan", lambda *_: parts)
+    assert ci.main([]) == 1
+    output = capfd.readouterr().out
+    assert output.endswith(f".ci/run {failing}\n") and "NOT RUN" not in output
+
+
+@pytest.mark.parametrize("name", ci.IN_EVERY_RUN)
+def test_a_slice_leaves_out_what_the_short_forms_run(name):
+    planned = {word for part in ci.plan("").values() for each in part for word in each.words}
+    for test in ci.IN_EVERY_RUN[name]:
+        assert test in planned and within(test, PARTS[name].paths)
+        assert f"--deselect={test}" in ci.slice_of([PARTS[name]], "").words
+
+
+@pytest.mark.ci
+def test_a_part_that_reaches_its_time_limit_says_so(tmp_path):
+    (tmp_path / "test_some.py").write_text(
+        "def test_first(pytestconfig): pytestconfig.option.time_limit = 0\n"
+        "def test_second(): pass\n"
+    )
+    words = (sys.executable, "-m", "pytest", *PLUGINS, "-p", "xdist.plugin", "-n1", str(tmp_path))
+    result = run(
+        "part", [Command(words, {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "SKIPS_FAIL": "1"})]
+    )
+    assert str(result).endswith("CUT SHORT 1 passed, 1 out of time")
 
 
 @pytest.mark.parametrize(
@@ -86,7 +131,9 @@ def test_a_run_stops_at_the_first_failure(monkeypatch, capfd, in_background):
         (0, "===== 7 passed in 199.11s (0:03:19) =====", "passed   7 passed"),
         (0, "41 passed, 11 skipped in 1.59s", "passed   41 passed, 11 skipped"),
         (0, "52 skipped in 1.00s", "NOT RUN  52 skipped"),
-        (0, "Not run: install micromamba.", "NOT RUN"),
+        (0, "Not run: install micromamba.", "NOT RUN  install micromamba."),
+        (0, "52 out of time in 1.00s", "NOT RUN  52 out of time"),
+        (0, "seeds 1..40: 40 passed, 0 failed, 0.5 seeds/s", "passed   40 passed, 0 failed"),
         (1, "1 failed, 9 passed in 90.80s (0:01:30)", "FAILED   1 failed, 9 passed"),
     ],
 )
@@ -96,9 +143,8 @@ def test_a_result_says_how_many_tests_ran(status, last_line, shown):
 
 def outcomes(folder: Path, *options: str, **variables: str) -> dict[str, str]:
     """Runs the tests in a folder with our plugins. Returns the outcome by the last word of their names."""
-    plugins = ("-p", "tests.parts.skips", "-p", "tests.parts.selection")
     done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-v", *plugins, *options],
+        [sys.executable, "-m", "pytest", "-v", *PLUGINS, *options],
         cwd=folder,
         env={"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables},
         capture_output=True,
@@ -135,6 +181,14 @@ def test_slices_contain_each_test_once(tmp_path):
     assert [[*outcomes(tmp_path, f"--slice={n}/2")] for n in (1, 2)] == [["a"], ["b", "c"]]
     assert [*outcomes(tmp_path, "--slice=2/2", SEED="1")] == ["c", "b"]
     assert {*outcomes(tmp_path, "--time-limit=0").values()} == {"SKIPPED"}
+
+
+@pytest.mark.ci
+def test_sets_of_files_contain_each_file_once(tmp_path):
+    for name in "abcdefgh":
+        (tmp_path / f"test_{name}.py").write_text(f"def test_{name}(): pass")
+    first, second = (outcomes(tmp_path, f"--files={n}/2") for n in (1, 2))
+    assert first and second and sorted([*first, *second]) == [*"abcdefgh"]
 
 
 @pytest.mark.ci
