@@ -168,7 +168,7 @@ def site(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch) -> Iterato
 @pytest.mark.parametrize(
     ("site", "kinds", "pause_s"),
     [
-        pytest.param("secure", ("node",), 0, marks=pytest.mark.ci, id="node-secure"),
+        pytest.param("secure", ("node",), 0, marks=pytest.mark.full, id="node-secure"),
         pytest.param("plain", KINDS, TTL_S + 2, marks=pytest.mark.full, id="all-plain"),
         pytest.param("secure", KINDS, TTL_S + 2, marks=pytest.mark.full, id="all-secure"),
     ],

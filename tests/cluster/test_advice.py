@@ -236,10 +236,11 @@ def check_histories(disaster: Rollback | Interruption, others: list[str], keys: 
         assert not {f"/kept/{index}" for index in range(disaster.fork, LAST + 1)} & keys
 
 
-def seeds(quick: int, ci: int, full: int) -> list[object]:
-    marks = [()] * quick + [pytest.mark.ci] * ci + [pytest.mark.full] * full
-    # Only the long form changes with SEED.
-    return [pytest.param(n + FIRST * (n >= quick + ci), marks=m) for n, m in enumerate(marks)]
+def seeds(quick: int, ci: int, fixed: int, changing: int) -> list[object]:
+    """Returns the given numbers of seeds. The last two groups are marked `full`, and only the last depends on SEED."""
+    marks = [()] * quick + [pytest.mark.ci] * ci + [pytest.mark.full] * (fixed + changing)
+    unchanged = quick + ci + fixed
+    return [pytest.param(n + FIRST * (n >= unchanged), marks=m) for n, m in enumerate(marks)]
 
 
 def recover(disaster: Disaster, nodes: Nodes | WorstElection, seed: int) -> None:
@@ -264,14 +265,14 @@ KINDS = pytest.mark.parametrize("kind", [Disaster, Rollback, Interruption])
 
 
 @KINDS
-@pytest.mark.parametrize("seed", seeds(1, 19, 100))
+@pytest.mark.parametrize("seed", seeds(1, 4, 15, 100))
 def test_the_printed_steps_save_all_that_is_readable(tmp_path, monkeypatch, kind, seed):
     monkeypatch.chdir(tmp_path)
     recover(kind(tmp_path, seed, [f"127.0.0.1:{n}" for n in range(1, 6)]), WorstElection(), seed)
 
 
 @KINDS
-@pytest.mark.parametrize("seed", seeds(0, 3, 10)[2:])
+@pytest.mark.parametrize("seed", seeds(0, 3, 0, 10)[2:])
 def test_the_cluster_serves_after_the_printed_steps(tmp_path, monkeypatch, kind, seed):
     monkeypatch.chdir(tmp_path)
     addresses = [f"127.0.0.1:{port}" for port in find_free_ports(10)]

@@ -193,7 +193,8 @@ async def connect(cluster: Cluster, stack: AsyncExitStack) -> list[Caller]:
 @pytest.mark.parametrize(
     "rounds",
     [
-        pytest.param(3, marks=[pytest.mark.ci, pytest.mark.timeout(300)]),
+        pytest.param(1, marks=[pytest.mark.ci, pytest.mark.timeout(300)]),
+        pytest.param(3, marks=[pytest.mark.full, pytest.mark.timeout(300)]),
         pytest.param(20, marks=[pytest.mark.full, pytest.mark.timeout(900)]),
     ],
 )

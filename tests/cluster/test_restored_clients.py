@@ -195,6 +195,7 @@ def test_no_client_goes_on_as_before(
         go_on()
 
 
+@pytest.mark.full
 def test_fences_grow_across_restores_and_keys_end_with_their_ttl(
     cluster: Cluster, tmp_path: Path
 ) -> None:

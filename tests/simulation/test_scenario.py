@@ -34,7 +34,7 @@ def test_a_seed_always_gives_the_same_trace(seed: int) -> None:
     assert first.steps > 1_000
 
 
-@pytest.mark.ci
+@pytest.mark.full
 def test_another_seed_gives_another_trace() -> None:
     assert trace_of(1)[0].digest != trace_of(2)[0].digest
 

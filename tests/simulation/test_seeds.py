@@ -1,4 +1,4 @@
-"""Runs a few random seeds in every run of the tests, and thousands in `make test-all`.
+"""Runs thousands of random seeds in `make test-all`. `.ci/run` has a part of its own for a few seeds.
 
 SEED=1000 sets the first seed, SEEDS=5000 the number of seeds in the long test. A failure prints the command to repeat
 it.
@@ -14,7 +14,7 @@ import pytest
 
 from tests.simulation.__main__ import describe, run_quietly
 
-pytestmark = pytest.mark.ci
+pytestmark = pytest.mark.full
 
 SHORT_PART = 8
 """Fewer seeds may have hardly any operations, although the simulation works."""
@@ -47,7 +47,6 @@ def test_a_few_seeds() -> None:
     run_seeds(first_seed(), SHORT_PART)
 
 
-@pytest.mark.full
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("part", range(-(-SEEDS // LONG_PART)))
 def test_many_seeds(part: int) -> None:

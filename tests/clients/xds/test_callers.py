@@ -24,8 +24,8 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.timeout(600)
 
 LANGUAGES = (
-    *(pytest.param(name, marks=pytest.mark.ci) for name in ("python", "js")),
-    *(pytest.param(name, marks=pytest.mark.full) for name in ("go", "java")),
+    pytest.param("python", marks=pytest.mark.ci),
+    *(pytest.param(name, marks=pytest.mark.full) for name in ("js", "go", "java")),
 )
 
 
@@ -51,6 +51,9 @@ def file(node) -> dict:
     return bootstrap("--endpoints", node.client)
 
 
+@pytest.mark.parametrize(
+    "language", [LANGUAGES[0], pytest.param("js", marks=pytest.mark.ci), *LANGUAGES[2:]]
+)
 def test_a_rolling_deployment_with_draining_fails_no_call(programs, file):
     def deploy(name):
         server, port = programs.serve(name)
@@ -89,6 +92,7 @@ def test_a_killed_instance_fails_at_most_its_running_call(programs, file):
     assert len(failed) <= 1, failed
 
 
+@pytest.mark.full
 def test_calls_follow_weights(programs, file):
     weights = {"light": 1, "heavy": 3}
     for name, weight in (weights | {"idle": 0}).items():

@@ -160,7 +160,7 @@ async def chaos(folder: Path, seed: int, count: int, seconds: float) -> Chaos:
         return run
 
 
-@pytest.mark.parametrize(("seed", "count"), [(1, 3), (2, 5)])
+@pytest.mark.parametrize(("seed", "count"), [(1, 3), pytest.param(2, 5, marks=pytest.mark.full)])
 @pytest.mark.ci
 async def test_a_few_seconds_of_faults(tmp_path: Path, seed: int, count: int) -> None:
     run = await chaos(tmp_path, seed, count, 1.5)

@@ -162,10 +162,10 @@ KINDS = [
 
 
 def cases():
-    """Variants of a program get fewer kinds of faults before a merge, and the others in a full run."""
+    """A program gets the first kinds of faults before a merge. A full run adds the others, and its variants."""
     for name, transport in itertools.product(ROWS, ("http2", "grpcio")):
         variant = name.endswith("_explicit") and name != "claim_explicit"
-        count = {"http2": 1 if variant else 4, "grpcio": 0 if variant else 2}[transport]
+        count = 0 if variant else {"http2": 2, "grpcio": 1}[transport]
         for mark, kinds in ((pytest.mark.ci, KINDS[:count]), (pytest.mark.full, KINDS[count:])):
             if kinds:
                 id = f"{name}-{transport}-{mark.name}"

@@ -96,7 +96,7 @@ class Chaos:
             await node.propose(SessionClose(session.id), deadline)
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.full)])
 @pytest.mark.ci
 async def test_reported_outcomes_are_right(stage: Stage, seed: int) -> None:
     async with (

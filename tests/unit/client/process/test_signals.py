@@ -36,13 +36,15 @@ class TimeLimit(TimeoutError, ValueError, RuntimeError):
 
 def cases(operations):
     """All points take minutes, so most runs try every so many."""
+    longest = [pytest.mark.full, pytest.mark.timeout(900)]
     rows = [(put, HTTP2, 23)] + [
         pytest.param(operation, transport, stride, marks=mark)
-        for stride, mark in [
-            (13, pytest.mark.ci),
-            (1, [pytest.mark.full, pytest.mark.timeout(900)]),
+        for transport, stride, mark in [
+            (HTTP2, 13, pytest.mark.ci),
+            (GRPCIO, 13, pytest.mark.full),
+            (HTTP2, 1, longest),
+            (GRPCIO, 1, longest),
         ]
-        for transport in (HTTP2, GRPCIO)
         for operation in operations
     ]
     return pytest.mark.parametrize(("prepare", "transport", "stride"), rows)
