@@ -14,7 +14,7 @@ from tests.cluster.conftest import run_cluster
 from tests.dashboard.checks import check_view, notice, rows
 from tests.dashboard.conftest import log_in, visit
 
-pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,7 @@ from tests.dashboard.test_access import open_as, root
 
 __all__ = ["root"]
 
-pytestmark = [pytest.mark.ci, pytest.mark.timeout(400), pytest.mark.xdist_group("dashboard")]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(400), pytest.mark.xdist_group("dashboard")]
 
 
 def press(scope, name: str) -> None:

@@ -10,7 +10,7 @@ import pytest
 from coordinator_client import connect
 from tests.dashboard.checks import check_view, notice
 
-pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
 
 FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 

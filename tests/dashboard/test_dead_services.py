@@ -12,7 +12,7 @@ from coordinator_client import connect
 from tests.dashboard.checks import check_view, rows
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.ci, pytest.mark.timeout(600), pytest.mark.xdist_group("dashboard")]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(600), pytest.mark.xdist_group("dashboard")]
 
 PROGRAM = """
 import sys, coordinator_client

@@ -12,7 +12,7 @@ import pytest
 from coordinator.gateways.dashboard.pages import files
 from coordinator_client import connect
 
-pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
 
 PLAN = "monday: tests\ntuesday: release\nwednesday: rest\nthursday: talk\n"
 

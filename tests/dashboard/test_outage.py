@@ -11,7 +11,7 @@ from coordinator_client import connect
 from tests.dashboard.checks import check_view
 from tests.dashboard.conftest import log_in
 
-pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
 
 KNOWN = {
     "cluster": "not connected",

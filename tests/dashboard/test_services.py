@@ -11,7 +11,7 @@ from kazoo.client import KazooClient
 from coordinator_client import Put, TtlCheck, connect
 from tests.dashboard.checks import OUT_OF_SIGHT, check_view, rows
 
-pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
 
 LONG = "<b>" + "x" * 3000
 

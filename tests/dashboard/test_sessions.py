@@ -13,7 +13,7 @@ from kazoo.client import KazooClient
 from coordinator_client import connect
 from tests.dashboard.checks import check_view, notice, rows
 
-pytestmark = [pytest.mark.ci, pytest.mark.xdist_group("dashboard")]
+pytestmark = [pytest.mark.full, pytest.mark.xdist_group("dashboard")]
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ from tests.dashboard.test_access import open_as, root
 
 __all__ = ["root"]
 
-pytestmark = [pytest.mark.ci, pytest.mark.timeout(400), pytest.mark.xdist_group("dashboard")]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(400), pytest.mark.xdist_group("dashboard")]
 
 USES = {
     "storefront": ("shop", "search", "mail"),
@@ -86,7 +86,6 @@ def test_an_operator_sees_its_service_without_the_names_of_others(page, programs
     assert not page.get_by_text("Who uses this service?").count()
 
 
-@pytest.mark.full
 def test_the_graph_of_many_services(page, programs):
     edges = [
         {"caller": f"service-{n}", "user": "", "service": f"service-{n // 30}"}

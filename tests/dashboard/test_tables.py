@@ -12,7 +12,7 @@ from coordinator_client import connect
 from tests.dashboard.checks import check_view, notice, rows
 from tests.dashboard.conftest import log_in
 
-pytestmark = [pytest.mark.ci, pytest.mark.timeout(400), pytest.mark.xdist_group("dashboard")]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(400), pytest.mark.xdist_group("dashboard")]
 
 FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 FIRST_CELLS = """([label, wanted]) => {
@@ -188,7 +188,6 @@ def test_applications_and_flags(page, root):
     check_view(page, "applications-limited")
 
 
-@pytest.mark.full
 def test_5000_services_take_one_request_of_one_page(page, root, nodes):
     def line(number):
         value = json.dumps({"address": f"10.1.{number // 250}.{number % 250}", "port": 80})
