@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Mapping
-from heapq import nlargest
+from bisect import insort
+from collections import Counter
+from collections.abc import AsyncIterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
@@ -22,6 +22,7 @@ from coordinator.state.commands import Compare, DeleteRange, Put, Range, Selecto
 from coordinator.state.model import DELETED, SYSTEM
 from coordinator.state.results import DeleteResult
 from coordinator.state.view import with_prefix
+from coordinator.work.steps import TimeSlicer
 from coordinator_common import quota_keys
 from coordinator_common.quota_keys import PrefixQuota, UserQuota
 
@@ -82,32 +83,52 @@ class UserQuotas:
                 found.append(QuotaStatus(b"", name, msgspec.to_builtins(quota), used))
         return found
 
-    def usage(self) -> list[Usage]:
-        """Returns what the user holds; with the role root, what all do, by descending space."""
+    async def usage(self) -> AsyncIterator[Usage]:
+        """Yields what the user holds; with the role root, what all do, by descending space.
+
+        It pauses between users, so the rows of a long report are not all from the same moment.
+        """
         self._user.require_user()
+        if not self._user.rights.root:
+            yield self._usage_of(self._user.user)
+            return
         shares, state = self._shares, self._shares.state
-        held: defaultdict[str, Counter[str]] = defaultdict(Counter)
+        slicer = TimeSlicer(self._user.user)
+        await slicer.pause()
+        largest: list[Usage] = []
+        seen = {SYSTEM, DELETED}
+        if any(rest := state.held_by_nobody()):
+            largest.append(self._usage_of("", rest))
+            seen.add("")
+        tables = (shares.writes, state.key_holdings.by_author, state.session_holdings.by_author)
+        for table in (*tables, *(pool.held for pool in shares.pools)):
+            for name in list(table):
+                await slicer.step()
+                if name not in seen:
+                    seen.add(name)
+                    insort(
+                        largest,
+                        self._usage_of(name),
+                        key=lambda each: (-each.space_bytes, each.user),
+                    )
+                    del largest[USERS_MAX:]
+        for each in largest:
+            await slicer.step()
+            yield each
+
+    def _usage_of(self, name: str, stored: tuple[int, int, int] | None = None) -> Usage:
+        """Returns a row of the report. `stored` replaces the user's own keys, sessions and space."""
+        shares, state = self._shares, self._shares.state
+        stored = stored or (
+            state.key_holdings.of(name).count,
+            state.session_holdings.of(name).count,
+            state.space_of(name),
+        )
+        held: Counter[str] = Counter()
         for pool in shares.pools:
-            for name, count in pool.held.items():
-                held[name][pool.resource] += count
-        names = {self._user.user}
-        if self._user.rights.root:
-            names = {*held, *shares.writes, *state.key_holdings.by_author}
-            names = names.union(state.session_holdings.by_author) - {SYSTEM, DELETED}
-        stored = {
-            name: (
-                state.key_holdings.of(name).count,
-                state.session_holdings.of(name).count,
-                state.space_of(name),
-            )
-            for name in names
-        }
-        if self._user.rights.root and any(rest := state.held_by_nobody()):
-            stored[""] = rest
-        return [
-            Usage(name, *stored[name], shares.writes[name], **held[name])
-            for name in nlargest(USERS_MAX, sorted(stored), lambda name: stored[name][2])
-        ]
+            if name in pool.held:
+                held[pool.resource] += pool.held[name]
+        return Usage(name, *stored, shares.writes[name], **held)
 
     def refusals(self) -> tuple[Mapping[tuple[str, str], int], Mapping[str, int]]:
         """Returns how often quotas refused, by kind and resource, and how often fair shares did, by resource."""

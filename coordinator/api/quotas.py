@@ -56,5 +56,5 @@ class QuotaService:
 
     async def usage(self, call: Call, request: pb.UsageRequest) -> pb.UsageResponse:
         """Returns who uses what."""
-        found = [pb.UserUsage(**each._asdict()) for each in self._node.quotas.usage()]
+        found = [pb.UserUsage(**each._asdict()) async for each in self._node.quotas.usage()]
         return pb.UsageResponse(header=render.header(self._node, local=True), users=found)

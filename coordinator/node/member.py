@@ -644,6 +644,7 @@ class MemberNode:
         self._accounts_callbacks.append(callback)
 
     def _accounts_changed(self, concerned: Concerned) -> None:
+        self.shares.accounts_changed(concerned)
         if concerned.rights:
             self._hub.accounts_changed()
             self._channels.accounts_changed(concerned.rights)

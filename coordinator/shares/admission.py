@@ -51,8 +51,6 @@ class Admission:
         self._kept_bytes = int(kept_share * limits.state_size_bytes_max)
         self._loop = asyncio.get_running_loop()
         self._reserved: Counter[Hashable] = Counter()
-        self._allowances: dict[str, tuple[float, float]] = {}
-        """By user: how many writes it had left, and when."""
         self._contested = False
         """Whether the state is so large that a user may have reached its share."""
 
@@ -79,7 +77,7 @@ class Admission:
             if command.request is not None and self._state.has_result(command.request):
                 return None
             raise
-        self._shares.writes[author] += 1
+        self._shares.count_write(author)
         return reservation
 
     def rehearse(self, command: Description) -> None:
@@ -200,11 +198,11 @@ class Admission:
     def _check_rate(self, author: str, per_s: int) -> None:
         """A token bucket that holds the writes of one second."""
         now = self._loop.time()
-        left, then = self._allowances.get(author, (per_s, now))
+        left, then = self._quotas.allowances.get(author, (per_s, now))
         left = min(left + (now - then) * per_s, per_s)
         if left < 1:
             raise self._quotas.refusal("user", author, "writes_per_s", per_s)
-        self._allowances[author] = left - 1, now
+        self._quotas.allowances[author] = left - 1, now
 
 
 def _changes_quotas(command: Description) -> bool:

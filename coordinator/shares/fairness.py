@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 from coordinator.errors import RequestError, Status
 from coordinator.shares.quota_table import QuotaTable
+from coordinator.state.accounts import Concerned
 from coordinator.state.machine import StateMachine
 
 FACTOR = 4
@@ -41,7 +42,21 @@ class Shares:
         self.refusals: Counter[str] = Counter()
         """By resource."""
         self.writes: Counter[str] = Counter()
-        """Commands that each user has proposed through this member."""
+        """Commands that each existing user has proposed through this member. The empty name counts those of no user."""
+
+    def count_write(self, user: str) -> None:
+        """Counts a command, unless its user does not exist."""
+        if user in self.writes or not self._is_unknown(user):
+            self.writes[user] += 1
+
+    def accounts_changed(self, concerned: Concerned) -> None:
+        """Forgets the users who were deleted."""
+        for user in list(self.writes) if concerned.everybody else concerned.credentials:
+            if self._is_unknown(user):
+                self.writes.pop(user, None)
+
+    def _is_unknown(self, user: str) -> bool:
+        return bool(user) and self.state.accounts.user(user) is None
 
     @property
     def has_users(self) -> bool:

@@ -48,6 +48,8 @@ class QuotaTable:
     def __init__(self, state: StateMachine) -> None:
         self._state = state
         self.users: dict[str, UserQuota] = {}
+        self.allowances: dict[str, tuple[float, float]] = {}
+        """For users with a quota, how many writes each had left, and at what time of the event loop."""
         self.prefixes: dict[bytes, LimitedPrefix] = {}
         self.refusals: Counter[tuple[str, str]] = Counter()
         """By the kind of the quota and the resource."""
@@ -94,6 +96,9 @@ class QuotaTable:
         for root in (quota_keys.PREFIXES, quota_keys.USERS):
             for kv in self._read(Range(with_prefix(root), limit=quotas.QUOTAS_MAX)).kvs:
                 self._define(kv.key, kv)
+        self.allowances = {
+            user: left for user, left in self.allowances.items() if user in self.users
+        }
         self.measure()
 
     @property
@@ -129,6 +134,8 @@ class QuotaTable:
             quota = _quota_in(kv, UserQuota)
             if user and quota is not None and len(self.users) < quotas.QUOTAS_MAX:
                 self.users[user] = quota
+            else:
+                self.allowances.pop(user, None)
 
     def _limit_prefix(self, prefix: bytes, quota: PrefixQuota | None) -> None:
         limited = self.prefixes.get(prefix)

@@ -314,9 +314,11 @@ class Concerned:
     The watches and other open streams of all other users need not be checked again.
     """
 
-    __slots__ = ("credentials", "rights")
+    __slots__ = ("credentials", "everybody", "rights")
 
     def __init__(self, *, everybody: bool = False) -> None:
+        self.everybody = everybody
+        """Whether any user may have changed in any way. The two sets then contain every name, but list none."""
         names = _Everybody if everybody else set[str]
         self.rights: set[str] = names()
         """Users whose rights may have changed."""

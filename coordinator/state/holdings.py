@@ -44,6 +44,14 @@ class Holdings:
         """Returns the holding of an author. The caller must not change it."""
         return self.by_author.get(author, _NOTHING)
 
+    def total(self) -> tuple[int, int]:
+        """Returns the count and the space of all holdings together."""
+        count = space_bytes = 0
+        for each in self.by_author.values():
+            count += each.count
+            space_bytes += each.size_bytes + each.results_size_bytes
+        return count, space_bytes
+
     def add(self, author: str, count: int, size_bytes: int) -> None:
         """Adds a number of keys or sessions, and their size, to an author's holding. Negative numbers subtract."""
         if author and author != SYSTEM:

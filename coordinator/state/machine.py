@@ -262,12 +262,13 @@ class StateMachine:
 
         The size includes the sequence counters.
         """
-        keys, sessions = self.key_holdings.by_author, self.session_holdings.by_author
+        keys, keys_bytes = self.key_holdings.total()
+        sessions, sessions_bytes = self.session_holdings.total()
         size_bytes = self._keyspace.live_size_bytes + self._sessions.size_bytes
         return (
-            self.key_count - sum(each.count for each in keys.values()),
-            self.session_count - sum(each.count for each in sessions.values()),
-            size_bytes - sum(map(self.space_of, {*keys, *sessions})),
+            self.key_count - keys,
+            self.session_count - sessions,
+            size_bytes - keys_bytes - sessions_bytes,
         )
 
     def space_of(self, author: str) -> int:

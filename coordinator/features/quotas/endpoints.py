@@ -132,7 +132,7 @@ async def _conditions(call: HttpCall, query: QuotaName) -> tuple[Compare, ...]:
 async def show_usage(call: HttpCall) -> Usage:
     """Returns what the user holds of the limits that all share; with the role root, what every user does."""
     found = call.node.quotas.usage()
-    return Usage(users=[UserUsage(**each._asdict()) for each in found])
+    return Usage(users=[UserUsage(**each._asdict()) async for each in found])
 
 
 ENDPOINTS = (

@@ -173,16 +173,17 @@ async def test_users_see_only_what_concerns_them():
             await t.limit(user=name, watches=1)
         await put(t.bob, b"/b/1", b"x" * 1000)
         assert [each[:2] for each in t.ann.quotas.visible()] == [(b"/a/x", ""), (b"", "ann")]
-        assert [each.user for each in t.ann.quotas.usage()] == ["ann"]
-        assert [(each.user, each.keys) for each in t.root.quotas.usage()] == [
+        assert [each.user async for each in t.ann.quotas.usage()] == ["ann"]
+        assert [(each.user, each.keys) async for each in t.root.quotas.usage()] == [
             ("root", 5),
             ("bob", 1),
         ]
         with refused("PERMISSION_DENIED"):
             await t.ann.quotas.delete(b"", "ann", soon())
-        for ask in (UserNode(t.node, "").quotas.usage, UserNode(t.node, "").quotas.visible):
-            with refused("LOGIN_REQUIRED"):
-                ask()
+        with refused("LOGIN_REQUIRED"):
+            await anext(UserNode(t.node, "").quotas.usage())
+        with refused("LOGIN_REQUIRED"):
+            UserNode(t.node, "").quotas.visible()
 
 
 @pytest.mark.parametrize(
