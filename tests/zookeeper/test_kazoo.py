@@ -273,5 +273,8 @@ def test_certificates_are_identities(tmp_path):
             assert [acl.id for acl in ann.get_acls("/a")[0]] == [("x509", "CN=ann")]
             with pytest.raises(NoAuthError):
                 bob.get("/a")
+            # Replies that the node sends together must not wait in kazoo's TLS buffer until its next pings.
+            replies = [ann.set_async("/a", b"") for _ in range(100)]
+            assert replies[-1].get(timeout=20).version == 100
     finally:
         node.kill()

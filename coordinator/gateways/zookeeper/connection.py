@@ -531,7 +531,12 @@ class Connection(asyncio.Protocol):
         if not self._transport.is_closing():
             self.traffic.sent += len(out)
             self.answered_at = self._loop.time()
-            self._transport.write(b"".join(out))
+            if self._transport.get_extra_info("ssl_object") is None:
+                self._transport.write(b"".join(out))
+            else:
+                # After each message, kazoo waits for its socket. It would overlook a second one in the same TLS record.
+                for message in out:
+                    self._transport.write(message)
         if not (self._full or self._early):
             self._events_size = 0
 
