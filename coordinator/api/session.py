@@ -31,6 +31,9 @@ from coordinator_client.pb import session_pb2
 BROKEN_AFTER_S = 0.05
 """How long after the end of a stream the loss of its connection may be noticed."""
 
+SWEEP_IDS = 100
+"""How many sessions of a stream are checked for their end with each request, beyond the number that it renews."""
+
 Renewing = Callable[[str, Collection[int]], AbstractContextManager[None]]
 """See `Subscribers.renewing`."""
 
@@ -38,9 +41,22 @@ Renewing = Callable[[str, Collection[int]], AbstractContextManager[None]]
 class _Renewed:
     """The sessions of one stream of keep-alives. Its requests are mostly the same, and so are the results."""
 
-    __slots__ = ("_ids", "_numbers", "_results", "attachments")
+    __slots__ = (
+        "_ids",
+        "_node",
+        "_numbers",
+        "_results",
+        "_spared_until",
+        "_unswept",
+        "attachments",
+    )
 
-    def __init__(self) -> None:
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._unswept: list[int] = []
+        """The sessions that `sweep` has yet to check in its current pass."""
+        self._spared_until: dict[int, float] = {}
+        """When the TTL ends for each session that the leader renewed before this member had applied its opening."""
         self.attachments: dict[int, int] = {}
         """The number of the stream, by session."""
         self._ids: tuple[int, ...] = ()
@@ -66,8 +82,13 @@ class _Renewed:
         for id, renewal in zip(ids, renewals, strict=True):
             if renewal.ttl_ms:
                 self.attachments[id] = renewal.attachment
+                if self._node.state.session(id) is None:
+                    now = asyncio.get_running_loop().time()
+                    self._spared_until[id] = now + renewal.ttl_ms / 1000
+                else:
+                    self._spared_until.pop(id, None)
             else:
-                self.attachments.pop(id, None)
+                self.forget(id)
             response.results.add(id=id, alive=renewal.ttl_ms > 0, ttl_ms=renewal.ttl_ms)
         results = response.SerializeToString()
         repeatable = len(numbers) == len(ids) and all(numbers)
@@ -75,6 +96,26 @@ class _Renewed:
             (ids, numbers, results) if repeatable else ((), [], b"")
         )
         return results
+
+    def forget(self, id: int) -> None:
+        """Forgets a session that has ended."""
+        self.attachments.pop(id, None)
+        self._spared_until.pop(id, None)
+
+    def sweep(self, count: int) -> None:
+        """Checks the next `count` sessions, and forgets the ended ones. Clients don't report those on the stream."""
+        if len(self.attachments) == len(self._ids):
+            self._unswept.clear()  # The last request has renewed all sessions.
+            return
+        state, now = self._node.state, asyncio.get_running_loop().time()
+        self._unswept = self._unswept or list(self.attachments)
+        for id in self._unswept[-count:]:
+            if state.session(id) is not None:
+                self._spared_until.pop(id, None)
+            elif self._spared_until.get(id, now) <= now:
+                self.forget(id)
+                self._ids, self._numbers, self._results = (), [], b""
+        del self._unswept[-count:]
 
 
 class SessionService:
@@ -137,7 +178,7 @@ class SessionService:
         stream: Stream[session_pb2.SessionKeepAliveRequest, Message],
     ) -> None:
         """Renews sessions, request by request. Reports to the node if the stream breaks."""
-        renewed = _Renewed()
+        renewed = _Renewed(self._node)
         clock, answered_at = asyncio.get_running_loop().time, math.inf
         try:
             with self._renewing(stream.peer, renewed.attachments):
@@ -162,7 +203,7 @@ class SessionService:
         node = self._node
         ids = tuple(request.ids)
         if not renewed.repeats(ids):
-            self._check_count(ids, renewed.attachments)
+            self._check_count(ids, renewed)
         renewals = await node.keep_alive(
             ids,
             deadline_of(stream, node.timing),
@@ -170,6 +211,7 @@ class SessionService:
             periodic=periodic,
         )
         results = renewed.results(ids, renewals)
+        renewed.sweep(len(ids) + SWEEP_IDS)
         await stream.send(EncodedMessage(self._common_fields() + results))
 
     def _common_fields(self) -> bytes:
@@ -184,14 +226,14 @@ class SessionService:
             asyncio.get_running_loop().call_soon(setattr, self, "_common", b"")
         return self._common
 
-    def _check_count(self, ids: tuple[int, ...], attachments: dict[int, int]) -> None:
+    def _check_count(self, ids: tuple[int, ...], renewed: _Renewed) -> None:
         """Raises RequestError if a stream would have too many sessions with these."""
-        node = self._node
+        node, attachments = self._node, renewed.attachments
         ids_max = node.limits.keep_alive_ids_max
         if len(attachments) + len(ids) > ids_max:
-            # A long-lived stream may have renewed many sessions that have ended since.
+            # Ended sessions that the sweep has not reached yet must not count.
             for session_id in [i for i in attachments if node.state.session(i) is None]:
-                del attachments[session_id]
+                renewed.forget(session_id)
         known = len(attachments.keys() | set(ids))
         if max(len(ids), known) > ids_max:
             raise too_large("ids", max(len(ids), known), ids_max)

@@ -114,6 +114,24 @@ async def test_a_repeated_keep_alive_shows_what_became_of_its_sessions(api: Api)
     await stream.done_writing()
 
 
+@pytest.mark.parametrize("lagging", [False, True])
+async def test_a_stream_forgets_only_its_ended_sessions(api: Api, monkeypatch, lagging) -> None:
+    reported, session = [], api.node.state.session
+    monkeypatch.setattr(api.node, "connection_lost", reported.append)
+    if lagging:
+        monkeypatch.setattr(api.node.state, "session", lambda id: None if id == 1 else session(id))
+    stream = api.stream("Session/KeepAlive", pb.SessionKeepAliveResponse)
+    for id in range(1, 11):
+        await opened(api, id=id)
+        await stream.write(pb.SessionKeepAliveRequest(ids=[id]))
+        await stream.read()
+        if 1 < id < 10:
+            await closed(api, id)
+    stream.cancel()
+    await until(lambda: reported)
+    assert set(reported[0]) == {1, 10}
+
+
 @pytest.mark.ci
 async def test_keep_alives_are_answered_in_order(api: Api) -> None:
     await opened(api, id=1)
