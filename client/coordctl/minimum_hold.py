@@ -22,6 +22,7 @@ from coordinator_client._sync.lock import maybe_held
 from coordinator_client._sync.session import open_request
 from coordinator_client._transport import ttl_errors
 from coordinator_client._transport.failures import Backoff
+from coordinator_common import key_ttl
 
 OPTION = "--hold-at-least"
 LABEL = b"write-until-"
@@ -56,17 +57,22 @@ class MinimumHold:
                 until = hold.key.removeprefix(self._prefix).decode(errors="replace")
                 owner = hold.value.decode(errors="replace")
                 raise errors.LockTaken(f"{self._queue.name} is held until {until} for {owner}")
-        session = self._open_session()
-        try:
-            self._replace(holds, self._key(now + timedelta(seconds=self._hold_s)), session)
-        except errors.SessionNotFound:
-            # The minimum time has passed already, so the command needs no hold.
-            pass
-        except BaseException:
-            # The command will not run here, so a hold must not keep other hosts from running it.
-            with contextlib.suppress(errors.CoordinatorError):
-                self._client.close_session(session)
-            raise
+        needed_until_s = time.monotonic() + self._hold_s
+        while True:
+            session = self._open_session()
+            try:
+                self._replace(holds, self._key(now + timedelta(seconds=self._hold_s)), session)
+                return
+            except errors.SessionNotFound:
+                # If the minimum time has passed, the command needs no hold. Otherwise the leader has ended the session
+                # because its key came too late, and the hold needs another session.
+                if time.monotonic() >= needed_until_s:
+                    return
+            except BaseException:
+                # The command will not run here, so a hold must not keep other hosts from running it.
+                with contextlib.suppress(errors.CoordinatorError):
+                    self._client.close_session(session)
+                raise
 
     def _key(self, until: datetime) -> bytes:
         """Returns the key of a hold that ends at the given time. These keys sort in the order of their times."""
@@ -83,7 +89,7 @@ class MinimumHold:
 
     def _open_session(self) -> int:
         """Opens the session of the hold without keeping it alive, and returns its id."""
-        request = open_request(self._hold_s, None, {"purpose": f"hold of {self._queue.name}"})
+        request = open_request(self._hold_s, None, dict([key_ttl.MARK], hold=self._queue.name))
         with ttl_errors.naming(OPTION):
             return self._client._connection.call(calls.SESSION_OPEN, request, safe=True).id
 

@@ -233,7 +233,13 @@ class MemberNode:
             lambda: clock.awaits_answers() or self._upkeep.waits_for_clocks(),
         )
         self._sessions = sessions = SessionManager(
-            self, consensus, state, self.measures, self._offer_own, setup.expiry_policy
+            self,
+            consensus,
+            state,
+            self.measures,
+            self._offer_own,
+            self._proposals,
+            setup.expiry_policy,
         )
         # This implements `Node.keep_alive`. Assigning the bound method saves one function call for each keep-alive.
         self.keep_alive = sessions.keep_alive
@@ -708,11 +714,18 @@ class MemberNode:
             self._sessions.term_opened(applied.elected)
             self._upkeep.state_version.term_opened(applied.elected)
             self._barriers.leader_known()
-        if applied.opened or applied.ended or applied.silences or applied.expired:
+        if (
+            applied.opened
+            or applied.ended
+            or applied.silences
+            or applied.expired
+            or applied.emptied
+        ):
             self._sessions.applied(index, applied, news=index > self._recovered_index)
         if applied.check is not None:
             self._health.integrity.checked(index, applied.check)
         self._admission.applied()
+        self._proposals.forget_entry(index)
         self._proposals.applied(term, applied.outcomes)
         if applied.batches:
             self.shares.quotas.applied(applied.batches)

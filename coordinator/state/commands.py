@@ -905,6 +905,15 @@ def encode_bundle(proposals: Iterable[bytes], time_ms: int | None = None) -> byt
     return bytes((TIMED_FORMAT_VERSION,)) + _encoder.encode((time_ms, raw))
 
 
+def may_name_session(entries: Iterable[bytes], id: int) -> bool:
+    """Returns False if it is certain that no command in these log entries contains the id of a session.
+
+    The search is for the encoded id, so it covers every kind of command. A value with the same bytes matches too.
+    """
+    encoded = _encoder.encode(id)
+    return any(encoded in entry for entry in entries)
+
+
 def decode_bundle(entry: bytes) -> list[msgspec.Raw]:
     """Returns the encoded proposals of an entry; raises ValueError for an unknown version or broken bytes."""
     return decode_timed_bundle(entry)[1]

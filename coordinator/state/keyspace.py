@@ -87,6 +87,8 @@ class Keyspace:
         self._deleted: SortedList = SortedList()  # keys of _versions that are not live, ascending
         # The live keys of each session. Sessions without keys have no entry.
         self._owned: dict[int, set[bytes]] = {}
+        self.emptied: list[int] = []
+        """The list that collects `Applied.emptied` for the current entry. It is not part of the state."""
         self._history = History(base_revision + 1)
         self._tidied = 0  # How many events of the first batch of history `tidy` has processed.
         self._pins: list[int] = []  # revisions that a `FrozenState` still reads, compacted or not
@@ -398,6 +400,7 @@ class Keyspace:
             owned.discard(prev.key)
             if not owned:
                 del self._owned[prev.session]
+                self.emptied.append(prev.session)
 
     # --- compaction ---------------------------------------------------------------------------
 

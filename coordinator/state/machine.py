@@ -576,6 +576,7 @@ class StateMachine:
             return Applied([], [], [], [])
         self.time.take(time_ms, self._version, self._keyspace.revision)
         applied = self._applied = Applied([], [], [], [])
+        self._keyspace.emptied = applied.emptied
         elected: int | None = None
         check: int | None = None
         silences: tuple[commands.Silences, ...] = ()

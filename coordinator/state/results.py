@@ -273,3 +273,5 @@ class Applied(msgspec.Struct, frozen=True):
 
     The revision is the one at which the session ended, or 0 if the session had no keys.
     """
+    emptied: list[int] = []
+    """The ids of the sessions whose last key was deleted or overwritten. They may own keys again, or have ended."""

@@ -44,6 +44,13 @@ MUTATIONS = [
         ":",
         "tests/unit/client/keys/test_expiring.py",
     ),
+    Mutation(
+        "an-unapplied-put-saves-the-session-of-a-ttl",
+        "coordinator/node/sessions/key_ttls.py",
+        "if not may_name_session(entries, id):",
+        "if True:",
+        "tests/unit/node/test_key_ttls.py",
+    ),
     of_client(
         "a-lock-is-not-taken-because-no-node-answers",
         "_async/lock",

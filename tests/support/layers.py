@@ -67,7 +67,7 @@ PACKAGES = {
         "errors thresholds settings.core metrics.measures net.naming shares state consensus.disk "
         "consensus.interface work",
         "intervaltree msgspec structlog coordinator_common.diagnosis.facts "
-        "coordinator_common.diagnosis.troubles coordinator_common.flags.definitions",
+        "coordinator_common.diagnosis.troubles coordinator_common.flags.definitions coordinator_common.key_ttl",
     ),
     "node.serving.refusals": allow("errors state", "coordinator_common.purposes"),
     # An edit of the client library, or of any other module, must not change what members send to each other.
@@ -140,7 +140,8 @@ PACKAGES = {
     ),
     "gateways.etcd": allow(
         f"metrics.measures net.protobuf net.http access metrics.families state.digest state.frozen_state {GATEWAY}",
-        "msgspec coordinator_common.printing aiohttp google.protobuf prometheus_client structlog xxhash",
+        "msgspec coordinator_common.printing aiohttp google.protobuf prometheus_client structlog xxhash "
+        "coordinator_common.key_ttl",
     ),
     "features.flags": allow(
         f"net.http access audit.entries gateways.rest.keys gateways.rest.ranges gateways.rest.subtrees {GATEWAY}",
@@ -382,7 +383,7 @@ CLIENT_CORE = {
     "_model.": "calls compares durations keepalive_schedule operations reminders values watch_cursor",
     "_services.": "ejection instances service_settings service_table",
     "coordinator_common.": "chains grpc_options lazy logs mixed_clusters prefixes printing reloading runs schemes "
-    "service_reader service_rules sizes statuses tls validation x509",
+    "key_ttl service_reader service_rules sizes statuses tls validation x509",
     "coordinator_common.http2.": "client connection errors events flow_control frames header_compression headers "
     "limits messages",
     "pb.": "auth_pb2 channel_pb2 cluster_pb2 common_pb2 kv_pb2 pipeline_pb2 registry_pb2 session_pb2 watch_pb2",

@@ -279,7 +279,7 @@ class KeySpace(io.LoopBound):
 
         `ttl_s` is an alternative to `session`: the key is deleted this many seconds after the call began, whether or
         not this program still runs. A later put replaces the TTL, and a put without `ttl_s` removes the TTL. Each key
-        with a TTL uses one session in the cluster.
+        with a TTL uses one session in the cluster, which ends when the key is deleted or overwritten.
         """
         request = kv_pb2.PutRequest(**put_fields(key, value, session, sequence, prev))
         if ttl_s is None:

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from coordinator_client import errors
 from coordinator_client._model import calls
 from coordinator_client._process import signals
@@ -11,9 +13,9 @@ from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.session import GIVE_UP_TIMEOUT_S, open_request
 from coordinator_client._sync.writes import Writes
 from coordinator_client.pb import kv_pb2, session_pb2
-from coordinator_common import validation
+from coordinator_common import key_ttl, validation
 
-METADATA = {"purpose": "the TTL of a key"}
+METADATA = dict([key_ttl.MARK])
 ATTEMPTS_MAX = 3
 
 
@@ -23,16 +25,23 @@ def put_expiring(
     request: kv_pb2.PutRequest,
     ttl_s: float,
     timeout_s: float | None,
+    metadata: Mapping[str, str] = METADATA,
 ) -> kv_pb2.PutResponse:
-    """Writes a key that is deleted after `ttl_s` seconds; raises the same errors as a plain put."""
-    opening = open_request(ttl_s, None, METADATA)
+    """Writes a key that is deleted after `ttl_s` seconds; raises the same errors as a plain put.
+
+    The key's session gets `metadata`, and its id is left in `request.session`.
+    """
+    opening = open_request(ttl_s, None, metadata)
     timeout_s = connection.timeout_s if timeout_s is None else validation.timeout(timeout_s)
     deadline = Deadline(timeout_s)
     for _ in range(ATTEMPTS_MAX):
         try:
             # If the answer is lost, the call can be repeated: the first session has no keys, and expires.
             session = connection.call(
-                calls.SESSION_OPEN, opening, safe=True, timeout_s=_left_s(deadline, timeout_s)
+                calls.SESSION_OPEN,
+                opening,
+                safe=True,
+                timeout_s=left_to_write_s(deadline, timeout_s),
             )
         except errors.DeadlineExceeded as error:
             # Convert the error, because the client's writes never raise DeadlineExceeded. A write that was certainly
@@ -44,21 +53,25 @@ def put_expiring(
             reply = _put_with_previous(writes, request, deadline, timeout_s)
         except errors.SessionNotFound:
             signals.pass_on()
-            continue  # The TTL was over before the put arrived.
+            continue  # The TTL, or the leader's wait for the first key, was over before the put arrived.
         except errors.RequestRefused:
-            _close_if_unused(connection, session.id)
+            _close_if_unused(connection, session.id, metadata)
             raise
-        # If the key had a TTL before this put, close the session that was opened for that TTL. Otherwise a key that is
-        # often written with a long TTL would use up the cluster's limit of sessions.
+        # If the key had a TTL before this put, close the session that was opened for that TTL. The leader does that
+        # too, unless it runs an earlier release.
         if reply.prev_kv.session:
-            _close_if_unused(connection, reply.prev_kv.session)
+            _close_if_unused(connection, reply.prev_kv.session, METADATA)
         if not request.prev_kv:
             reply.ClearField("prev_kv")
         return reply
-    raise errors.Unavailable(f"nothing was written: the put took longer than its TTL of {ttl_s} s")
+    raise errors.Unavailable(
+        f"nothing was written: the put took longer than its TTL of {ttl_s} s, "
+        "or than the cluster keeps a session that has no key yet"
+    )
 
 
-def _left_s(deadline: Deadline, timeout_s: float) -> float:
+def left_to_write_s(deadline: Deadline, timeout_s: float) -> float:
+    """Returns the time that is left for a write; raises Unavailable if there is none."""
     if deadline.passed:
         raise errors.Unavailable(f"nothing was written within {timeout_s} s")
     return deadline.limit_s(timeout_s)
@@ -73,7 +86,7 @@ def _put_with_previous(
         sent = kv_pb2.PutRequest()
         sent.CopyFrom(request)
         sent.prev_kv = prev_kv
-        return writes.call(calls.PUT, sent, _left_s(deadline, timeout_s))
+        return writes.call(calls.PUT, sent, left_to_write_s(deadline, timeout_s))
 
     if not (request.prev_kv or request.sequence):
         with signals.suppress(errors.PermissionDenied):
@@ -81,13 +94,13 @@ def _put_with_previous(
     return put(request.prev_kv)
 
 
-def _close_if_unused(connection: Connection, id: int) -> None:
-    """Closes a session if it was opened for a key's TTL and owns no keys. If that fails, the session just expires."""
+def _close_if_unused(connection: Connection, id: int, metadata: Mapping[str, str]) -> None:
+    """Closes a session if it has this metadata and owns no keys. If that fails, the cluster ends the session."""
     timeout_s = min(GIVE_UP_TIMEOUT_S, connection.timeout_s)
     with signals.suppress(errors.CoordinatorError):
         found = connection.call(
             calls.SESSION_GET, session_pb2.SessionGetRequest(id=id), safe=True, timeout_s=timeout_s
         )
-        if dict(found.session.metadata) == METADATA and not found.session.key_count:
+        if dict(found.session.metadata) == metadata and not found.session.key_count:
             closing = session_pb2.SessionCloseRequest(id=id)
             connection.call(calls.SESSION_CLOSE, closing, safe=True, timeout_s=timeout_s)

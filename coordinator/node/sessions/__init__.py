@@ -27,5 +27,6 @@ The other modules handle special cases:
   has a disconnect grace (a shorter period for which the session survives without a connection).
 - `disruptions` keeps sessions beyond their TTL while the clients that an outage has disconnected keep returning.
 - `silences` tells the next leader how long sessions have had no keep-alive, so that elections don't restart their TTLs.
+- `key_ttls` ends a session that was opened for the TTL of a key as soon as it has lost its last key.
 - `explanations` and `survey` tell operators why a session expired, or why its expiry is postponed.
 """

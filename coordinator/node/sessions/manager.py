@@ -26,9 +26,11 @@ from coordinator.node.sessions.expirer import SessionExpirer
 from coordinator.node.sessions.expiry import ExpiryPolicy
 from coordinator.node.sessions.explanations import Explanations
 from coordinator.node.sessions.keepalives import KeepAlives
+from coordinator.node.sessions.key_ttls import KeyTtls
 from coordinator.node.sessions.overload_poll import OverloadPoll
 from coordinator.node.sessions.silences import SilenceLedger
 from coordinator.node.writes.internal_proposer import Offer
+from coordinator.node.writes.proposals import Proposals
 from coordinator.state.machine import StateMachine
 from coordinator.state.results import Applied
 from coordinator.thresholds import OUTAGE_S
@@ -45,6 +47,7 @@ class SessionManager:
         state: StateMachine,
         measures: Measures,
         offer: Offer,
+        proposals: Proposals,
         policy: ExpiryPolicy,
     ) -> None:
         """`offer` proposes a command. `policy` decides which keys of expired sessions are kept."""
@@ -74,6 +77,8 @@ class SessionManager:
         measures.postponements = expirer.postponements
         self._keep_alives = KeepAlives(consensus, state, expirer)
         self._attachments = Attachments(consensus, state, me, expirer, jobs)
+        self._key_ttls = KeyTtls(state, jobs, proposals.schedule)
+        proposals.before_append = self._key_ttls.next_command
 
     # --- Calls for this member's clients; `node.interface.Node` documents their arguments -------------
 
@@ -155,6 +160,7 @@ class SessionManager:
     def check(self) -> None:
         """On the leader, begins to expire the sessions whose deadline has passed. Called every `session_check_ms`."""
         self._expirer.check()
+        self._key_ttls.check()
 
     async def stop(self) -> None:
         """Drops all deadlines, and fails the keep-alives that are waiting."""
@@ -167,9 +173,10 @@ class SessionManager:
         silent_s = self._silences.close_term()
         self._expirer.term_opened(term, silent_s)
         self._attachments.term_opened(silent_s)
+        self._key_ttls.term_opened(term, self._consensus.status)
 
     def applied(self, index: int, applied: Applied, *, news: bool) -> None:
-        """Called after applying an entry that opened or ended sessions, or listed sessions without keep-alives.
+        """Called after applying an entry that opened, ended or emptied sessions, or listed those without keep-alives.
 
         `news` is False if the entry is only replayed after a start. Its expiries are then not logged again.
         """
@@ -180,6 +187,7 @@ class SessionManager:
             self._measures.sessions_ended += len(applied.ended)
             self._expirer.applied(applied)
             self._attachments.forget(applied.ended)
+        self._key_ttls.applied(applied)
         if applied.expired:
             self._explanations.applied(applied.expired, self._consensus.members, news)
 
@@ -194,6 +202,7 @@ class SessionManager:
     def leadership_changed(self, status: ConsensusStatus) -> None:
         """Drops all deadlines if this member has stopped leading."""
         self._expirer.leadership_changed(status)
+        self._key_ttls.leadership_changed(status)
 
     def resend_keep_alives(self) -> None:
         """Sends the unanswered keep-alives again. Called when the leader may have changed."""

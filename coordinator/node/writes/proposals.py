@@ -156,6 +156,13 @@ class Proposals:
 
         The leader waits for a sync of the journal, for the end of a leadership transfer, or because of `opening_waits`.
         """
+        self._unapplied: dict[int, bytes] = {}
+        """The entries that this member has appended in its latest term as leader and not applied yet, by index."""
+        self.before_append: Callable[[Iterable[bytes]], Command | None] = lambda _: None
+        """A function that the leader calls with its unapplied entries before it appends waiting proposals.
+
+        If it returns a command, the command is appended directly after those entries, or not at all.
+        """
         self._stopped = False
         # After a refusal, nothing is sent to the same leader before this time.
         self._pause_until = 0.0
@@ -253,11 +260,12 @@ class Proposals:
             self._inbox_term = term
         if self._opened_term != term:
             opening = LeaderElected(term, secrets.randbits(63) or 1, int(self._now_s() * 1e6))
-            self._number += 1
-            proposal = encode_proposal(self._member_id, self._number, opening)
-            if self._append_entry([proposal]) is None:
+            self._unapplied.clear()
+            if self._append_alone(opening) is None:
                 return
             self._opened_term = term
+        if (command := self.before_append(self._unapplied.values())) is not None:
+            self._append_alone(command)
         self._prune(term)
         while self._queue or self._inbox:
             taken, foreign = self._take()
@@ -270,14 +278,26 @@ class Proposals:
             for pending in taken:
                 pending.sent_term = term
 
+    def _append_alone(self, command: Command) -> int | None:
+        """Appends a command whose outcome nobody awaits, as `_append_entry` does."""
+        self._number += 1
+        return self._append_entry([encode_proposal(self._member_id, self._number, command)])
+
     def _append_entry(self, proposals: list[bytes]) -> int | None:
         """Appends an entry to the log; returns None if this member does not lead any more."""
         size, (_, least, most) = sum(map(len, proposals)), self._measures.entry_sizes
         self._measures.entry_sizes = size, min(least or size, size), max(most, size)
         if (version := self._version()) >= 2:
             entry = encode_bundle(proposals, int(self._now_s() * 1000))
-            return self._consensus.propose(entry, version)
-        return self._consensus.propose(encode_bundle(proposals))
+        else:
+            entry = encode_bundle(proposals)
+        if (index := self._consensus.propose(entry, version)) is not None:
+            self._unapplied[index] = entry
+        return index
+
+    def forget_entry(self, index: int) -> None:
+        """Takes note that the entry at this index of the log has been applied."""
+        self._unapplied.pop(index, None)
 
     def _take(self) -> tuple[list[_Pending], list[tuple[int, int, bytes]]]:
         """Takes the proposals for the next bundle from the queues. Returns this member's own, and the forwarded ones.
@@ -487,6 +507,7 @@ class Proposals:
 
         The snapshot skips entries that this member never applied, and these may contain the proposals.
         """
+        self._unapplied.clear()
         for pending in [p for p in self._pending.values() if p.sent_term]:
             self._remove(pending.number)
             if not pending.future.done():

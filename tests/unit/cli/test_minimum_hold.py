@@ -57,6 +57,24 @@ def test_the_clusters_time_ends_a_hold_whose_session_lives_on(ahead_s, live: Liv
     assert timedelta(seconds=3500) < left <= timedelta(seconds=3600)
 
 
+def test_a_hold_replaces_a_session_that_ended_early_and_leaves_none(
+    live: Live, monkeypatch
+) -> None:
+    open_session, opened = minimum_hold.MinimumHold._open_session, []
+
+    def ending_once(hold) -> int:
+        opened.append(open_session(hold))
+        if len(opened) == 1:
+            live.client.close_session(opened[0])
+        return opened[-1]
+
+    monkeypatch.setattr(minimum_hold.MinimumHold, "_open_session", ending_once)
+    live.run(*JOB, "true")
+    (hold,) = contenders(live.client)
+    live.client.delete(hold.key)
+    wait_until(lambda: hold.session not in [each.id for each in live.client.sessions()], 30)
+
+
 def test_a_long_job_keeps_the_lock_until_it_ends(live: Live) -> None:
     with locking(live.stage, "--hold-at-least", "0.5", *SHOW) as running:
         assert running.stdout.readline()

@@ -87,3 +87,6 @@ async def test_the_right_to_write_is_enough_and_a_refusal_leaves_no_session():
         assert await ann.sessions() == ()
         await ann.put("/drop", "1", ttl_s=60)
         assert (await root.get("/drop")).session
+        await root.delete("/drop")
+        await root.put("/later")
+        assert await ann.sessions() == ()
