@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import secrets
 import sys
@@ -42,7 +43,7 @@ from coordinator_common.tls import Tls
 
 if TYPE_CHECKING:
     from coordinator_client._async import proxies as stored_proxies
-    from coordinator_client._async import registration
+    from coordinator_client._async import registration, topic_sessions
     from coordinator_client._model import channel_messages
     from coordinator_client._services import checks as declared
     from coordinator_client._services import instances as layout
@@ -57,6 +58,10 @@ else:
     service_settings = lazy.Module("._services.service_settings")
     service_table = lazy.Module("._services.service_table")
     stored_proxies = lazy.Module("._async.proxies")
+    topic_sessions = lazy.Module("._async.topic_sessions")
+
+TOPICS_MAX = 1_000
+"""The number of recently used topics with `keep_s` whose sessions a client remembers."""
 
 
 class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webhooks, io.Awaited):
@@ -91,7 +96,11 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         transport: str | None = None,
     ) -> None:
         connection = Connection(endpoints, timeout_s, shuffle, tls, credentials, transport)
-        super().__init__(connection, make_writes(connection))
+        writes = make_writes(connection)
+        super().__init__(connection, writes)
+        self._topic_sessions = functools.lru_cache(TOPICS_MAX)(
+            lambda name, keep_s: topic_sessions.TopicSessions(connection, writes, name, keep_s)
+        )
         self._generation = forks.generation()
         self._generated = weakref.WeakValueDictionary[str, "api.Registration"]()
         """The registrations whose ids this client has generated, by id.
@@ -549,7 +558,7 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         this many seconds. Both limits are approximate, and take effect when messages are published through the returned
         object.
         """
-        return api.Topic(self, self._connection, name, keep, keep_s)
+        return api.Topic(self, self._topic_sessions, name, keep, keep_s)
 
     # --- the cluster ----------------------------------------------------------------------------
 

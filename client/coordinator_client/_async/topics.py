@@ -5,19 +5,16 @@ from __future__ import annotations
 import contextlib
 import re
 from collections import deque
+from collections.abc import Callable
 from typing import Self
 
 from coordinator_client import errors
 from coordinator_client._async.blocks import Closing, Iterating
-from coordinator_client._async.connection import Connection
 from coordinator_client._async.deadline import Deadline
 from coordinator_client._async.keys import KeySpace
-from coordinator_client._async.session import open_request
+from coordinator_client._async.topic_sessions import TopicSessions
 from coordinator_client._async.watch import Watch
-from coordinator_client._model import calls
-from coordinator_client._model.values import PutResult
 from coordinator_client._recipes.topic_messages import (
-    SLACK,
     TopicMessage,
     first_kept,
     is_within_revision,
@@ -25,7 +22,6 @@ from coordinator_client._recipes.topic_messages import (
     position_of,
 )
 from coordinator_client._transport import io_async as io
-from coordinator_client._transport import ttl_errors
 from coordinator_common import validation
 
 
@@ -38,23 +34,19 @@ class Topic(io.LoopBound):
     def __init__(
         self,
         keys: KeySpace,
-        connection: Connection,
+        sessions_for: Callable[[str, float], TopicSessions],
         name: str,
         keep: int | None,
         keep_s: float | None,
     ) -> None:
         self._keys = keys
-        self._connection = connection
         self._name = validation.name(name, "topic")
         self._keep = None if keep is None else validation.whole(keep, "keep", at_least=1)
-        self._keep_s = None if keep_s is None else validation.timeout(keep_s, "keep_s")
-        self._session = 0
-        """The session that owns newly published messages if their age is limited; 0 if there is none.
-
-        Nobody keeps this session alive, so it expires after its TTL, and its expiry deletes the messages.
-        """
-        self._session_until_s = 0.0
-        """The time from which new messages need a new session."""
+        self._sessions = (
+            None
+            if keep_s is None
+            else sessions_for(self._name, validation.timeout(keep_s, "keep_s"))
+        )
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._name}>"
@@ -75,12 +67,10 @@ class Topic(io.LoopBound):
         Raises OutcomeUnknown if the message may have been added, or may still be added.
         """
         encoded = validation.to_bytes(value, "value")
-        try:
-            result = await self._add(encoded, timeout_s)
-        except errors.SessionNotFound:
-            # This program was suspended for so long that the session has ended.
-            self._session = 0
-            result = await self._add(encoded, timeout_s)
+        if self._sessions is None:
+            result = await self._keys.put(self.prefix, encoded, sequence=True, timeout_s=timeout_s)
+        else:
+            result = await self._sessions.add(self.prefix, encoded, timeout_s)
         id = result.key.rpartition(b"/")[2].decode()
         if self._keep is not None and (oldest := first_kept(id, self._keep)) is not None:
             # If this delete fails, the next delete of old messages covers these messages too.
@@ -94,32 +84,6 @@ class Topic(io.LoopBound):
         except errors.LimitExceeded:
             # Deleting in parts is not the first choice, because it takes more calls and the right to read.
             await self._keys.delete(self.prefix, range_end=key, in_parts=True)
-
-    async def _add(self, value: bytes, timeout_s: float | None) -> PutResult:
-        session = await self._find_session()
-        return await self._keys.put(
-            self.prefix, value, session=session, sequence=True, timeout_s=timeout_s
-        )
-
-    async def _find_session(self) -> int | None:
-        """Returns the session that owns new messages; None if the age of messages is not limited."""
-        if self._keep_s is None:
-            return None
-        if not self._session or io.now_s() >= self._session_until_s:
-            with ttl_errors.naming("keep_s"):
-                try:
-                    await self._open_session(self._keep_s, self._keep_s + self._keep_s / SLACK)
-                except errors.InvalidArgument:
-                    # The cluster's longest TTL may leave no room for the slack.
-                    await self._open_session(self._keep_s, self._keep_s)
-        return self._session
-
-    async def _open_session(self, keep_s: float, ttl_s: float) -> None:
-        """Opens the session for the next messages. If `ttl_s` has no slack, they may expire slightly early."""
-        request = open_request(ttl_s, None, {"topic": self._name})
-        reply = await self._connection.call(calls.SESSION_OPEN, request, safe=True)
-        period_s = max(ttl_s - keep_s, keep_s / SLACK**2)
-        self._session, self._session_until_s = reply.id, io.now_s() + period_s
 
     def read(self, *, after: int | str | None = None) -> TopicReader:
         """Returns a reader: a context manager, and an iterator over messages.

@@ -93,6 +93,7 @@ def test_which_messages_are_deleted(id: str, keep: int, oldest: int | None) -> N
 
 @pytest.mark.ci
 async def test_old_messages_are_deleted_by_their_age(client: aio.Client) -> None:
+    await client.put("/ready")  # Connecting must not use up the period of the first session.
     topic = client.topic("orders", keep_s=1)
     for _ in range(2):
         await topic.publish("a")
@@ -105,6 +106,41 @@ async def test_old_messages_are_deleted_by_their_age(client: aio.Client) -> None
     async with asyncio.timeout(WAIT_S):
         while (await client.range(topic.prefix, prefix=True)).kvs:
             await idle(0.05)
+
+
+async def key_counts(client: aio.Client) -> list[int]:
+    return sorted(each.key_count for each in await client.sessions() if "topic" in each.metadata)
+
+
+async def test_topic_objects_share_a_session_that_ends_with_its_messages(
+    client: aio.Client,
+) -> None:
+    for _ in range(2):
+        await asyncio.gather(*(client.topic("a", keep_s=3600).publish("") for _ in range(10)))
+        await client.topic("a", keep_s=600).publish("")
+        assert await key_counts(client) == [1, 10]
+        await client.delete("/topics/a/", prefix=True)
+        await client.put("/later")
+        assert await key_counts(client) == []
+
+
+async def test_publishers_outlast_the_deletion_of_each_message(client: aio.Client) -> None:
+    async def work() -> None:
+        for _ in range(10):
+            message = await client.topic("a", keep_s=3600).publish("")
+            assert (await client.delete(f"/topics/a/{message.id}")).deleted == 1
+
+    await asyncio.gather(*(work() for _ in range(3)))
+
+
+async def test_a_client_remembers_a_limited_number_of_topics(client: aio.Client) -> None:
+    held = client.topic("a", keep_s=3600)
+    await held.publish("")
+    for number in range(1000):
+        client.topic(f"other-{number}", keep_s=3600)
+    await held.publish("")
+    await client.topic("a", keep_s=3600).publish("")
+    assert await key_counts(client) == [1, 2]
 
 
 def test_the_blocking_client(blocking: Client) -> None:
