@@ -68,6 +68,8 @@ class Disaster:
             for n in range(1, size + 1)
         )
         self._founders = tuple(each for each in self.peers if each.voter)
+        self.cluster = tuple(Member(each.name, each.address) for each in self._founders)
+        """The setting `cluster`, which stays in the configuration files of the founding members' machines."""
         self.change = chance.randrange(8, LAST - 3)
         """The first entry of the second term."""
         self._log = self._new_log("kept")
@@ -309,8 +311,7 @@ class Interruption(Disaster):
         for peer in self.peers:
             self._write(self.folders[peer.name], peer, log, 0)
         whole = self._snapshot(root, log, LAST)
-        cluster = [Member(each.name, each.address) for each in self._founders]
         for peer in self._founders[: chance.randint(1, len(self._founders))]:
             folder = self.folders[peer.name]
             self.backups.append(folder.rename(folder.with_name("data.before")))
-            restore(whole, folder, peer.name, cluster, token=TOKEN)
+            restore(whole, folder, peer.name, self.cluster, token=TOKEN)

@@ -18,7 +18,7 @@ from click.testing import CliRunner
 from coordinator.cli import main
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.folder import read_identity
-from coordinator.settings.core import Settings
+from coordinator.settings.core import Member, Settings, cluster_text
 from coordinator.tools.localcluster import launch
 from coordinator.tools.recovery.cluster_setting import member_data
 from coordinator.tools.recovery.force_flag import force_once
@@ -76,6 +76,11 @@ def leave_flag(folder: Path) -> None:
     present.rename(folder)
 
 
+def usual_cluster(disaster: Disaster, name: str) -> tuple[Member, ...]:
+    """Returns the setting `cluster` in a node's configuration file. The machines of voters have it, and no others."""
+    return disaster.cluster if any(each.name == name for each in disaster.cluster) else ()
+
+
 class WorstElection:
     """Stands for the nodes: of those that are started first, the most outdated one that can win does."""
 
@@ -129,12 +134,14 @@ class Nodes:
 
     def start(self, folders: dict[str, str], *flags: str) -> None:
         for name, folder in folders.items():
+            cluster = usual_cluster(self._disaster, name)
             arguments = [
                 "serve",
                 f"--name={name}",
                 f"--data-dir={Path(folder).absolute()}",
                 f"--client-address={self._addresses[name]}",
                 f"--peer-address={self._peers[name].address}",
+                *[f"--cluster={cluster_text(cluster)}"] * bool(cluster),
                 *flags,
                 *["--force-new-cluster"] * (Path(folder) == self.leftover),
             ]
@@ -155,7 +162,7 @@ class Nodes:
         )
         self.start({name: folder}, f"--join={endpoints}", *["--rejoin"] * rejoin)
         with connect(self._addresses[name], timeout_s=WAIT_S) as client:
-            wanted = name, self._peers[name].voter
+            wanted = name, bool(usual_cluster(self._disaster, name))
             wait_until(
                 lambda: wanted in {(m.name, m.voter) for m in client.members(linearizable=True)},
                 WAIT_S,
@@ -183,7 +190,7 @@ class Nodes:
             print(f"--- {log.name}\n{log.read_text()[-2_000:]}")
 
 
-def obey(plan: str, nodes: Nodes | WorstElection) -> None:
+def obey(disaster: Disaster, plan: str, nodes: Nodes | WorstElection) -> None:
     for step in re.findall(r"^step \d+ +(.*)", plan, re.M):
         if step.startswith("Start"):
             nodes.start(dict(re.findall(r"(\w+) from ([^,]+)", step)))
@@ -193,7 +200,15 @@ def obey(plan: str, nodes: Nodes | WorstElection) -> None:
             (words,) = commands(step)
             if words[0] == "coordctl":
                 folder = (*re.findall(r" from ([^,]+)", step), f"{words[3]}-empty")[0]
-                nodes.join(words, folder, "--rejoin" in step)
+                cluster = usual_cluster(disaster, words[3])
+                rejoin = "--rejoin" in step and bool(cluster or "to stay a learner" not in step)
+                # The node must accept the step's flags together with its usual settings.
+                settings = Settings(
+                    name=words[3], cluster=cluster, join=("127.0.0.1:1",), rejoin=rejoin
+                )
+                settings.check(settings)
+                assert rejoin == bool(cluster), "exactly the machines of voters get a vote again"
+                nodes.join(words, folder, rejoin)
             elif words[0] == "coordinator":
                 assert "newer writes" not in coordinator(*words[1:])
             else:
@@ -253,7 +268,7 @@ def recover(disaster: Disaster, nodes: Nodes | WorstElection, seed: int) -> None
     # Any data folder may be a mount point, which no step can rename.
     mounts = {path: path.stat().st_ino for path in disaster.folders.values() if path.exists()}
     plan, others = ask(disaster, chance)
-    obey(plan, nodes)
+    obey(disaster, plan, nodes)
     assert mounts == {path: path.stat().st_ino for path in mounts}
     if type(disaster) is Disaster:
         check(disaster, plan, nodes.keys())
@@ -282,3 +297,9 @@ def test_the_cluster_serves_after_the_printed_steps(tmp_path, monkeypatch, kind,
         recover(disaster, nodes, seed)
     finally:
         nodes.close()
+
+
+@pytest.mark.full
+def test_a_member_under_replacement_becomes_a_voter(tmp_path, monkeypatch):
+    """With this seed, the cluster fails after `member replace`, before the new member is a voter."""
+    test_the_cluster_serves_after_the_printed_steps(tmp_path, monkeypatch, Interruption, 17)

@@ -133,8 +133,9 @@ def _unfinished(history: History, best: Salvaged) -> Iterator[str]:
     for member in members.members if members else ():
         if not member.voter:
             yield (
-                f"{member.name} is a learner, and stays one. If it was about to become a voter, as in a replacement, "
-                f"run `coordctl member promote {member.name} --wait` after the last step"
+                f"{member.name} is a learner, and stays one unless it is started with --rejoin. To make it a voter "
+                f"otherwise, as at the end of a replacement, run `coordctl member promote {member.name} --wait` "
+                "after the last step"
             )
     for id, folder in history.folders_by_member().items():
         if members and id in members.removed:
@@ -258,7 +259,17 @@ def _join(history: History, member: Member, *change: str) -> Iterator[str]:
     if folder := folders.get(member.id) or next(namesakes, None):
         yield from _move_aside(folder.path)
         where = f"from {folder.path}"
-    how = ", and with --rejoin" if member.voter else ", without the settings cluster and rejoin"
+    as_voter, as_learner = "with --rejoin", "without the settings cluster and rejoin"
+    if member.voter:
+        how = f", and {as_voter}"
+    elif history.member_set and history.member_set.removed:
+        # A replacement removes a member and adds a learner. The log does not record that the two belong together.
+        how = (
+            f", and {as_voter}, which makes it a voter, as at the end of a replacement. If it is to stay a learner, "
+            f"start it {as_learner} instead"
+        )
+    else:
+        how = f", {as_learner}"
     yield (
         f"{_run('coordctl', 'member', *change)}, and start {member.name} {where}, with the client addresses of the "
         f"running nodes in --join{how}"
