@@ -9,7 +9,7 @@ import importlib.util
 import sys
 from collections.abc import Sequence
 from importlib.machinery import ModuleSpec
-from types import ModuleType
+from types import CodeType, ModuleType
 
 PACKAGE = "coordinator_client"
 
@@ -77,17 +77,25 @@ class MovedModules:
         if first not in MOVED:
             return None
         new_name = importlib.util.resolve_name(f"{MOVED[first]}{dot}{rest}", PACKAGE)
-        if importlib.util.find_spec(new_name) is None:
+        if (moved := importlib.util.find_spec(new_name)) is None:
             return None
         # This class does not inherit from `importlib.abc.Loader`, which is slow to import and adds nothing.
-        return ModuleSpec(name, self, loader_state=new_name)  # type: ignore[arg-type]  # see above
+        return ModuleSpec(name, self, origin=moved.origin, loader_state=moved)  # type: ignore[arg-type]  # see above
 
     def create_module(self, spec: ModuleSpec) -> None:
         """Lets Python create an empty module, which `exec_module` replaces."""
 
     def exec_module(self, module: ModuleType) -> None:
         assert module.__spec__ is not None
-        sys.modules[module.__name__] = importlib.import_module(module.__spec__.loader_state)
+        sys.modules[module.__name__] = importlib.import_module(module.__spec__.loader_state.name)
+
+    def get_code(self, name: str) -> CodeType | None:
+        """Returns the code of the moved module, so that `python -m` can run it under its old name."""
+        if (spec := self.find_spec(name)) is None:
+            return None
+        moved = spec.loader_state
+        code: CodeType | None = moved.loader.get_code(moved.name)
+        return code
 
 
 def install() -> None:

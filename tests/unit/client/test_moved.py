@@ -46,10 +46,19 @@ def test_the_former_shared_package_is_the_common_one():
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("module", ["coordctl", "coordinator_client.cli"])
+@pytest.mark.parametrize(
+    "module",
+    ["coordctl", "coordctl.__main__", "coordinator_client.cli", "coordinator_client.cli.__main__"],
+)
 def test_coordctl_runs_as_a_module(module):
     shown = subprocess.check_output([sys.executable, "-m", module, "--version"], text=True)
     assert coordinator_client.__version__ in shown
+
+
+@pytest.mark.ci
+def test_a_moved_program_gets_its_arguments_and_sets_the_exit_code():
+    program = sys.executable, "-m", "coordinator_client.cli.die_with_parent"
+    assert subprocess.call([*program, sys.executable, "-c", "raise SystemExit(7)"]) == 7
 
 
 def test_all_forms_of_import_work():
