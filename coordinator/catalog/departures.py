@@ -18,6 +18,7 @@ from coordinator.catalog.instances import (
     NODES,
     PASSING,
     STATES,
+    InstanceState,
     parse_instance,
     parse_state,
     split_key,
@@ -29,8 +30,8 @@ GAP_MS = 120_000
 """The longest time between two departures from a service that still belong to the same *series*.
 
 The departures of a series are counted together to decide whether the service has died. When most instances of a service
-lose their sessions at once, the guard (self-preservation, `guard.py`) delays their removal. This gap is longer than the
-guard's default delay, so the delayed removals still belong to the series.
+lose their sessions at once, the guard (self-preservation, `guard.py`) delays their removal. That delay never ends a
+series, however long it is: the gap is measured up to the moment at which the guard began to keep an instance.
 """
 SERVICES_MAX = 10_000
 """The largest number of services whose last series of departures is remembered."""
@@ -59,7 +60,10 @@ class Death(Struct, frozen=True, gc=False):
 
 
 class _Series(NamedTuple):
-    """A series of departures from one service. `revision` and `time_ms` describe the last departure of the series."""
+    """A series of departures from one service. `revision` and `time_ms` describe the last event of the series.
+
+    That event is a departure, or the moment at which the guard began to keep an instance.
+    """
 
     revision: int = 0
     time_ms: int = 0
@@ -70,9 +74,8 @@ class _Series(NamedTuple):
     """The service's name as it was spelled in the last instance's registration; empty while an instance is left."""
 
 
-def _fault_of(cause: Cause, state: KeyValue | None) -> Fault | None:
-    """Returns how a removed instance failed; None if it left in an orderly way. `state` is its last state key."""
-    status = "passing" if state is None else parse_state(state.value).status
+def _fault_of(cause: Cause, status: str) -> Fault | None:
+    """Returns how a removed instance failed; None if it left in an orderly way. `status` is its last status."""
     if status in OPERATORS_STATUSES:
         return None
     # The status `critical` makes a removal a failure only if the session was closed. A deregistration with that status
@@ -106,7 +109,8 @@ class Departures:
     def note(self, revision: int, stamp: Stamp | None, events: Sequence[Event]) -> None:
         """Processes the events of one revision. The catalog's `Index` must have applied them already."""
         removed: dict[str, list[tuple[str, KeyValue, Cause]]] = {}
-        states: dict[tuple[str, str], KeyValue] = {}
+        states: dict[tuple[str, str], InstanceState] = {}
+        time_ms = author_and_time(stamp)[1]
         for event in events:
             if (parts := split_key(event.key)) is None or parts[0] == NODES:
                 continue
@@ -115,15 +119,24 @@ class Departures:
                 if kind == DEFINITIONS:
                     removed.setdefault(name, []).append((id, event.prev, event.cause))
                 elif kind == STATES:
-                    states[name, id] = event.prev
+                    states[name, id] = parse_state(event.prev.value)
             elif kind == DEFINITIONS and name in self._series:
                 if event.prev is None:
                     self._series[name] = _Series(self._series[name].revision)
                 if self._has_instances(name):
                     self.deaths.pop(name, None)
+            elif kind == STATES and name in self._series and event.kv is not None:
+                # The guard moves an instance to another session. Other writes of a state need not be parsed.
+                moved = event.prev is None or event.prev.session != event.kv.session
+                if moved and self._has_instances(name) and parse_state(event.kv.value).guarded:
+                    self._count(name, revision, time_ms, [], delayed=False)
         for name in sorted(removed):
-            faults = [_fault_of(cause, states.get((name, id))) for id, _, cause in removed[name]]
-            series = self._count(name, revision, author_and_time(stamp)[1], faults)
+            faults = [
+                _fault_of(cause, states.get((name, id), PASSING).status)
+                for id, _, cause in removed[name]
+            ]
+            delayed = any(states.get((name, id), PASSING).guarded for id, _, _ in removed[name])
+            series = self._count(name, revision, time_ms, faults, delayed=delayed)
             self.deaths.pop(name, None)
             if self._has_instances(name):
                 continue
@@ -137,9 +150,12 @@ class Departures:
                     revision, series.time_ms, series.cause, series.failed, owner, last.name
                 )
 
-    def _count(self, name: str, revision: int, time_ms: int, faults: list[Fault | None]) -> _Series:
+    def _count(
+        self, name: str, revision: int, time_ms: int, faults: list[Fault | None], *, delayed: bool
+    ) -> _Series:
+        """Adds departures to a service's series. `delayed` says whether the guard has delayed any of them."""
         before = self._series.pop(name, None)
-        if before is None or time_ms - before.time_ms > GAP_MS:
+        if before is None or (time_ms - before.time_ms > GAP_MS and not delayed):
             before = _Series()
         failed = [fault for fault in faults if fault is not None]
         series = self._series[name] = _Series(

@@ -114,6 +114,39 @@ def test_old_crashes_do_not_count(later_ms, dead):
     assert bool(seen.deaths) == dead
 
 
+@pytest.mark.parametrize("window_ms", [30_000, 125_000, 3_600_000])
+@pytest.mark.parametrize(
+    ("status", "kept_at_ms", "failed"),
+    [
+        ("maintenance", 0, 2),
+        ("draining", 120_000, 2),
+        ("draining", 120_001, None),
+        ("critical", 0, 3),
+        ("critical", 120_001, 1),
+    ],
+)
+def test_the_guards_window_does_not_change_the_result(window_ms, status, kept_at_ms, failed):
+    """Two instances crash. The third loses its session at `kept_at_ms`, and the guard keeps it for the window."""
+    left = {"1", "2", "3"}
+    seen = departures.Departures(lambda name: bool(left))
+
+    def keys(id, session, guarded):
+        state = encode_state(status if guarded else "passing", "", guarded=guarded)
+        values = {definition_key("web", id): DEFINITION, state_key("web", id): state}
+        return [KeyValue(key, value, 2, 2, 1, session) for key, value in values.items()]
+
+    crashed, kept = keys("1", 1, False) + keys("2", 2, False), keys("3", 4, True)
+    left -= {"1", "2"}
+    seen.note(5, Stamp("", 0), [Event(kv.key, None, kv, CRASH) for kv in crashed])
+    moved = [Event(kv.key, kv, prev) for kv, prev in zip(kept, keys("3", 3, False), strict=True)]
+    seen.note(6, Stamp("", kept_at_ms), moved)
+    left.clear()
+    removed = [Event(kv.key, None, kv, Cause.SESSION_EXPIRED) for kv in kept]
+    seen.note(7, Stamp("", kept_at_ms + window_ms), removed)
+    death = seen.deaths.get("web")
+    assert (death and death.failed) == failed
+
+
 async def test_machines_and_invalid_definitions_do_not_die(scene):
     await scene.kill("consul-nodes")
     await scene.write(Put(definition_key("web", "1"), b"["))
