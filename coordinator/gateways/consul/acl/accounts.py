@@ -42,6 +42,7 @@ from coordinator.state.commands import (
     GrantPermission,
     Selector,
     SetRoles,
+    Txn,
     Write,
 )
 from coordinator.state.consul import sessions
@@ -56,6 +57,8 @@ COUNT_MAX = 1_000
 """Of policies, and of roles."""
 LINKS_MAX = 16
 """Policies and identities of one token or role."""
+ATTEMPTS_MAX = 3
+"""How often a request tries to use an account that is deleted meanwhile; see `sweeping.py`."""
 NAME = re.compile(r"[A-Za-z0-9_-]{1,128}")
 
 _IDS = uuid.UUID("8c1f7d52-0b6e-4a39-b7d4-52e9a6c3f180")
@@ -234,13 +237,36 @@ async def _provide(node: UserNode, name: str) -> None:
 async def give_policies(
     node: UserNode, name: str, roles: Collection[str], note: tuple[bytes, bytes] | None = None
 ) -> None:
-    """Lets a user exist with exactly these roles. `note`: see `SetRoles`."""
-    user, wanted = node.state.accounts.user(name), tuple(sorted(roles))
-    for role in roles:
-        if role.startswith(IDENTITY):
-            await _provide(node, role)
-    if user is None or user.roles != wanted or note:
-        await replacements.make(node, SetRoles(name, wanted, user is None, note))
+    """Lets a user exist with exactly these roles, even if the sweep deletes the role of an identity meanwhile.
+
+    `SetRoles` describes `note`. Raises RequestError.
+    """
+    wanted, identities = tuple(sorted(roles)), {r for r in roles if r.startswith(IDENTITY)}
+    for attempt in range(1, ATTEMPTS_MAX + 1):
+        user = node.state.accounts.user(name)
+        try:
+            for role in identities:
+                await _provide(node, role)
+            if user is None or user.roles != wanted or note:
+                await replacements.make(node, SetRoles(name, wanted, user is None, note))
+        except RequestError as error:
+            if error.reason == "ROLE_NOT_FOUND" and identities and attempt < ATTEMPTS_MAX:
+                continue
+            raise
+        if identities:
+            await wait_for_sweep(node)
+        user = node.state.accounts.user(name)
+        if user is None or identities.issubset(user.roles):
+            return
+    raise ConsulError(500, "Other requests keep changing the same identities; try again")
+
+
+async def wait_for_sweep(node: UserNode) -> None:
+    """Waits until this member has applied any deletion that the sweep has already proposed. Raises RequestError.
+
+    That takes an empty write, because a read does not wait for log entries that are not committed yet.
+    """
+    await node.propose(Write(Txn((), ())), node.timing.deadline())
 
 
 @contextlib.contextmanager

@@ -1,6 +1,10 @@
 """Removes expired tokens, users whose token is gone, and unused service and node identities.
 
 This is only housekeeping: no access check relies on it.
+
+A request on any member may begin to use an account just as the sweep deletes it, and the log has no conditional
+deletion. So the leader proposes a deletion only if no committed entry uses the account. A request whose write was
+committed later waits for such a deletion (`accounts.wait_for_sweep`), and creates the account again before it replies.
 """
 
 from __future__ import annotations
@@ -62,6 +66,8 @@ async def sweep(system: UserNode, unused_before: set[str]) -> set[str]:
         if user.name.startswith(mapped.TOKEN) and not (user.tokens or user.password_hash):
             unused.add(user.name)
     for name in unused & unused_before:
+        while (status := system.consensus_status).applied_index < status.commit_index:
+            await slicer.pause()
         # After a change by somebody else, the account may be in use again.
         if system.state.accounts.revision != revision:
             break

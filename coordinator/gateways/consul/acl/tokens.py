@@ -180,24 +180,44 @@ async def add(
     node: UserNode, id: str, user: str, policies: Collection[str], wanted: NewToken, expires_ms: int
 ) -> tuple[Found, str]:
     """Creates a token, and its user if that is its own. Returns it with its secret. Raises RequestError."""
-    own = user == TOKEN + id
-    with mapped.in_steps() if own else contextlib.nullcontext():
-        if own:
-            await mapped.give_policies(node, user, policies)
+    attempt = partial(_add, node, id, user, policies, wanted, expires_ms)
+    if user != TOKEN + id:
+        return await attempt()
+    with mapped.in_steps():
+        if node.state.accounts.user(user) is None:
+            return await attempt()
+        # An interrupted request has left the user without a token, so the sweep may be about to delete the user.
         try:
-            token, secret = await api_tokens.create(
-                node,
-                user,
-                wanted.description,
-                node.timing.deadline(),
-                secret=wanted.secret_id,
-                id=id,
-                expires_ms=expires_ms,
-            )
+            added = await attempt()
+            await mapped.wait_for_sweep(node)
+            if node.state.accounts.user(user) is not None:
+                return added
         except RequestError as error:
-            if own and translated(error).code < 500 and not node.state.accounts.token(id):
-                await mapped.change(node, DeleteUser(user))
-            raise
+            if error.reason != "USER_NOT_FOUND":
+                raise
+        return await attempt()
+
+
+async def _add(
+    node: UserNode, id: str, user: str, policies: Collection[str], wanted: NewToken, expires_ms: int
+) -> tuple[Found, str]:
+    own = user == TOKEN + id
+    if own:
+        await mapped.give_policies(node, user, policies)
+    try:
+        token, secret = await api_tokens.create(
+            node,
+            user,
+            wanted.description,
+            node.timing.deadline(),
+            secret=wanted.secret_id,
+            id=id,
+            expires_ms=expires_ms,
+        )
+    except RequestError as error:
+        if own and translated(error).code < 500 and not node.state.accounts.token(id):
+            await mapped.change(node, DeleteUser(user))
+        raise
     return (user, token), secret
 
 
