@@ -141,6 +141,11 @@ class OutcomeUnknown(RequestError):
         super().__init__(Status.UNKNOWN, "OUTCOME_UNKNOWN", message, details)
 
 
+def partly_applied(error: RequestError) -> OutcomeUnknown:
+    """Returns the error for a request of several writes, one of which failed with `error` after another was applied."""
+    return OutcomeUnknown(f"the request was applied in part; send it again: {error.message}")
+
+
 def unknown_command() -> RequestError:
     """Returns the error for a command that one of the checks has no case for."""
     return RequestError(

@@ -12,7 +12,6 @@ the id again, and so recognise which versions of the keys in history belong to i
 
 from __future__ import annotations
 
-import contextlib
 import enum
 import hashlib
 from itertools import islice
@@ -317,6 +316,5 @@ class HeldInstance:
             if not isinstance(error, OutcomeUnknown):
                 # The write has failed, so close the session if it has no keys. Otherwise, a program that keeps retrying
                 # would keep the unused session alive.
-                with contextlib.suppress(RequestError):
-                    await close_if_unused(node, self._metadata, session, node.timing.deadline())
+                await close_if_unused(node, self._metadata, session, node.timing.deadline())
             raise

@@ -108,10 +108,14 @@ async def renew(
 
 
 async def close_if_unused(node: Node, metadata: Metadata, session: int, deadline: float) -> None:
-    """Closes a session if it has this metadata and no keys. Raises RequestError."""
+    """Closes a session if it has this metadata and no keys.
+
+    If that fails, the session is left to expire. An error would hide the outcome of the caller's preceding write.
+    """
     found = session_with(node, metadata, session)
     if found is not None and not node.state.session_keys(found.id):
-        await close_session(node, signed_id(found.id), deadline)
+        with contextlib.suppress(RequestError):
+            await close_session(node, signed_id(found.id), deadline)
 
 
 def session_with(node: Node, metadata: Metadata, session: int) -> Session | None:

@@ -12,7 +12,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access import api_tokens
 from coordinator.access.account_changes import change_accounts, check_name, hash_password
-from coordinator.errors import RequestError, Status, invalid
+from coordinator.errors import RequestError, Status, invalid, partly_applied
 from coordinator.gateways.http_framework.calls import HttpCall
 from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions
 from coordinator.gateways.http_framework.endpoints import Endpoint
@@ -193,8 +193,13 @@ async def _require_match(
 
 
 async def _make(call: HttpCall, changes: Iterable[commands.AccountChange]) -> AccountsChanged:
-    for change in changes:
-        await change_accounts(call.node, change, call.deadline_s())
+    for applied, change in enumerate(changes):
+        try:
+            await change_accounts(call.node, change, call.deadline_s())
+        except RequestError as error:
+            if applied and error.details.get("applied") == "no":
+                raise partly_applied(error) from None
+            raise
     return AccountsChanged(accounts_revision=call.node.state.accounts.revision)
 
 

@@ -21,7 +21,14 @@ from time import perf_counter
 import msgspec
 
 from coordinator.consensus.interface import Consensus, ConsensusStatus, Role
-from coordinator.errors import OutcomeUnknown, RequestError, Status, too_many_bytes
+from coordinator.errors import (
+    OutcomeUnknown,
+    RequestError,
+    Status,
+    partly_applied,
+    permission_denied,
+    too_many_bytes,
+)
 from coordinator.metrics.measures import Measures
 from coordinator.node.messages import Forward, Refused, encode_message
 from coordinator.node.writes.space import refusal
@@ -68,6 +75,7 @@ class _Pending:
     __slots__ = (
         "began",
         "command",
+        "continued",
         "deadline",
         "denied",
         "encoded",
@@ -95,6 +103,8 @@ class _Pending:
         self.sent_term = 0
         # Whether the proposal has been sent to the same leader more than once, or is queued to be sent again.
         self.resent = False
+        # Whether the command is a further step of a request whose first step has been applied.
+        self.continued = False
 
 
 class Proposals:
@@ -174,7 +184,7 @@ class Proposals:
 
     def _fail(self, pending: _Pending, error: RequestError) -> None:
         self._measures.proposals_failed[error.reason] += 1
-        pending.future.set_exception(error)
+        pending.future.set_exception(partly_applied(error) if pending.continued else error)
 
     # --- sending ----------------------------------------------------------------------------------
 
@@ -453,10 +463,12 @@ class Proposals:
                         continue
                     if outcome.result is DENIED and pending.denied is not None:
                         self._fail(pending, pending.denied())
+                    elif outcome.result is DENIED and pending.continued:
+                        self._fail(pending, permission_denied(DENIED.message))
                     elif outcome.result is UNPROVEN and self._prove is not None:
                         self._prove_later(pending, self._prove)
                     elif (step := next_step(pending.command, outcome.result)) is not None:
-                        pending.command = step
+                        pending.command, pending.continued = step, True
                         self._enqueue_again(pending)
                     else:
                         pending.future.set_result(outcome)

@@ -10,6 +10,7 @@ import pytest
 
 from coordinator.access.identity import invalid_token
 from coordinator.access.user_streams import UserStreams
+from coordinator.errors import OutcomeUnknown
 from coordinator.state import user_deletion
 from coordinator.state.commands import (
     AddUser,
@@ -28,7 +29,7 @@ from coordinator.state.model import DELETED, SYSTEM, VERSION
 from coordinator.state.results import Code, Done
 from coordinator.work import jobs
 from tests.support.bus import Bus
-from tests.support.waiting import until
+from tests.support.waiting import soon, until
 
 STEP = 10
 
@@ -111,6 +112,38 @@ async def test_the_proposer_takes_all_steps(member):
         outcome = await node.propose(ChangeAccounts(DeleteUser("ann")), deadline)
         assert outcome.result == Done() and node.state.accounts.user("ann") is None
         assert deleted(node.state) == 35
+
+
+@pytest.mark.parametrize("member", [0, 1], ids=["leader", "follower"])
+@pytest.mark.parametrize("end", ["deadline", "stop"])
+async def test_a_deletion_that_ends_after_a_step_says_so(member, end, monkeypatch):
+    async with Bus("ab", version=VERSION) as bus:
+        node, deadline = bus.nodes[member], soon()
+        for command in (ChangeAccounts(AddUser("ann")), *opens("ann", range(1, 36))):
+            await node.propose(command, deadline)
+        deleting = node.offer(ChangeAccounts(DeleteUser("ann")), deadline)
+        # The first step is scheduled already. No further step is sent, as if there were no leader.
+        monkeypatch.setattr(node._proposals, "schedule", lambda: None)
+        await until(lambda: deleted(node.state) == STEP)
+        if end == "stop":
+            node._proposals.stop()
+        else:
+            node._proposals.expire(deadline)
+        with pytest.raises(OutcomeUnknown, match="applied in part") as raised:
+            await deleting
+        assert "applied" not in raised.value.details
+
+
+async def test_a_deletion_whose_author_loses_the_right_after_a_step_says_so():
+    async with Bus("a", version=VERSION) as bus:
+        node, changes = bus.nodes[0], (AddUser("root"), GrantRole("root", "root"), AddUser("ann"))
+        for command in (*map(ChangeAccounts, changes), *opens("ann", range(1, 36))):
+            await node.propose(command, soon())
+        deleting = node.offer(ChangeAccounts(DeleteUser("ann")), soon())
+        await node.offer(ChangeAccounts(EnableAuth(b"s" * 32)), soon())
+        with pytest.raises(OutcomeUnknown, match="applied in part"):
+            await deleting
+        assert deleted(node.state) == STEP
 
 
 async def test_many_streams_are_checked_in_steps_and_once(gated, work_clock, monkeypatch):

@@ -223,10 +223,11 @@ async def delete_method(call: Call) -> web.Response:
         node = call.node.as_root()  # The caller may have one of the tokens.
         # In this order, no rule is left for a later method with this name, and no login adds a token.
         # The method outlasts its tokens, so that a deletion that ends halfway does not look finished.
-        for accounts in rules_of(call.node, call.name), [METHOD + call.name]:
-            for account in accounts:
-                await sealed.delete(node, account)
-            await tokens.remove_all(node, lambda token: tokens.method_of(token) == call.name)
+        with mapped.in_steps():
+            for accounts in rules_of(call.node, call.name), [METHOD + call.name]:
+                for account in accounts:
+                    await sealed.delete(node, account)
+                await tokens.remove_all(node, lambda token: tokens.method_of(token) == call.name)
     return reply(True)
 
 
@@ -273,7 +274,8 @@ async def list_rules(call: Call) -> web.Response:
 
 async def delete_rule(call: Call) -> web.Response:
     if account := await _rule_for_path(call):
-        await sealed.delete(call.node, account)
+        with mapped.in_steps():
+            await sealed.delete(call.node, account)
     return reply(True)
 
 

@@ -119,7 +119,8 @@ class Policies:
             raise ConsulError(400, "The policy global-management can't be deleted")
         if name is not None:
             await mapped.change(call.node, DeleteRole(name))
-            await mapped.delete_texts(call.node, name)
+            with mapped.in_steps():
+                await mapped.delete_texts(call.node, name)
         return reply(True)
 
 
@@ -179,7 +180,8 @@ async def delete_role(call: Call) -> web.Response:
     name = _to_delete(call, mapped.roles_in(await mapped.begin(call)))
     if name is not None:
         await mapped.change(call.node, DeleteUser(name))
-        await mapped.delete_texts(call.node, name)
+        with mapped.in_steps():
+            await mapped.delete_texts(call.node, name)
     return reply(True)
 
 

@@ -597,8 +597,7 @@ async def _write(user: UserNode, system: User, drafts: list[Draft], deadline: fl
             return True
         written = await writes.run(user, Txn(tuple(compares), tuple(operations)), None, deadline)
     for session in sessions:
-        with contextlib.suppress(RequestError):
-            await instance_sessions.close_if_unused(user, TTL_SESSION, session, deadline)
+        await instance_sessions.close_if_unused(user, TTL_SESSION, session, deadline)
     return written.result.succeeded
 
 
