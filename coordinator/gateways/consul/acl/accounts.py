@@ -253,7 +253,7 @@ async def give_policies(
             if error.reason == "ROLE_NOT_FOUND" and identities and attempt < ATTEMPTS_MAX:
                 continue
             raise
-        if identities:
+        if identities.difference(user.roles if user else ()):
             await wait_for_sweep(node)
         user = node.state.accounts.user(name)
         if user is None or identities.issubset(user.roles):
