@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import os
 import re
 import time
 import zlib
@@ -53,11 +52,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     kept = [item for item in items if not (config.option.no_long and is_long(item))]
     if config.option.slice:
         number, count = config.option.slice
-        # Neighbours stay together, as they often share a costly fixture.
+        # Neighbours stay together and in order, as they often share a costly fixture that the last one damages.
         kept = kept[len(kept) * (number - 1) // count : len(kept) * number // count]
-        # Each test comes first with some seed, so a time limit excludes none for good.
-        first = int(os.environ.get("SEED") or 0) % max(len(kept), 1)
-        kept = kept[first:] + kept[:first]
     if left_out := {*items} - {*kept}:
         config.hook.pytest_deselected(items=[*left_out])
     items[:] = kept

@@ -179,7 +179,7 @@ def test_only_listed_reasons_may_skip(tmp_path):
 def test_slices_contain_each_test_once(tmp_path):
     (tmp_path / "test_some.py").write_text("".join(f"def test_{x}(): pass\n" for x in "abc"))
     assert [[*outcomes(tmp_path, f"--slice={n}/2")] for n in (1, 2)] == [["a"], ["b", "c"]]
-    assert [*outcomes(tmp_path, "--slice=2/2", SEED="1")] == ["c", "b"]
+    assert [*outcomes(tmp_path, "--slice=2/2", SEED="1")] == ["b", "c"]
     assert {*outcomes(tmp_path, "--time-limit=0").values()} == {"SKIPPED"}
 
 
