@@ -251,6 +251,10 @@ class KeepAliveSchedule:
         self._separate()
         self._entries.pop(session_id, None)
         self._ready.pop(session_id, None)
+        # The items of removed sessions would otherwise stay for a third of their TTL.
+        if len(self._heap) > 2 * len(self._entries):
+            items = ((entry.queued_s, id) for id, entry in self._entries.items())
+            self._heap = sorted(item for item in items if item[0] < math.inf)
 
     def _queue(self, session_id: int, entry: _Entry) -> None:
         """Puts a session into the heap, for the time when its next keep-alive is due or the session counts as lost."""

@@ -39,6 +39,16 @@ def test_an_old_answer_does_not_end_a_resumed_session() -> None:
     assert (life.presumed, life.ends_s) == (False, 19)
 
 
+def test_removed_sessions_leave_the_heap_before_their_time() -> None:
+    schedule = KeepAliveSchedule()
+    schedule.add(1, Lifetime(9, 0.0), 0.0, tied=False)
+    for session_id in range(2, 100):
+        schedule.add(session_id, Lifetime(86_400, 0.0), 0.0, tied=False)
+        schedule.remove(session_id)
+    assert len(schedule._heap) <= 2
+    assert (schedule.due(0.0), schedule.due(4.0)) == ([], [1])
+
+
 def test_sessions_soon_share_messages() -> None:
     schedule = KeepAliveSchedule()
     lives = {i: Lifetime(9, 0.3 * i) for i in range(5)}
