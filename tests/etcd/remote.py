@@ -77,10 +77,12 @@ def response_of(request: Any) -> type[Any]:
 class Remote:
     """One server."""
 
-    def __init__(self, address: str, *, newest: bool = False) -> None:
-        """`newest`: whether its replies are compared with those of etcd 3.7."""
+    def __init__(
+        self, address: str, *, newest: bool = False, channel: grpc.Channel | None = None
+    ) -> None:
+        """Set `newest` if replies are compared with those of etcd 3.7. A `channel` replaces the one without TLS."""
         self.newest = newest
-        self.channel = grpc.insecure_channel(address, options=OPTIONS)
+        self.channel = channel or grpc.insecure_channel(address, options=OPTIONS)
 
     def __enter__(self) -> Self:
         return self

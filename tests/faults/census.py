@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import gc
 import importlib
@@ -11,21 +12,30 @@ import signal
 import sys
 import threading
 import time
+import urllib.parse
 from collections import Counter, OrderedDict, defaultdict, deque
 from pathlib import Path
 from types import ModuleType
 
 COMMAND = [sys.executable, "-P", __file__]
-SMALL = 8
+SMALL = 4
 BOUNDS = (
+    "access.logins.REMEMBERED_MAX",
+    "access.tokens.CACHED_MAX",
+    "access.user_services.USERS_MAX",
+    "agent.outage.TOKENS_MAX",
+    "agent.rights.ANSWERS_MAX",
     "catalog.dead_services.RECORDS_MAX",
     "catalog.dead_services.TOGETHER",
     "catalog.departures.SERVICES_MAX",
     "catalog.index.ABSENT_MAX",
     "catalog.index.EMPTIED_MAX",
     "catalog.subscribers.RECENT_MAX",
+    "features.configuration.overview.REMEMBERED_MAX",
+    "features.configuration.refresh.DELETED_MAX",
     "features.flags.use.PERIOD_S",
     "gateways.consul.blocking.IDLE_QUERIES_MAX",
+    "gateways.consul.events.EVENTS_MAX",
     "gateways.dns.zone.CACHED_INSTANCES_MAX",
     "gateways.dns.zone.CACHED_RECORDS_MAX",
     "gateways.etcd.whole_ranges.RANGES_MAX",
@@ -37,9 +47,16 @@ BOUNDS = (
     "node.health.load.PERIODS_MAX",
     "node.reads.snapshot_downloads.INDICES_MAX",
     "node.sessions.deadlines.PART_SESSIONS",
+    "node.sessions.disruptions.RETURNS_FREE",
+    "node.sessions.disruptions.WAIT_S_MAX",
     "node.sessions.explanations.KEPT_MAX",
 )
-"""Limits that are no settings, and that would take hours to reach."""
+"""The constants that bound what grows with new names. They would take hours to reach, so they are lowered to `SMALL`.
+
+Nothing is exempt from the census for being listed here: a table that ignores its bound still shows as a leak.
+"""
+SMALL_BYTES = 4096
+BOUNDS_IN_BYTES = ("agent.dns.REMEMBERED_SIZE_BYTES_MAX", "agent.relay.REMEMBERED_SIZE_BYTES_MAX")
 PLAIN = {
     bytearray,
     bytes,
@@ -63,6 +80,7 @@ def references_by_owner() -> Counter[str]:
 
     Unlike sizes, they don't jump when a container makes room in advance.
     """
+    urllib.parse.clear_cache()  # This cache was made before `shrink_python_caches` could limit it.
     gc.collect()
     gc.unfreeze()  # Only now, so that garbage which the node has frozen counts.
     waiting = deque((each, "") for each in gc.get_objects() if type(each) not in PLAIN)
@@ -78,6 +96,7 @@ def references_by_owner() -> Counter[str]:
                 seen.add(id(other))
                 waiting.append((other, owner))
     del counts["uvloop.loop.LruCache"]  # Of addresses; its limit of 2,048 is compiled in.
+    counts["file descriptors"] = len(os.listdir("/dev/fd"))
     return counts
 
 
@@ -99,8 +118,9 @@ def end_with(parent: int) -> None:
     os._exit(1)
 
 
-def main() -> None:
-    threading.Thread(target=end_with, args=[os.getppid()], daemon=True).start()
+def shrink_python_caches() -> None:
+    """Limits the caches of the functions that are defined from now on, and the canceled timers that asyncio keeps."""
+    asyncio.base_events._MIN_SCHEDULED_TIMER_HANDLES = SMALL
     lru_cache = functools.lru_cache
 
     def small_cache(maxsize=SMALL, typed=False):
@@ -109,10 +129,17 @@ def main() -> None:
         return lru_cache(maxsize and min(maxsize, SMALL), typed)
 
     functools.lru_cache = small_cache
-    for bound in BOUNDS:
+
+
+def main() -> None:
+    threading.Thread(target=end_with, args=[os.getppid()], daemon=True).start()
+    shrink_python_caches()
+    importlib.import_module("tests.support.cheap_passwords")
+    for bound in BOUNDS + BOUNDS_IN_BYTES:
+        small = SMALL if bound in BOUNDS else SMALL_BYTES
         path, _, name = bound.rpartition(".")
         module = importlib.import_module(f"coordinator.{path}")
-        setattr(module, name, min(getattr(module, name), SMALL))
+        setattr(module, name, min(getattr(module, name), small))
     # The marks of ages grow with the logarithm of time, which looks like a leak for the first hours.
     ages = importlib.import_module("coordinator.node.health.ages")
     ages.PRECISION, ages.PERIOD_S_MAX = 0.5, ages.PERIOD_S_MIN
