@@ -100,8 +100,9 @@ class UserQuotas:
         if any(rest := state.held_by_nobody()):
             largest.append(self._usage_of("", rest))
             seen.add("")
-        tables = (shares.writes, state.key_holdings.by_author, state.session_holdings.by_author)
-        for table in (*tables, *(pool.held for pool in shares.pools)):
+        tables: list[Mapping[str, object]] = [pool.held for pool in shares.pools]
+        tables += shares.writes, state.key_holdings.by_author, state.session_holdings.by_author
+        for table in tables:
             for name in list(table):
                 await slicer.step()
                 if name not in seen:

@@ -1,4 +1,4 @@
-"""Under churn on all interfaces, the memory of nodes, agents and clients levels off once history and caches are full."""
+"""Under churn on all interfaces, the memory of nodes, agents and clients levels off once their caches are full."""
 
 from __future__ import annotations
 

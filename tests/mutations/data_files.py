@@ -78,7 +78,7 @@ MUTATIONS = [
     Mutation(
         "usage-without-an-author",
         "coordinator/access/user_quotas.py",
-        'stored[""] = rest',
+        'largest.append(self._usage_of("", rest))',
         "pass",
         "tests/unit/cli/test_usage.py",
     ),

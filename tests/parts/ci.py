@@ -44,6 +44,7 @@ IN_EVERY_RUN = {
         f"tests/clients/test_forking_servers.py::test_workers_inherit_a_client[{server}-http2]"
         for server in FORKING_SERVERS
     ],
+    "faults": ["tests/faults/test_memory.py::test_memory_levels_off[short]"],
     "sick": [
         "tests/sick/test_troubles.py::test_a_sick_node_is_no_worse_than_a_dead_one[disk-hangs-leader]",
         "tests/sick/test_troubles.py::test_nobody_loses_anything_in_a_short_break[follower]",
@@ -123,6 +124,7 @@ def plan(commit: str, left_s: int = RUN_S_MAX) -> dict[str, list[Command]]:
         "upgrade": [pytest(*IN_EVERY_RUN["upgrades"])],
         "forks": [pytest(*IN_EVERY_RUN["clients"])],
         "faults": [pytest("tests/faults/test_rounds.py::test_a_round")],
+        "memory": [pytest(*IN_EVERY_RUN["faults"])],
         "sick": [pytest(*IN_EVERY_RUN["sick"])],
         "wheel": [make("try-install")],
         "eureka": [pytest("tests/eureka/test_programs.py", PROGRAMS="3")],
