@@ -12,7 +12,6 @@ import signal
 import sys
 import threading
 import time
-import urllib.parse
 from collections import Counter, OrderedDict, defaultdict, deque
 from pathlib import Path
 from types import ModuleType
@@ -75,14 +74,21 @@ PLAIN = {
 }
 
 
+def clear_bounded_caches() -> None:
+    """Empties the caches of functions that have a limit, as some were made before it could be lowered."""
+    for each in gc.get_objects():
+        if type(each) is functools._lru_cache_wrapper and each.cache_info().maxsize:
+            each.cache_clear()
+
+
 def references_by_owner() -> Counter[str]:
     """Counts references, for the nearest object that is not a plain container.
 
     Unlike sizes, they don't jump when a container makes room in advance.
     """
-    urllib.parse.clear_cache()  # This cache was made before `shrink_python_caches` could limit it.
     gc.collect()
     gc.unfreeze()  # Only now, so that garbage which the node has frozen counts.
+    clear_bounded_caches()
     waiting = deque((each, "") for each in gc.get_objects() if type(each) not in PLAIN)
     seen = {id(each) for each, _ in waiting}
     counts: Counter[str] = Counter()
@@ -143,6 +149,8 @@ def main() -> None:
     # The marks of ages grow with the logarithm of time, which looks like a leak for the first hours.
     ages = importlib.import_module("coordinator.node.health.ages")
     ages.PRECISION, ages.PERIOD_S_MAX = 0.5, ages.PERIOD_S_MIN
+    # With a low limit of sequence counters instead, a fast machine would have writes refused.
+    importlib.import_module("coordinator.node.upkeep.unused_counters").FULL_SHARE = 0
     signal.signal(signal.SIGUSR2, report)
     importlib.import_module("coordinator.cli").main()
 

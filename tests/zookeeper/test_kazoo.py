@@ -273,8 +273,19 @@ def test_certificates_are_identities(tmp_path):
             assert [acl.id for acl in ann.get_acls("/a")[0]] == [("x509", "CN=ann")]
             with pytest.raises(NoAuthError):
                 bob.get("/a")
-            # Replies that the node sends together must not wait in kazoo's TLS buffer until its next pings.
-            replies = [ann.set_async("/a", b"") for _ in range(100)]
-            assert replies[-1].get(timeout=20).version == 100
+            # A reply that follows an event must not wait in kazoo's TLS buffer until the next ping.
+            connection, unread = ann._connection, []
+            read = connection._read_socket
+
+            def read_one(timeout_s):
+                result = read(timeout_s)
+                unread.append(connection._socket.pending())
+                return result
+
+            connection._read_socket = read_one
+            for _ in range(3):
+                ann.get("/a", watch=lambda event: None)
+                ann.set("/a", b"")
+                assert unread and not any(unread)
     finally:
         node.kill()
