@@ -21,6 +21,8 @@ FORKED = "journal.forked"
 
 `HistoryForked` means that the leader lacked entries that this member had committed.
 """
+_VOTER_PREFIX = "journal.voter-"
+"""An empty file with this prefix and a member's id records one of `Recovery.unmet_voters`."""
 DAMAGED_PREFIX = "damaged-"
 """The prefix that is added to the name of a damaged snapshot, so that the file is kept but no longer used."""
 
@@ -64,6 +66,9 @@ class Recovery:
             raise DamageError(f"{IDENTITY} is missing", IDENTITY)
         self.journal.end_file = self._end_file
         self.journal.log_checksums.load(disk, folder_id)
+        ids = (name.partition(_VOTER_PREFIX)[2] for name in disk.names())
+        self.unmet_voters = {int(id) for id in ids if id.isdecimal()}
+        """The members that became voters in this member's log before it was ever connected to them."""
         self.lost = self._lost_file.read()
         """Where the journal ended before its newest frames were lost.
 
@@ -151,6 +156,10 @@ class Recovery:
                 if self.newest is None or name > self.newest.name:
                     self._disk.rename(name, DAMAGED_PREFIX + name)
             self._disk.sync_folder()
+
+    def store_unmet_voter(self, member: int) -> None:
+        """Makes `unmet_voters` contain `member` after a restart, whatever the journal loses. Raises OSError."""
+        replace_file(self._disk, f"{_VOTER_PREFIX}{member}", b"")
 
     def forget_loss(self) -> None:
         """Removes the file in which `repair` has stored `lost`. Raises OSError."""

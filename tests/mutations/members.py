@@ -57,9 +57,8 @@ READS = [
     of_consensus(
         "old-leaders-are-not-confirmed",
         "engine/dispatch",
-        "if self._accept_leader(member, message.term) and not self._resignation.dropped_out:\n"
-        "                    self._send(member, ProbeAck",
-        "if True:\n                    self._send(member, ProbeAck",
+        "if (\n                    self._accept_leader(member, message.term)",
+        "if (\n                    True",
         "reads",
     ),
     of_consensus(

@@ -4,10 +4,10 @@ The restrictions last until the member again has every entry that it may have ac
 not campaign. It votes only for a candidate that certainly has all of the lost entries that were committed. DESIGN.md
 has the proof, under "Votes after a loss".
 
-The member follows a leader as usual. Its acknowledgements count, because the acknowledged entries are on its disk. A
-separate file records where the journal ended before the loss (`journal_end.py`). The member has caught up when its log
-on disk is at least as up to date as that record. If the record may be outdated, as after a power failure, the member
-must also complete a linearizable read, which proves that it has all entries that were committed before it started.
+A separate file records where the journal ended before the loss (`journal_end.py`). The member follows a leader, and has
+caught up when its log on disk is at least as up to date as that record. If the record may be outdated, as after a power
+failure, the member must also complete a linearizable read, which proves that it has all entries that were committed
+before it started. Until then, it counts toward no quorum, except in a cluster of two.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import TypeVar
 
 from msgspec.structs import replace
@@ -29,6 +30,13 @@ from coordinator.consensus.recovery import Recovery
 Request = TypeVar("Request", PreVote, RequestVote)
 
 _log = logging.getLogger(__name__)
+
+
+def _partner(
+    this: int, recovery: Recovery, history: ConfigurationHistory, met: Iterable[int]
+) -> int | None:
+    member_sets = (history.at(recovery.journal.commit_index), history.newest)
+    return partner_of(this, member_sets, {*met, *recovery.unmet_voters})
 
 
 def admitted_position(
@@ -51,8 +59,7 @@ def admitted_position(
     if lost.exact and theirs >= lost.position:
         return theirs
     committed = max(journal.commit_index, lost.commit_index)
-    member_sets = (history.at(journal.commit_index), history.newest)
-    if candidate != partner_of(this, member_sets, met) or theirs[1] < committed:
+    if candidate != _partner(this, recovery, history, met) or theirs[1] < committed:
         return None
     # The cluster has only two members, so a commit needs both, and entries that the candidate lacks were never
     # committed. The candidate is the only member that can lead now. So it must get the vote even if this member has
@@ -88,6 +95,11 @@ class CatchingUp:
         The member has caught up once the journal is synced up to this change.
         """
         self._ending = False
+        self._partner = self._find_partner()
+        """The other member, once the cluster was found to have only two members; otherwise None.
+
+        It is kept if the log later adds a member, because the partner may need this member to commit that change.
+        """
         if not self.active:
             self.done.set()
 
@@ -103,6 +115,34 @@ class CatchingUp:
         if position is None:
             return None
         return replace(request, last_term=position[0], last_index=position[1])
+
+    def may_count_for(self, leader: int) -> bool:
+        """Whether this member may help `leader` to commit entries and to confirm its leadership.
+
+        With an outdated record, this member may have forgotten that it helped to replace that leader. That can't happen
+        in a cluster of two, where the other member takes part in every election.
+        """
+        lost = self._recovery.lost
+        if not self.active or lost is None or lost.exact:
+            return True
+        self._partner = self._partner or self._find_partner()
+        return leader == self._partner
+
+    def record_voters(self, voters: Iterable[int]) -> None:
+        """Records new voters outside the journal, so that no loss can make the cluster look like one of two.
+
+        Most voters are already recorded, with the ids of their data folders. Each other voter gets a file. The
+        journal's thread writes that file before it syncs the new entries, and thus before they are acknowledged.
+        """
+        recovery = self._recovery
+        known = {self._this, *self._storage.folder_ids.members, *recovery.unmet_voters}
+        for voter in sorted(set(voters) - known):
+            recovery.unmet_voters.add(voter)
+            self._durability.write_file(partial(recovery.store_unmet_voter, voter), lambda: None)
+
+    def _find_partner(self) -> int | None:
+        storage = self._storage
+        return _partner(self._this, self._recovery, storage.history, storage.folder_ids.members)
 
     def tick(self) -> None:
         """Checks whether this member has caught up. While `active`, each round of the engine's work must call this."""

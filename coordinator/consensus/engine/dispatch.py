@@ -139,7 +139,11 @@ class Dispatcher:
             case TermNotice():
                 self._note_term(message.term)
             case Probe():
-                if self._accept_leader(member, message.term) and not self._resignation.dropped_out:
+                if (
+                    self._accept_leader(member, message.term)
+                    and not self._resignation.dropped_out
+                    and self._catching_up.may_count_for(member)
+                ):
                     self._send(member, ProbeAck(message.term, message.round))
             case ProbeAck():
                 if self._is_current_reply(message.term):
@@ -319,6 +323,7 @@ class Dispatcher:
         core.follow_leader(member, append.term, min(append.commit_index, end))
         if append.notice:
             return
+        end = self._acknowledgeable(member, end)
         synced = min(end, self._journal.synced_index)
         self._send(member, AppendAck(core.term, False, append.prev_index, synced))
         if synced < end:
@@ -326,7 +331,14 @@ class Dispatcher:
 
     def acknowledge(self, member: int, match: int) -> None:
         """Acknowledges that this member's log matches the leader's up to `match`, once those entries are on disk."""
+        match = self._acknowledgeable(member, match)
         self._durability.hold(member, AppendAck(self._core.term, False, 0, match))
+
+    def _acknowledgeable(self, leader: int, match: int) -> int:
+        """Limits `match` to the committed entries if this member must not help the leader to commit others."""
+        if self._catching_up.may_count_for(leader):
+            return match
+        return min(match, self._core.commit_index)
 
     def _reject(self, member: int, prev_index: int, next_index: int) -> None:
         self._send(member, AppendAck(self._core.term, True, prev_index, next_index))

@@ -152,6 +152,10 @@ class HistoryCheck:
         """
         if not self._core.leading or self._core.term < check.term:
             return
+        if check.catching_up:
+            # The follower may lack entries that it has acknowledged. It only has to catch up with the entries that are
+            # committed now, so its old acknowledgements must not commit further ones.
+            self._core.forget_match_index(member)
         for theirs in check.committed:
             if self._lacks(theirs):
                 self._send(member, encode_notice(LogDiffers(theirs.index)))

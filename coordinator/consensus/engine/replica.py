@@ -336,6 +336,7 @@ class Replica:
 
     def log_changed(self, first_index: int) -> None:
         if self.history.log_changed(first_index):
+            self.catching_up.record_voters(self.history.newest.voters - set(self.core.others))
             self._apply_member_set()
 
     def acknowledge(self, member: int, match: int) -> None:

@@ -1,0 +1,143 @@
+"""Counterexamples from tests/model. A member forgets a term, an acknowledgement or a voter with its journal's end."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+import pytest
+
+from coordinator.consensus.codec import Append, Message
+from coordinator.consensus.interface import Promote
+from coordinator.consensus.journal_end import END
+from tests.simulation.hosts import Host
+from tests.simulation.test_deposed_leaders import add_learner
+from tests.simulation.test_lost_history import catching_up, cut_at, read, write
+from tests.simulation.world import World, run
+
+pytestmark = pytest.mark.ci
+
+
+def lose_tail(world: World, host: Host, record: bytes) -> None:
+    """Restarts a machine with an outdated record, and with a journal that ends before the key /early/1."""
+    world.hosts.kill(host, power=False)
+    cut_at(host, b"/early/1")
+    host.disk.overwrite(END, record)
+    host.disk.boots += 1
+    world.hosts.boot(host)
+
+
+@pytest.mark.parametrize("call", ["read", "write"])
+def test_a_member_that_forgot_a_term_does_not_support_the_replaced_leader(call: str) -> None:
+    async def work(world: World) -> None:
+        hosts = world.hosts
+        old = await world.start()
+        await write(old, b"early", 3)
+        await asyncio.sleep(0.3)
+        records = {number: hosts.all[number].disk.read(END) for number in world.followers(old)}
+        old.life.freeze()
+        for number in records:
+            world.network.block(number, old.peer.id)
+        await world.gap_s(old)
+        new = hosts.leader()
+        await write(new, b"paid", 1)
+        hosts.kill(new, power=False)
+        (loser,) = (host for host in hosts.running() if host is not old)
+        lose_tail(world, loser, records[loser.peer.id])
+        world.network.unblock(loser.peer.id, old.peer.id, survive=False)
+        old.life.thaw(timers_first=True)
+        await world.until(lambda: loser.up and loser.engine.status.leader == old.peer.id)
+        if call == "read":
+            assert await read(old, b"/paid/0") is None, "a read misses an acknowledged write"
+        else:
+            committed = old.engine.status.commit_index
+            writing = asyncio.ensure_future(write(old, b"forked", 1))
+            await asyncio.sleep(1)
+            assert old.engine.status.commit_index == committed, "the history has forked"
+            writing.cancel()
+        assert catching_up(loser)
+        world.network.unblock(new.peer.id, old.peer.id, survive=False)
+        await world.start()
+        assert await read(loser, b"/paid/0") and not catching_up(loser)
+
+    run(1, 3, work)
+
+
+def test_an_acknowledgement_from_before_the_loss_commits_nothing_afterwards() -> None:
+    async def work(world: World) -> None:
+        hosts, send = world.hosts, world.network.send
+
+        def drop_appends(dropped: Callable[[Host, Append], bool]) -> None:
+            def lossy(end, receiver: int, message: Message) -> bool:
+                lost = isinstance(message, Append) and dropped(hosts.all[receiver], message)
+                return lost or send(end, receiver, message)
+
+            world.network.send = lossy
+
+        def has_write(append: Append) -> bool:
+            return any(b"/paid/0" in content for _, content in append.entries)
+
+        leader = await world.start()
+        loser, holder, rival, _ = (hosts.all[number] for number in world.followers(leader))
+        await write(leader, b"early", 3)
+        await asyncio.sleep(0.3)
+        record, committed = loser.disk.read(END), leader.engine.status.commit_index
+        drop_appends(lambda host, append: host is not loser and has_write(append))
+        writing = asyncio.ensure_future(write(leader, b"paid", 1))
+        await asyncio.sleep(0.1)
+
+        # The loser hears of the leader by a probe, and gets the index for its read before it rejects any entry.
+        drop_appends(lambda host, append: host is loser or has_write(append))
+        lose_tail(world, loser, record)
+        while not loser.up or loser.engine.status.leader is None:
+            assert await read(leader, b"/early/0")
+        await asyncio.sleep(0.1)
+        drop_appends(
+            lambda host, append: host is loser or (host is not holder and has_write(append))
+        )
+        await world.until(lambda: holder.engine.status.last_index > committed)
+        await asyncio.sleep(0.1)
+        acknowledged = writing.done()
+        writing.cancel()
+
+        drop_appends(lambda _, append: has_write(append))
+        await world.until(lambda: not catching_up(loser))
+        for host in (leader, holder):
+            hosts.kill(host, power=False)
+        await world.gap_s(leader)
+        assert await read(rival, b"/paid/0") is acknowledged, "an acknowledged write is lost"
+
+    run(1, 5, work, append_size_bytes=1)
+
+
+def test_a_member_remembers_a_third_voter_to_which_it_never_connected() -> None:
+    async def work(world: World) -> None:
+        hosts = world.hosts
+        leader = await world.start()
+        loser = hosts.all[world.followers(leader)[0]]
+        await write(leader, b"early", 3)
+        ways = ((loser.peer.id, 3), (3, loser.peer.id))
+        for way in ways:
+            world.network.block(*way)
+        third = await add_learner(world, leader)
+        await asyncio.sleep(1)
+        await leader.life.spawn(leader.engine.change_members(Promote(3), force=False, timeout_s=1))
+        await asyncio.sleep(0.3)
+
+        # The two followers commit a write before the leader has synced it.
+        leader.disk.slowness = 10_000
+        await write(leader, b"paid", 1)
+        for host in (leader, loser, third):
+            hosts.kill(host, power=host is leader)
+        leader.disk.slowness = 1
+        cut_at(loser, b"/early/1")
+        for host in (leader, loser):
+            hosts.boot(host)
+        await asyncio.sleep(5)
+        assert await read(leader, b"/paid/0") is None, "an acknowledged write is lost"
+        for way in ways:
+            world.network.unblock(*way, survive=False)
+        await world.start()
+        assert await read(loser, b"/paid/0")
+
+    run(1, 2, work)
