@@ -72,7 +72,7 @@ test-systemd: $(INSTALLED) qemu ## Run the manual's commands with a real systemd
 	@$(BIN)/python -m pytest -m full tests/systemd $(ARGS)
 
 programs: ## Install the Debian packages that tests need, if they are missing; this needs root
-	@scripts/install-debian cfssl chromium curl dig etcd gcc haproxy ip nghttp nginx openssl ps redis systemd-analyze zookeeper
+	@scripts/install-debian cfssl chromium curl dig etcd gcc haproxy ip nghttp nginx openssl ps redis spin systemd-analyze zookeeper
 
 cfssl etcd kubelet-tools memcached patroni podman-tools qemu zookeeper:
 	@scripts/install-debian $@

@@ -109,6 +109,7 @@ BY_FOLDER = (
     Part("kubernetes", ("tests/kubernetes",), processes=1, needs=("kubelet-tools",)),
     Part("systemd", ("tests/systemd",), processes=1, needs=("qemu",)),
     Part("simulation", ("tests/simulation",), slices=16, by_file=False),
+    Part("model", ("tests/model",), processes=1),
     Part("mutations", ("tests/mutations",), slices=45, processes=3, by_file=False),
     Part(
         "fuzz",

@@ -1,0 +1,57 @@
+"""Compares the text of the model with the code and with the design page. These tests need no spin."""
+
+from __future__ import annotations
+
+import ast
+import re
+
+from pysyncobj import SyncObj
+
+from tests.model.searches import REMOVALS, SEARCHES
+from tests.model.spin import CONDITIONS, FOLDER, PROPERTIES, SOURCE
+
+SERVER = FOLDER.parents[1] / "coordinator"
+
+
+def design_table(heading: str) -> dict[str, list[str]]:
+    """Returns the rows of the table whose first column has this heading, by their first cell."""
+    page = (SERVER / "consensus/DESIGN.md").read_text().replace("`", "")
+    lines = page.split(f"\n| {heading} |")[1].split("\n\n")[0].splitlines()[2:]
+    rows = (line.strip("| ").split(" | ") for line in lines)
+    return {first: others for first, *others in rows}
+
+
+def test_the_named_functions_exist() -> None:
+    paths = [*SERVER.glob("consensus/**/*.py"), SERVER / "node/sessions/keepalives.py"]
+    defined = {f"SyncObj.{name.removeprefix('_SyncObj')}" for name in vars(SyncObj)}
+    for path in paths:
+        for node in ast.parse(path.read_text()).body:
+            prefix, body = (
+                (f"{node.name}.", node.body) if isinstance(node, ast.ClassDef) else ("", [node])
+            )
+            defined |= {
+                prefix + each.name
+                for each in body
+                if isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef)
+            }
+    named = set(re.findall(r"[\w.]+", " ".join(re.findall(r"\* Code: ([^/]+)/", SOURCE))))
+    assert named and not named - defined
+
+
+def test_each_action_names_its_functions_and_reports_that_it_is_reached() -> None:
+    actions = set(re.findall(r":: (?:STEP\w*\(|\w+ \{ )(\w+)", (FOLDER / "main.pml").read_text()))
+    with_code = set(re.findall(r"\* Code: [^/]+/\n(?:.+\n)*?inline (\w+)", SOURCE))
+    assert actions and not actions - with_code
+    assert [action for action in actions if f'"{action}")' not in SOURCE] == []
+
+
+def test_each_condition_is_removed_and_each_property_can_fail() -> None:
+    assert set(REMOVALS) == CONDITIONS
+    assert {expected for _, expected in REMOVALS.values() if expected} == PROPERTIES
+
+
+def test_the_design_page_has_the_bounds_and_the_effects_of_the_removals() -> None:
+    bounds = {name: row[0] for name, row in design_table("search").items()}
+    assert bounds == {name: each.describe() for name, each in SEARCHES.items()}
+    effects = {name: row[-1] for name, row in design_table("condition").items()}
+    assert effects == {name: expected or "none" for name, (_, expected) in REMOVALS.items()}

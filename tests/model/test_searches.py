@@ -1,0 +1,61 @@
+"""Searches all states of the model, with the real rules and without each of their conditions."""
+
+from __future__ import annotations
+
+import functools
+import re
+import shutil
+
+import pytest
+
+from tests.model.searches import INEXACT, LEADER, REMOVALS, SEARCHES
+from tests.model.spin import SOURCE, IncompleteSearch, search
+from tests.model.test_references import design_table
+
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(
+        not (shutil.which("spin") and shutil.which("gcc")), reason="spin or gcc is not installed"
+    ),
+]
+
+
+@pytest.fixture(scope="module")
+def outcome_of(tmp_path_factory):
+    return functools.cache(lambda name: search(tmp_path_factory.mktemp("search"), SEARCHES[name]))
+
+
+@pytest.mark.parametrize("name", SEARCHES)
+def test_the_properties_hold_in_the_documented_number_of_states(name: str, outcome_of) -> None:
+    outcome = outcome_of(name)
+    assert outcome.violated is None, outcome.counterexample
+    assert f"{outcome.states:,}" == design_table("search")[name][-1], "update DESIGN.md"
+
+
+def test_each_action_and_situation_is_reached(outcome_of) -> None:
+    reached = {text for name in SEARCHES for text in outcome_of(name).reached}
+    assert reached == set(re.findall(r'\breached(?:_if)?\([^"\n]*"([^"]+)"\)', SOURCE))
+
+
+@pytest.mark.parametrize("condition", REMOVALS)
+def test_removing_a_condition_has_the_documented_effect(condition: str, tmp_path) -> None:
+    name, expected = REMOVALS[condition]
+    outcome = search(tmp_path, SEARCHES[name], condition, expected)
+    print(outcome.counterexample)
+    assert outcome.violated == expected
+    assert bool(outcome.counterexample) == bool(expected)
+
+
+def test_a_sole_voter_that_forgets_the_removal_of_its_partner_is_not_protected(tmp_path) -> None:
+    bounds = SEARCHES["shrinking to one"]._replace(records=INEXACT)
+    assert search(tmp_path, bounds, only=LEADER).violated == LEADER
+
+
+@pytest.mark.parametrize(
+    ("limit", "message"),
+    [({"depth_max": 10}, "depth too small"), ({"memory_mib_max": 40}, "MEMLIM")],
+)
+def test_a_search_that_hits_a_limit_fails(limit: dict[str, int], message: str, tmp_path) -> None:
+    with pytest.raises(IncompleteSearch, match=message):
+        search(tmp_path, SEARCHES["restarts"], **limit)
