@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from coordinator.consensus.codec import Append, Message
-from coordinator.consensus.interface import Promote
+from coordinator.consensus.interface import Promote, Role
 from coordinator.consensus.journal_end import END
 from tests.simulation.hosts import Host
 from tests.simulation.test_deposed_leaders import add_learner
@@ -59,6 +59,23 @@ def test_a_member_that_forgot_a_term_does_not_support_the_replaced_leader(call: 
         world.network.unblock(new.peer.id, old.peer.id, survive=False)
         await world.start()
         assert await read(loser, b"/paid/0") and not catching_up(loser)
+
+    run(1, 3, work)
+
+
+def test_a_member_that_counts_toward_no_quorum_keeps_no_leader_in_office() -> None:
+    async def work(world: World) -> None:
+        leader = await world.start()
+        loser, third = (world.hosts.all[number] for number in world.followers(leader))
+        await write(leader, b"early", 3)
+        await asyncio.sleep(0.3)
+        lose_tail(world, loser, loser.disk.read(END))
+        world.hosts.kill(third, power=False)
+        await world.until(lambda: loser.up and loser.engine.status.leader == leader.peer.id)
+        await asyncio.sleep(5)
+        assert catching_up(loser) and leader.engine.status.role is not Role.LEADER
+        await world.start()
+        assert await read(loser, b"/early/2") and not catching_up(loser)
 
     run(1, 3, work)
 

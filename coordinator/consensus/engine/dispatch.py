@@ -323,6 +323,10 @@ class Dispatcher:
         core.follow_leader(member, append.term, min(append.commit_index, end))
         if append.notice:
             return
+        if 0 < append.commit_index <= end and not self._catching_up.may_count_for(member):
+            # This member lacks no committed entry. A reply would only keep a leader in office that may be unable to
+            # commit. A heartbeat without a commit index precedes a snapshot, and needs its reply.
+            return
         end = self._acknowledgeable(member, end)
         synced = min(end, self._journal.synced_index)
         self._send(member, AppendAck(core.term, False, append.prev_index, synced))

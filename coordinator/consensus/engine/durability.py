@@ -67,6 +67,8 @@ class Durability:
         The mark is the number of the journal change that must be on disk before the message is sent.
         """
         self._running: asyncio.Future[None] | None = None
+        self._write_error: OSError | None = None
+        """The error of a failed `write_file`. Only the journal's thread uses this attribute."""
         self._last_write: asyncio.Future[None] | None = None
         """The future of the latest write that `write_file` has started."""
         self._obsolete: deque[str] = deque()
@@ -153,6 +155,9 @@ class Durability:
         running.add_done_callback(lambda future: self._finish(sync, future))
 
     def _run(self, sync: JournalSync) -> None:
+        if self._write_error is not None:
+            # The entries of this sync may depend on that file, so they must not reach the disk without it.
+            raise self._write_error
         began = perf_counter()
         sync.run()
         duration_s = perf_counter() - began
@@ -165,9 +170,16 @@ class Durability:
         Afterwards, `written` is called on the event loop. As with a sync, a failed write is never repeated: this member
         stops instead.
         """
-        writing = asyncio.get_running_loop().run_in_executor(self._thread, write)
+        writing = asyncio.get_running_loop().run_in_executor(self._thread, self._write, write)
         self._last_write = writing
         writing.add_done_callback(lambda future: self._note_written(written, future))
+
+    def _write(self, write: Callable[[], None]) -> None:
+        try:
+            write()
+        except OSError as error:
+            self._write_error = error
+            raise
 
     async def stop(self) -> None:
         """Waits for the running sync. Then syncs the remaining changes, unless `abandon` was called. Raises OSError."""

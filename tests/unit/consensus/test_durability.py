@@ -548,3 +548,16 @@ def test_the_journal_thread_survives_a_closed_loop() -> None:
     held.set()
     thread.shutdown()
     assert done == [1]
+
+
+async def test_no_entry_is_synced_after_a_file_could_not_be_written() -> None:
+    def fail() -> None:
+        raise OSError("No space left on device")
+
+    bench = Bench()
+    bench.write()
+    bench.durability.write_file(fail, lambda: None)
+    bench.durability.tick()
+    await until(lambda: bench.synced.is_set() or len(bench.failures) == 2)
+    assert not bench.synced.is_set()
+    await bench.durability.stop()
