@@ -140,8 +140,7 @@ PACKAGES = {
     ),
     "gateways.etcd": allow(
         f"metrics.measures net.protobuf net.http access metrics.families state.digest state.frozen_state {GATEWAY}",
-        "msgspec coordinator_common.printing aiohttp google.protobuf prometheus_client structlog xxhash "
-        "coordinator_common.key_ttl",
+        "msgspec coordinator_common.printing aiohttp google.protobuf prometheus_client structlog xxhash",
     ),
     "features.flags": allow(
         f"net.http access audit.entries gateways.rest.keys gateways.rest.ranges gateways.rest.subtrees {GATEWAY}",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from coordinator_client import errors
 from coordinator_client._async.connection import Connection
 from coordinator_client._async.deadline import Deadline
-from coordinator_client._async.expiring import METADATA, left_to_write_s, put_expiring
+from coordinator_client._async.expiring import left_to_write_s, put_expiring
 from coordinator_client._async.single_flight import SingleFlight
 from coordinator_client._async.writes import Writes
 from coordinator_client._model import calls
@@ -20,13 +20,13 @@ from coordinator_common import validation
 class TopicSessions:
     """Writes the messages of one topic, so that all messages of a period share one session.
 
-    Nobody keeps that session alive. It expires after its TTL, or ends earlier if all its messages are deleted.
+    Nobody keeps that session alive. It lasts for its TTL even without messages, so that their deletion can be undone.
     """
 
     def __init__(self, connection: Connection, writes: Writes, name: str, keep_s: float) -> None:
         self._connection = connection
         self._writes = writes
-        self._metadata = {**METADATA, "topic": name}
+        self._metadata = {"topic": name}
         self._keep_s = keep_s
         self._opening = SingleFlight()
         self._current: tuple[int, float] | None = None
@@ -55,8 +55,9 @@ class TopicSessions:
                         reply = await self._put_first(request, left_s)
                 finally:
                     self._opening.finish()
-            else:
-                await self._opening.wait(left_s)
+            elif not await self._opening.wait(left_s / 2):
+                # An interrupted caller may never finish. A second session for the same period does no harm.
+                reply = await self._put_first(request, left_to_write_s(deadline, timeout_s))
         return calls.put_result(reply, reply.header.revision)
 
     async def _put_first(self, request: kv_pb2.PutRequest, timeout_s: float) -> kv_pb2.PutResponse:

@@ -34,7 +34,6 @@ from coordinator.state.commands import (
 from coordinator.state.model import KeyValue, session_id
 from coordinator.state.results import Failure, Outcome, RangeResult, TxnResult
 from coordinator.state.view import with_prefix
-from coordinator_common import key_ttl
 
 TTL_S = 60
 """The TTL of the lease for a caller that names none. Nothing keeps it alive."""
@@ -93,7 +92,7 @@ async def enqueue(
 ) -> tuple[KeyValue, int, int]:
     """Creates the key of a caller, unless it exists; returns the key, its lease and the revision."""
     if not lease:
-        lease, _ = await open_session(node, 0, TTL_S, deadline, (key_ttl.MARK,))
+        lease, _ = await open_session(node, 0, TTL_S, deadline)
     key = queue_prefix(name) + b"%x" % lease
     absent = Compare(Selector(key), Operator.EQUAL, Target.CREATE_REVISION, 0)
     get = Range(Selector(key))

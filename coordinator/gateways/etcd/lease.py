@@ -139,9 +139,7 @@ class LeaseService:
         )
 
 
-async def open_session(
-    node: Node, lease: int, ttl_s: int, deadline: float, metadata: tuple[tuple[str, str], ...] = ()
-) -> tuple[int, int]:
+async def open_session(node: Node, lease: int, ttl_s: int, deadline: float) -> tuple[int, int]:
     """Opens a session; returns its id and the revision. `lease`: the id; 0: a random one. Raises EtcdError."""
     # The node itself accepts small sessions during this alarm, because clients of its own API need one to delete keys.
     if "NOSPACE" in map(alarm_name, etcd_alarms(node)):
@@ -149,9 +147,7 @@ async def open_session(
     if node.state.session_count >= node.limits.sessions_max:
         raise errors.too_many_requests()
     for _ in range(1 if lease else ID_ATTEMPTS):
-        opening = SessionOpen(
-            session_id(lease) or secrets.randbits(62) + 1, ttl_s * 1000, metadata=metadata
-        )
+        opening = SessionOpen(session_id(lease) or secrets.randbits(62) + 1, ttl_s * 1000)
         outcome = await node.propose(opening, deadline)
         result = outcome.result
         if isinstance(result, SessionResult):

@@ -112,7 +112,7 @@ async def key_counts(client: aio.Client) -> list[int]:
     return sorted(each.key_count for each in await client.sessions() if "topic" in each.metadata)
 
 
-async def test_topic_objects_share_a_session_that_ends_with_its_messages(
+async def test_topic_objects_share_a_session_that_outlasts_its_messages(
     client: aio.Client,
 ) -> None:
     for _ in range(2):
@@ -121,7 +121,7 @@ async def test_topic_objects_share_a_session_that_ends_with_its_messages(
         assert await key_counts(client) == [1, 10]
         await client.delete("/topics/a/", prefix=True)
         await client.put("/later")
-        assert await key_counts(client) == []
+        assert await key_counts(client) == [0, 0]
 
 
 async def test_publishers_outlast_the_deletion_of_each_message(client: aio.Client) -> None:
@@ -131,6 +131,14 @@ async def test_publishers_outlast_the_deletion_of_each_message(client: aio.Clien
             assert (await client.delete(f"/topics/a/{message.id}")).deleted == 1
 
     await asyncio.gather(*(work() for _ in range(3)))
+
+
+@pytest.mark.ci
+async def test_an_interrupted_publisher_does_not_block_the_topic(client: aio.Client) -> None:
+    topic = client.topic("a", keep_s=3600)
+    assert topic._sessions._opening.begin()
+    await topic.publish("", timeout_s=6)
+    assert await key_counts(client) == [1]
 
 
 async def test_a_client_remembers_a_limited_number_of_topics(client: aio.Client) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 
 from coordinator.gateways.etcd.pb import concurrency_pb2 as pb
 from coordinator.gateways.etcd.pb import lease_pb2
-from tests.support.waiting import idle, until
+from tests.support.waiting import idle
 from tests.unit.gateways.etcd.conftest import Etcd
 
 
@@ -77,8 +77,6 @@ async def test_without_a_lease_the_server_grants_one(etcd: Etcd) -> None:
     assert record is not None and record.ttl_ms == 60_000
     missing = ("UNKNOWN", "etcdserver: requested lease not found")
     assert await etcd.refused(lock(etcd, 404)) == missing
-    await etcd.ask("v3lockpb.Lock/Unlock", pb.UnlockRequest(key=held.key))
-    await until(lambda: etcd.node.state.session(kv.lease) is None)
 
 
 async def test_a_lease_from_before_a_restore_does_not_get_its_lock_again(etcd: Etcd) -> None:
