@@ -63,6 +63,7 @@ class AgentHost:
         """Whether the cluster had authentication off when it last replied, even if that was before a restart."""
         self._saved_authentication_off: bool | None = None
         """The value in the data folder. It is None until a save succeeds, so each heartbeat tries again."""
+        self._save_error_is_logged = False
         self.tokens = self._tokens_of(config)
         """By their kinds; see `Options.tokens`."""
         self._ignored = config.ignored
@@ -190,10 +191,11 @@ class AgentHost:
         try:
             await asyncio.to_thread(self._folder.save_authentication, off=off)
         except OSError as error:
-            log.error("can't save whether authentication is off", reason=str(error))
-            self._saved_authentication_off = None
+            if not self._save_error_is_logged:
+                log.error("can't save whether authentication is off", reason=str(error))
+            self._saved_authentication_off, self._save_error_is_logged = None, True
         else:
-            self._saved_authentication_off = off
+            self._saved_authentication_off, self._save_error_is_logged = off, False
 
     async def _adopt(self, registry: Registry) -> None:
         if (remembered := registry.remembered()) != self.registry.remembered():

@@ -249,12 +249,15 @@ async def give_policies(
                 await _provide(node, role)
             if user is None or user.roles != wanted or note:
                 await replacements.make(node, SetRoles(name, wanted, user is None, note))
+            if gained := identities.difference(user.roles if user else ()):
+                await wait_for_sweep(node)
+                # Another request may have created a swept role again, and not yet granted all its permissions.
+                for role in gained:
+                    await _provide(node, role)
         except RequestError as error:
             if error.reason == "ROLE_NOT_FOUND" and identities and attempt < ATTEMPTS_MAX:
                 continue
             raise
-        if identities.difference(user.roles if user else ()):
-            await wait_for_sweep(node)
         user = node.state.accounts.user(name)
         if user is None or identities.issubset(user.roles):
             return
@@ -264,9 +267,10 @@ async def give_policies(
 async def wait_for_sweep(node: UserNode) -> None:
     """Waits until this member has applied any deletion that the sweep has already proposed. Raises RequestError.
 
-    That takes an empty write, because a read does not wait for log entries that are not committed yet.
+    That takes an empty write, because a read does not wait for log entries that are not committed yet. The
+    cluster is its author, so that the caller's quota can't refuse it.
     """
-    await node.propose(Write(Txn((), ())), node.timing.deadline())
+    await node.as_root().propose(Write(Txn((), ())), node.timing.deadline())
 
 
 @contextlib.contextmanager
