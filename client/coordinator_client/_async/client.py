@@ -558,7 +558,9 @@ class Client(Coordination, Configuration, Administration, Accounts, Quotas, Webh
         this many seconds. Both limits are approximate, and take effect when messages are published through the returned
         object.
         """
-        return api.Topic(self, self._topic_sessions, name, keep, keep_s)
+        return api.Topic(
+            self, self._connection, name, keep, keep_s, sessions_for=self._topic_sessions
+        )
 
     # --- the cluster ----------------------------------------------------------------------------
 

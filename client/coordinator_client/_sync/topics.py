@@ -6,6 +6,7 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Self
 
 from coordinator_client import errors
@@ -18,6 +19,7 @@ from coordinator_client._recipes.topic_messages import (
     position_of,
 )
 from coordinator_client._sync.blocks import Closing, Iterating
+from coordinator_client._sync.connection import Connection
 from coordinator_client._sync.deadline import Deadline
 from coordinator_client._sync.keys import KeySpace
 from coordinator_client._sync.topic_sessions import TopicSessions
@@ -35,11 +37,15 @@ class Topic(io.LoopBound):
     def __init__(
         self,
         keys: KeySpace,
-        sessions_for: Callable[[str, float], TopicSessions],
+        connection: Connection,
         name: str,
         keep: int | None,
         keep_s: float | None,
+        *,
+        sessions_for: Callable[[str, float], TopicSessions] | None = None,
     ) -> None:
+        # A client passes `sessions_for`, so that all its objects for one topic share their sessions.
+        sessions_for = sessions_for or partial(TopicSessions, connection, keys._writes)
         self._keys = keys
         self._name = validation.name(name, "topic")
         self._keep = None if keep is None else validation.whole(keep, "keep", at_least=1)
