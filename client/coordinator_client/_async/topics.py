@@ -26,6 +26,9 @@ from coordinator_client._recipes.topic_messages import (
 from coordinator_client._transport import io_async as io
 from coordinator_common import validation
 
+SessionsFor = Callable[[str, float], TopicSessions]
+"""A function that returns the sessions for a topic's name and its `keep_s`."""
+
 
 class Topic(io.LoopBound):
     """An ordered sequence of messages that the cluster stores for a while; made by `Client.topic`.
@@ -41,7 +44,7 @@ class Topic(io.LoopBound):
         keep: int | None,
         keep_s: float | None,
         *,
-        sessions_for: Callable[[str, float], TopicSessions] | None = None,
+        sessions_for: SessionsFor | None = None,
     ) -> None:
         # A client passes `sessions_for`, so that all its objects for one topic share their sessions.
         sessions_for = sessions_for or partial(TopicSessions, connection, keys._writes)
