@@ -40,6 +40,7 @@ ALIAS_WAIT_S = 30.0
 """A lost right does not end a blocking query, so an alias of another host notices it after this time."""
 _OF_EXIT_CODE: dict[int | None, str] = {0: "passing", 1: "warning"}
 _EXPIRED = InstanceState("critical", "TTL expired")
+_OUTDATED = InstanceState("critical", "The check has not run since the agent restarted.")
 _REFUSED = InstanceState("critical", "The cluster refuses the token of this alias.")
 _MISSING = InstanceState("critical", "The aliased service is missing, or hidden from the token.")
 
@@ -217,10 +218,10 @@ class Checks:
     def _expire(self, running: Running) -> None:
         if running.type == TTL:
             self._set(running, _EXPIRED)
-        elif running.result.status != "critical" and running.initial.status != "passing":
-            # A restored result gives way to the initial status, but that must never make a service look healthier.
+        elif running.result.status != "critical":
+            # The initial status is no substitute, because `passing` would keep a dead program in the lists.
             running.counter.status = None
-            self._set(running, running.initial)
+            self._set(running, _OUTDATED)
 
     def _plan_removal(self, running: Running) -> None:
         after_s, service = running.plan.deregister_s, running.check.service_id

@@ -164,7 +164,6 @@ class Nodes:
                 if not self.cluster.is_checked(self._urls[number]):
                     if await self.cluster.check(self._urls[number]):
                         continue
-                    self._reachable.discard(self._urls[number])
                     raise _Failed("the node belongs to another cluster", sent=False)
                 reply = await self._send(method, url, body, token, limit_s, repeatable, sink)
                 if reply.status == 403 and NOT_APPLIED in reply.headers and isinstance(body, bytes):

@@ -178,13 +178,17 @@ async def test_a_restart_keeps_only_results_of_the_same_probe(agent, consul, pro
         await listed(consul, "critical")
 
 
-async def test_an_expired_warning_does_not_become_passing(agent, probes):
-    agent.write("web", service=WEB | {"Check": PROBE | {"Status": "passing"}})
+@pytest.mark.parametrize("initial", ["passing", "warning", "critical"])
+@pytest.mark.parametrize("outcome", [None, Warned("status 429")], ids=["passing", "warning"])
+async def test_an_expired_result_is_critical_until_the_check_runs(agent, probes, initial, outcome):
+    agent.write("web", service=WEB | {"Check": PROBE | {"Status": initial}})
     async with agent.running():
-        await probes.answer(Warned("status 429"))
+        await probes.answer(outcome)
     async with agent.running():
         agent.host.checks.expire_restored()
-        assert await status(agent) == "warning"
+        assert await status(agent) == "critical"
+        await probes.answer(None)
+        assert await status(agent) == "passing"
 
 
 @pytest.mark.parametrize("authentication", [False, True])
