@@ -69,6 +69,7 @@ PARTS = {
     "coordinator/node/": "proposals, watches and sessions",
     "coordinator/api/": "requests and responses",
     "coordinator/gateways/": "requests and responses",
+    "coordinator/http_framework/": "requests and responses",
     "coordinator/access/": "requests and responses",
     "coordinator/rpc": "requests and responses",
     "coordinator/net/grpc/": "HTTP/2",

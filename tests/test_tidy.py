@@ -255,7 +255,7 @@ def test_core_rule(module: str, loaded: str, fine: bool) -> None:
         ("server.server", "coordinator.consensus.engine.raft", True),
         ("server.server", "coordinator.gateways.redis.gateway", False),
         ("server.host", "coordinator.gateways.redis.gateway", False),
-        ("gateways.new", "coordinator.gateways.interface.Host", True),
+        ("gateways.new", "coordinator.plugins.interface.Host", True),
         ("gateways.new", "coordinator.node.interface.Node", True),
         ("gateways.new", "coordinator.node.interface.UncheckedNode", False),
         ("gateways.new", "coordinator.node.member.MemberNode", False),

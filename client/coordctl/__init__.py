@@ -8,7 +8,7 @@ import logging
 import signal
 import sys
 
-from coordctl import environment
+from coordctl.processes import environment
 from coordinator_common.quick_imports import quick_imports
 from coordinator_common.standard_streams import open_missing
 

@@ -10,8 +10,6 @@ import time
 import click
 
 from coordctl import arguments
-from coordctl.child import KILL_AFTER_S, Child, require_unix
-from coordctl.die_with_parent import EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND
 from coordctl.minimum_hold import MinimumHold
 from coordctl.options import (
     EXIT_FAILED,
@@ -23,6 +21,8 @@ from coordctl.options import (
     shared_options,
     warn,
 )
+from coordctl.processes.child import KILL_AFTER_S, Child, require_unix
+from coordctl.processes.die_with_parent import EXIT_NOT_EXECUTABLE, EXIT_NOT_FOUND
 from coordctl.signals import dying_of_signal, raising_on_signal
 from coordinator_client import Lock, errors
 from coordinator_client._sync.lock import maybe_held, still_held

@@ -14,7 +14,6 @@ import click
 
 from coordctl import arguments, completion, output
 from coordctl.calls import ask
-from coordctl.child import Child, require_unix
 from coordctl.keys import fail_not_found
 from coordctl.options import (
     StandardError,
@@ -22,6 +21,7 @@ from coordctl.options import (
     print_error,
     shared_options,
 )
+from coordctl.processes.child import Child, require_unix
 from coordctl.service_names import ServiceNames, service_names
 from coordctl.signals import closing_on_interrupt, dying_of_signal, wait_for_signal
 from coordinator_client import (

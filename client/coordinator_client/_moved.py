@@ -21,6 +21,14 @@ MOVED = {
     "channel_messages": "._model.channel_messages",
     "checks": "._services.checks",
     "cli": "coordctl",
+    "cli.child": "coordctl.processes.child",
+    "cli.descendants": "coordctl.processes.descendants",
+    "cli.die_with_parent": "coordctl.processes.die_with_parent",
+    "cli.environment": "coordctl.processes.environment",
+    "cli.group_signals": "coordctl.processes.group_signals",
+    "cli.job": "coordctl.processes.job",
+    "cli.job_control": "coordctl.processes.job_control",
+    "cli.keeper": "coordctl.processes.keeper",
     "clock": "._process.clock",
     "compares": "._model.compares",
     "configuration": "coordinator_common.configuration",
@@ -58,7 +66,7 @@ MOVED = {
 """The new name of each module or package, by its old name below `coordinator_client`.
 
 A new name that begins with a dot is relative to `coordinator_client`. The modules of a listed package have moved with
-the package, and are not listed separately.
+the package, unless they are listed separately.
 """
 
 KEPT = "coordinator_client.cli"
@@ -73,10 +81,13 @@ class MovedModules:
     ) -> ModuleSpec | None:
         if not name.startswith(f"{PACKAGE}.") or name == KEPT:
             return None
-        first, dot, rest = name.removeprefix(f"{PACKAGE}.").partition(".")
+        old_name = name.removeprefix(f"{PACKAGE}.")
+        first, dot, rest = old_name.partition(".")
         if first not in MOVED:
             return None
-        new_name = importlib.util.resolve_name(f"{MOVED[first]}{dot}{rest}", PACKAGE)
+        new_name = importlib.util.resolve_name(
+            MOVED.get(old_name, f"{MOVED[first]}{dot}{rest}"), PACKAGE
+        )
         if (moved := importlib.util.find_spec(new_name)) is None:
             return None
         # This class does not inherit from `importlib.abc.Loader`, which is slow to import and adds nothing.

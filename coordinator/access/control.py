@@ -16,7 +16,7 @@ from coordinator.access.user_services import Translate, UserServices
 from coordinator.access.user_streams import UserStreams
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
-from coordinator.catalog.subscribers import Subscribers
+from coordinator.catalog.reading.subscribers import Subscribers
 from coordinator.net.rpc import Call, Service
 from coordinator.node.interface import UncheckedNode
 

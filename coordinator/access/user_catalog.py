@@ -8,14 +8,14 @@ from contextlib import contextmanager
 
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.catalog import Catalog
-from coordinator.catalog.dead_services import RECORDS_MAX, DeadServices
-from coordinator.catalog.departures import Death
-from coordinator.catalog.endpoints import EndpointFollower, Wanted
 from coordinator.catalog.health import CheckResult
 from coordinator.catalog.instances import DEFINITIONS, NODES, ROOT, Instance
+from coordinator.catalog.reading.departures import Death
+from coordinator.catalog.reading.endpoints import EndpointFollower, Wanted
+from coordinator.catalog.reading.subscribers import Subscribers, Use
+from coordinator.catalog.reading.subscriptions import EVERY, Subscription
 from coordinator.catalog.service_settings import NO_SETTINGS, ServiceSettings
-from coordinator.catalog.subscribers import Subscribers, Use
-from coordinator.catalog.subscriptions import EVERY, Subscription
+from coordinator.catalog.writing.dead_services import RECORDS_MAX, DeadServices
 from coordinator.net.rpc import CLIENT
 from coordinator.node.interface import Node
 from coordinator.state.accounts import Concerned, Need

@@ -12,7 +12,7 @@ import msgspec
 from coordinator.access.changes import change, change_of_keys
 from coordinator.audit.entries import host_of
 from coordinator.audit.log import Record
-from coordinator.catalog import writes
+from coordinator.catalog.writing import writes
 from coordinator.errors import RequestError, Status, invalid, too_large
 from coordinator.net.rpc import CLIENT
 from coordinator.node.interface import UncheckedNode

@@ -19,11 +19,11 @@ from msgspec import Meta, Struct
 
 from coordinator.access.user_catalog import UserCatalog, keys_of
 from coordinator.access.user_node import UserNode
-from coordinator.catalog import listing
 from coordinator.catalog.encoding import check_service_field, definition_key
 from coordinator.catalog.instances import DEFINITIONS, NODES, pack_address, split_key
-from coordinator.catalog.subscribers import RECENT_S
-from coordinator.catalog.subscriptions import EVERY
+from coordinator.catalog.reading import listing
+from coordinator.catalog.reading.subscribers import RECENT_S
+from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.errors import invalid
 from coordinator.node.messages import SubscriberRow
 from coordinator.state.model import Access, author_and_time

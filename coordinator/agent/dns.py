@@ -49,7 +49,7 @@ from coordinator.gateways.dns.queries import (
     Query,
 )
 from coordinator.gateways.dns.settings import DnsSettings
-from coordinator.gateways.interface import STALE
+from coordinator.plugins.interface import STALE
 
 ATTEMPT_S = 1.0
 PATIENCE_S = 1.5

@@ -23,8 +23,8 @@ from coordinator.gateways.consul.errors import (
     ConsulError,
 )
 from coordinator.gateways.consul.services.host_protocol import CLUSTER
-from coordinator.gateways.interface import STALE
 from coordinator.net.outbound.once import send_once
+from coordinator.plugins.interface import STALE
 from coordinator_common.tls import CurrentContext, Tls
 
 ANONYMOUS = "anonymous"

@@ -10,7 +10,7 @@ from msgspec import field, structs
 
 from coordinator.catalog.encoding import FieldError
 from coordinator.catalog.instances import NODES, portable_service
-from coordinator.catalog.registration import Registration
+from coordinator.catalog.writing.registration import Registration
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import declared_checks, requests
 from coordinator.gateways.consul.services.replies import is_reserved

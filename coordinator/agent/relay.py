@@ -17,7 +17,7 @@ from coordinator.agent.outage import KnownTokens, ages_s_max, staleness
 from coordinator.agent.watches import INDEX
 from coordinator.gateways.consul.calls import wait_s_of
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator.gateways.interface import STALE
+from coordinator.plugins.interface import STALE
 
 REMEMBERED_SIZE_BYTES_MAX = 3 * 1024 * 1024
 POLL_S = 0.5

@@ -16,8 +16,8 @@ from coordinator.api.registry.service import RegistryService
 from coordinator.api.session import Renewing, SessionService
 from coordinator.api.subscribers import SubscriberService
 from coordinator.api.watch import WatchService
-from coordinator.catalog.holds import Holds
 from coordinator.catalog.interface import Services
+from coordinator.catalog.writing.holds import Holds
 from coordinator.net.rpc import Service
 from coordinator.node.interface import Node
 from coordinator.state.model import SYSTEM

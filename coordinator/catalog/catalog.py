@@ -16,14 +16,14 @@ import asyncio
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 
-from coordinator.catalog.dead_services import DeadServices, recorded_name
-from coordinator.catalog.endpoints import EndpointFollower, EndpointFollowers, Wanted
 from coordinator.catalog.health import CheckResult
-from coordinator.catalog.index import Index
 from coordinator.catalog.instances import NODES, ROOT, ROOT_END, Instance, portable_id
 from coordinator.catalog.ownership import counts_for
+from coordinator.catalog.reading.endpoints import EndpointFollower, EndpointFollowers, Wanted
+from coordinator.catalog.reading.index import Index
+from coordinator.catalog.reading.subscriptions import Subscription, Subscriptions, services_of
 from coordinator.catalog.service_settings import ServiceSettings
-from coordinator.catalog.subscriptions import Subscription, Subscriptions, services_of
+from coordinator.catalog.writing.dead_services import DeadServices, recorded_name
 from coordinator.errors import RequestError, Status
 from coordinator.node.interface import Node
 from coordinator.node.reads.watches import (

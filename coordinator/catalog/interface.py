@@ -9,11 +9,11 @@ from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from typing import Protocol
 
-from coordinator.catalog.endpoints import EndpointFollower, Wanted
 from coordinator.catalog.health import CheckResult
 from coordinator.catalog.instances import Instance
+from coordinator.catalog.reading.endpoints import EndpointFollower, Wanted
+from coordinator.catalog.reading.subscriptions import Subscription
 from coordinator.catalog.service_settings import ServiceSettings
-from coordinator.catalog.subscriptions import Subscription
 from coordinator_common.diagnosis.facts import ForeignKeys
 
 PARTIAL_VIEW = "X-Coordinator-Partial-View"

@@ -1,4 +1,4 @@
-"""Applies the guard (self-preservation, `catalog/guard.py`) to instances on hosts whose agents have fallen silent.
+"""Applies the guard (self-preservation, `guard.py`) to instances on hosts whose agents have fallen silent.
 
 The loss of a host does not delete its instances, so the guard only has to mark them. Clients use marked instances while
 the service has no healthy instance.
@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from coordinator.catalog.guard import Rule, read_rule
 from coordinator.catalog.health import is_lost
 from coordinator.catalog.instances import NODES, ROOT, SETTINGS, Instance
 from coordinator.catalog.interface import CheckedServices
+from coordinator.catalog.writing.guard import Rule, read_rule
 from coordinator.node.interface import Node
 from coordinator.settings.core import Settings
 

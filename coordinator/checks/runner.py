@@ -18,7 +18,7 @@ import structlog
 from coordinator.catalog.health import CheckResult
 from coordinator.catalog.instances import Instance, parse_state
 from coordinator.catalog.interface import CheckedServices
-from coordinator.catalog.subscriptions import EVERY
+from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.checks import transactions
 from coordinator.checks.aliases import Aliases, mirror
 from coordinator.checks.lost_hosts import LostHosts
@@ -29,10 +29,10 @@ from coordinator.checks.settings import CheckSettings
 from coordinator.checks.startup import StartupProbes
 from coordinator.checks.verdicts import outcome_of, verdict
 from coordinator.errors import RequestError
-from coordinator.gateways.interface import Background, Host
 from coordinator.net.outbound.resolver import AllowedNetworks, Resolver
 from coordinator.node.interface import Node
 from coordinator.node.serving.slots import SLOTS, SlotAssignment, slot_of
+from coordinator.plugins.interface import Background, Host
 from coordinator.settings.core import Settings
 from coordinator.state.commands import Txn, Write
 from coordinator.state.model import SYSTEM

@@ -1,1 +1,8 @@
-"""Gateways, which serve the cluster over further protocols. `interface.py` describes how they plug into a node."""
+"""The gateways, with one folder for each protocol. `plugins/interface.py` describes how they attach to a node."""
+
+import sys
+
+from coordinator.plugins import interface
+
+# Gateways that were written for earlier releases import the interface by this name.
+sys.modules[f"{__name__}.interface"] = interface

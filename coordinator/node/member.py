@@ -68,8 +68,8 @@ from coordinator.node.reads.snapshot_downloads import (
     StateExport,
 )
 from coordinator.node.reads.watches import Allows, Filter, Watcher, WatchHub, WatchStream
-from coordinator.node.sessions.expiry import ExpiryPolicy, KeepNothing
 from coordinator.node.sessions.manager import SessionManager
+from coordinator.node.sessions.policy import ExpiryPolicy, KeepNothing
 from coordinator.node.upkeep.compaction import LEAST_SHARE
 from coordinator.node.upkeep.manager import Upkeep
 from coordinator.node.writes.admission import WriteAdmission

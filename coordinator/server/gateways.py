@@ -9,10 +9,10 @@ from coordinator.features.webhooks.settings import WebhookSettings
 from coordinator.gateways.consul.settings import ConsulSettings
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.eureka.settings import EurekaSettings
-from coordinator.gateways.interface import Gateway
 from coordinator.gateways.redis.settings import RedisSettings
 from coordinator.gateways.xds.settings import XdsSettings
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
+from coordinator.plugins.interface import Gateway
 
 GATEWAYS = (
     Gateway("etcd", "coordinator.gateways.etcd.gateway"),

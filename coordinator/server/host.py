@@ -1,4 +1,4 @@
-"""Runs the gateways of a node: `gateways/interface.py` says what they may rely on."""
+"""Runs the gateways of a node: `plugins/interface.py` says what they may rely on."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from prometheus_client.registry import Collector
 from coordinator.access.control import AccessControl
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
-from coordinator.gateways.interface import Caller, Gateway, Host, SharedT, Site, User
 from coordinator.metrics.measures import Measures
 from coordinator.net.encryption import Encryption
 from coordinator.net.http.health import register_health
 from coordinator.net.http.listener import HttpListener
 from coordinator.net.rpc import Call, Service
+from coordinator.plugins.interface import Caller, Gateway, Host, SharedT, Site, User
 from coordinator.server.callers import NamedUser
 from coordinator.server.confirming import Confirming
 from coordinator.server.ports import TcpEndpoint, TcpPort, UdpPort
@@ -31,7 +31,7 @@ from coordinator.state.accounts import Concerned
 from coordinator.work.workers import Workers
 
 if TYPE_CHECKING:
-    from coordinator.gateways.interface import ErrorFormat
+    from coordinator.plugins.interface import ErrorFormat
 
 HTTP_ADDRESS = "http_address"
 

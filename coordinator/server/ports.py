@@ -12,7 +12,6 @@ from typing import Any, cast
 
 from coordinator.access.control import AccessControl
 from coordinator.errors import RequestError, listen_error
-from coordinator.gateways.interface import Caller
 from coordinator.limit_log import Excess, report_closed
 from coordinator.net.acceptor import Acceptor
 from coordinator.net.datagrams import ReplyingTransport
@@ -20,6 +19,7 @@ from coordinator.net.encryption import Encryption
 from coordinator.net.listening import listen
 from coordinator.net.naming import split_address
 from coordinator.net.rpc import CLIENT
+from coordinator.plugins.interface import Caller
 from coordinator.server.callers import Client
 from coordinator.shares.connections import Connections
 from coordinator.work.jobs import Rechecks

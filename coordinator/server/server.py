@@ -25,7 +25,7 @@ from coordinator.api.services import native_services_for_users
 from coordinator.audit.files import check_file
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
-from coordinator.catalog.guard import Guard
+from coordinator.catalog.writing.guard import Guard
 from coordinator.certificates.revoked_by_cluster import RevokedByCluster
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.encryption import PeerTls
@@ -33,7 +33,6 @@ from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.folder import IDENTITY
 from coordinator.consensus.settings import EngineSettings
 from coordinator.errors import RequestError, Status
-from coordinator.gateways.interface import Gateway
 from coordinator.metrics.measures import Measures
 from coordinator.metrics.memory import memory_limit_bytes
 from coordinator.net.encryption import Encryption
@@ -43,6 +42,7 @@ from coordinator.net.grpc.front.users import Users
 from coordinator.net.naming import split_address
 from coordinator.node.member import MemberNode
 from coordinator.node.messages import FOUNDER, JOINED, OLDER
+from coordinator.plugins.interface import Gateway
 from coordinator.schemas.prover import Prover
 from coordinator.server import readiness
 from coordinator.server.agreed_settings import agreed_settings

@@ -16,11 +16,11 @@ from coordinator.access.control import AccessControl
 from coordinator.access.identity import invalid_token
 from coordinator.access.stale_refusals import retryable_if_stale
 from coordinator.errors import RequestError, Status, invalid, too_many_bytes
-from coordinator.gateways.interface import ANONYMOUS_SIZE_BYTES_MAX, STALE, Caller
 from coordinator.net.http.listener import REFUSAL, HttpListener, Route, Stopping
 from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.net.rpc import CLIENT, stopping
 from coordinator.node.health.freshness import StaleWait
+from coordinator.plugins.interface import ANONYMOUS_SIZE_BYTES_MAX, STALE, Caller
 from coordinator.server.callers import Client
 from coordinator.server.ports import TcpEndpoint
 from coordinator.settings.core import Settings
@@ -29,7 +29,7 @@ from coordinator.work.scheduler import Kind, current_scheduler
 from coordinator.work.steps import TimeSlicer, before_parsing
 
 if TYPE_CHECKING:
-    from coordinator.gateways.interface import ErrorFormat
+    from coordinator.plugins.interface import ErrorFormat
 
 WAITING_SHARE = 0.8
 """The share of all connections that may wait for events."""

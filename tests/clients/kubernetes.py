@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from coordctl import die_with_parent
+from coordctl.processes import die_with_parent
 from tests.clients.packages import conda
 from tests.cluster.harness import wait_until
 from tests.support.ports import find_free_ports

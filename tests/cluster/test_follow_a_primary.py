@@ -21,7 +21,7 @@ import dns.message
 import dns.query
 import pytest
 
-from coordctl import descendants
+from coordctl.processes import descendants
 from coordinator_client import Client, connect
 from scripts.environment import ROOT
 from tests.cluster.harness import Cluster

@@ -253,7 +253,7 @@ def test_root_is_regained_with_a_machine_or_the_key_of_the_authority(site: Site)
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("site", [releases.THIRD], indirect=True)
+@pytest.mark.parametrize("site", [releases.V0_2_0_EARLY], indirect=True)
 def test_a_member_of_the_last_release_takes_part_and_is_named(site: Site) -> None:
     site.add_user("bob")
     said = site.coordctl("cert", "revoke", site.admin / "user-bob.pem", code=1)

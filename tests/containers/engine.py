@@ -22,7 +22,7 @@ from pathlib import Path
 
 import pytest
 
-from coordctl import die_with_parent
+from coordctl.processes import die_with_parent
 from scripts.environment import ROOT
 from tests.clients import packages
 from tests.cluster.machines import Machine

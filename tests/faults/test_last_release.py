@@ -29,11 +29,11 @@ from tests.faults.upgrade import (
 pytestmark = [pytest.mark.full, pytest.mark.timeout(400)]
 
 RELEASES = [
-    pytest.param(releases.THIRD, "0.2.0", 3, id="third"),
-    pytest.param(releases.FOURTH, "0.2.0", 3, id="fourth"),
-    pytest.param(releases.FIFTH, "0.3.0", 4, id="fifth"),
-    pytest.param(releases.SIXTH, "0.4.0", 5, id="sixth"),
-    pytest.param(releases.LAST, "0.5.0", 5, id="last"),
+    pytest.param(releases.V0_2_0_EARLY, "0.2.0", 3, id="0.2.0-early"),
+    pytest.param(releases.V0_2_0, "0.2.0", 3, id="0.2.0"),
+    pytest.param(releases.V0_3_0, "0.3.0", 4, id="0.3.0"),
+    pytest.param(releases.V0_4_0, "0.4.0", 5, id="0.4.0"),
+    pytest.param(releases.V0_5_0, "0.5.0", 5, id="last"),
 ]
 """With the version that each reports, and its format."""
 

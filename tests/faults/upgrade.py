@@ -479,10 +479,10 @@ async def reopen(folder: Path, old: Path) -> None:
 
 def main() -> int:
     with tempfile.TemporaryDirectory(prefix="upgrade-") as folder:
-        old = releases.unpack(releases.FIRST, Path(folder) / "old")
-        second = releases.unpack(releases.SECOND, Path(folder) / "second")
+        old = releases.unpack(releases.EARLY_BUILD, Path(folder) / "old")
+        second = releases.unpack(releases.V0_1_0, Path(folder) / "second")
         if old is None or second is None:
-            print(f"the history does not contain {releases.FIRST} and {releases.SECOND}")
+            print(f"the history does not contain {releases.EARLY_BUILD} and {releases.V0_1_0}")
             return 1
         failures = asyncio.run(upgrade(Path(folder) / "upgraded", old))
         asyncio.run(mix(Path(folder) / "mixed", old))

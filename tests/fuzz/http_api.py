@@ -11,7 +11,7 @@ from aiohttp import StreamReader, web
 from aiohttp.test_utils import make_mocked_request
 from multidict import CIMultiDict, CIMultiDictProxy
 
-from coordinator.gateways.http_framework.failures import Problem
+from coordinator.http_framework.failures import Problem
 from tests.fuzz.target import LOOP, Target, pack, unpack
 from tests.support.bus import Bus
 from tests.support.hosting import Hosted, listed

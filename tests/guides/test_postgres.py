@@ -11,7 +11,7 @@ import signal
 
 import pytest
 
-from coordctl import descendants
+from coordctl.processes import descendants
 from tests.guides.programs import WAIT_S, library, provide
 from tests.support.guides import files_of, kill_all, repeating, save, started
 from tests.support.ports import find_free_ports

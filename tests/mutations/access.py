@@ -49,7 +49,7 @@ MUTATIONS = [
     ),
     Mutation(
         "rights-are-checked-before-the-body",
-        "coordinator/gateways/http_framework/json_api.py",
+        "coordinator/http_framework/json_api.py",
         "if endpoint.authorise is not None:",
         "if False:",
         ORDER,

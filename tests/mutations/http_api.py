@@ -10,14 +10,14 @@ TESTS = "tests/unit/gateways/rest"
 MUTATIONS = [
     Mutation(
         "no-change-is-based-on-a-stale-state",
-        "coordinator/gateways/http_framework/calls.py",
+        "coordinator/http_framework/calls.py",
         "if not local and only_reads and ",
         "if not local and ",
         f"{TESTS}/test_outage.py",
     ),
     Mutation(
         "stale-reads-must-be-asked-for",
-        "coordinator/gateways/http_framework/calls.py",
+        "coordinator/http_framework/calls.py",
         " and allows_stale(self.request)",
         "",
         f"{TESTS}/test_outage.py",

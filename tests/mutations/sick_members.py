@@ -152,7 +152,7 @@ MUTATIONS = [
     ),
     Mutation(
         "a-stream-of-stale-lists-ends",
-        "coordinator/catalog/last_lists.py",
+        "coordinator/catalog/reading/last_lists.py",
         "if follower.complete:",
         "if False:",
         "tests/unit/gateways/rest/test_stale_lists.py",

@@ -30,7 +30,7 @@ WITHOUT_HISTORY = "the history "
 
 def allowed(reason: str) -> bool:
     if reason.startswith(WITHOUT_HISTORY):
-        return not history.git("cat-file", "-t", releases.FIRST)
+        return not history.git("cat-file", "-t", releases.EARLY_BUILD)
     return reason.startswith(REASONS)
 
 

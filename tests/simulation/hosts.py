@@ -9,7 +9,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from coordinator.catalog.guard import Guard
+from coordinator.catalog.writing.guard import Guard
 from coordinator.consensus.engine.disk_speed import DiskSpeed
 from coordinator.consensus.engine.engine import Engine
 from coordinator.consensus.interface import Peer, Role

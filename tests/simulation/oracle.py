@@ -14,7 +14,7 @@ from coordinator.consensus.disk import Disk
 from coordinator.consensus.interface import ConsensusStatus, Peer, Role
 from coordinator.metrics.measures import Measures
 from coordinator.node.member import MemberNode
-from coordinator.node.sessions.expiry import ExpiryPolicy
+from coordinator.node.sessions.policy import ExpiryPolicy
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.archive import FLAGS
 from coordinator.state.commands import (

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from coordinator.consensus.interface import ConsensusStatus, Role
-from coordinator.node.sessions.expiry import KeepNothing
+from coordinator.node.sessions.policy import KeepNothing
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
     Command,

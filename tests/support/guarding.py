@@ -1,7 +1,7 @@
 """Ends the session of an instance as the leader does when the guard keeps it."""
 
 from coordinator.catalog.encoding import definition_key, state_key
-from coordinator.catalog.guard import guarded_state
+from coordinator.catalog.writing.guard import guarded_state
 from coordinator.state.commands import Keep, SessionExpire, SuccessorSession
 from coordinator.state.model import Cause
 from tests.support.waiting import soon

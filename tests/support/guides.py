@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from coordctl import descendants
+from coordctl.processes import descendants
 from scripts.environment import ROOT
 from tests.cluster.harness import Cluster
 from tests.support.doc_blocks import read_blocks

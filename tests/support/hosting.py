@@ -13,10 +13,10 @@ from typing import Self
 from coordinator.access.control import AccessControl
 from coordinator.audit.log import AuditLog
 from coordinator.catalog.catalog import Catalog
-from coordinator.gateways.interface import Gateway, Host
 from coordinator.net.encryption import Encryption
 from coordinator.net.http.listener import HttpListener
 from coordinator.node.member import MemberNode
+from coordinator.plugins.interface import Gateway, Host
 from coordinator.server.gateways import GATEWAYS
 from coordinator.server.host import NodeHost
 from coordinator.settings.core import Settings

@@ -32,7 +32,7 @@ NODE = (
 """The interface of a node, and the modules whose types it uses."""
 
 GATEWAY = (
-    "errors thresholds settings.core net.dead_peers net.naming net.rpc gateways.interface gateways.http_framework "
+    "errors thresholds settings.core net.dead_peers net.naming net.rpc plugins.interface http_framework "
     "net.http.statuses access.stale_refusals access.opened access.user_node access.user_catalog work "
     f"catalog node.messages state.accounts state.past state.view {NODE}"
 )
@@ -40,11 +40,11 @@ GATEWAY = (
 
 UNCHECKED = {"node.interface.UncheckedNode", "catalog.catalog", "access.control", "net.listening"}
 """What no gateway may import, whatever its entry allows: with these, it could bypass the host."""
-HOSTED = {"gateways", "features", "checks"}
+HOSTED = {"gateways", "features", "checks", "plugins", "http_framework", "subtrees"}
 """The packages that run on the host."""
 
 FACADES = {
-    "node.sessions": {"node.sessions.manager", "node.sessions.expiry"},
+    "node.sessions": {"node.sessions.manager", "node.sessions.policy"},
     "node.upkeep": {"node.upkeep.manager", "node.upkeep.compaction.LEAST_SHARE"},
 }
 """Packages that have one interface, each with the only names that code outside the package may import from it."""
@@ -94,7 +94,7 @@ PACKAGES = {
     ),
     "catalog": allow(
         "audit.entries net.naming node.messages state.former_rights "
-        f"errors settings.core node.sessions.expiry state.accounts state.machine state.past state.view work {NODE}",
+        f"errors settings.core node.sessions.policy state.accounts state.machine state.past state.view work {NODE}",
         "msgspec structlog coordinator_common.validation coordinator_common.diagnosis.facts "
         "coordinator_common.printing",
     ),
@@ -103,7 +103,7 @@ PACKAGES = {
         "aiohttp yarl grpc grpc_health msgspec structlog",
     ),
     "api": allow(
-        "errors settings.core net.rpc net.protobuf net.naming access audit catalog node.sessions.expiry node.messages "
+        "errors settings.core net.rpc net.protobuf net.naming access audit catalog node.sessions.policy node.messages "
         f"state.accounts state.past state.view work {NODE}",
         "coordinator_client.pb google.protobuf msgspec structlog",
     ),
@@ -116,7 +116,7 @@ PACKAGES = {
         "errors settings.core net.rpc net.encryption",
         "grpc grpc_health grpc_reflection google structlog",
     ),
-    "gateways.interface": allow(
+    "plugins": allow(
         f"metrics.measures audit.log access.logins {GATEWAY}", "aiohttp prometheus_client"
     ),
     "gateways.consul": allow(
@@ -148,7 +148,7 @@ PACKAGES = {
         "coordinator_common.configuration.text coordinator_common.files.json_text",
     ),
     "gateways.eureka": allow(GATEWAY, "aiohttp msgspec"),
-    "gateways.http_framework": allow(
+    "http_framework": allow(
         f"net.http access.browsers access.logins audit.entries {GATEWAY}",
         "aiohttp msgspec coordinator_common.configuration.text coordinator_common.files.json_text",
     ),
@@ -202,18 +202,18 @@ PACKAGES = {
     ),
     "gateways": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
     "features": allow(GATEWAY, "aiohttp msgspec prometheus_client structlog"),
-    "gateways.dashboard": allow("gateways.interface", "aiohttp"),
+    "gateways.dashboard": allow("plugins.interface", "aiohttp"),
     "net.http": allow(
         "errors settings.core shares.connections shares.fairness", "aiohttp structlog"
     ),
     "server": allow(
-        "errors settings.core settings.fields metrics.measures net access gateways.interface shares.connections work "
+        "errors settings.core settings.fields metrics.measures net access plugins.interface shares.connections work "
         f"state.accounts {NODE}",
         "aiohttp prometheus_client structlog",
     ),
     "server.server": allow(
         "errors settings.core metrics.measures access api audit catalog certificates.revoked_by_cluster consensus "
-        "gateways.interface metrics.memory net node schemas server state work",
+        "plugins.interface metrics.memory net node schemas server state work",
         "structlog coordinator_common.diagnosis.facts coordinator_common.diagnosis.memory",
     ),
     "server.revocations": allow(
@@ -224,7 +224,7 @@ PACKAGES = {
         f"errors access audit.log state.accounts {NODE}",
         "msgspec structlog coordinator_common.files.private",
     ),
-    "server.gateways": allow("gateways features checks.settings", ""),
+    "server.gateways": allow("plugins gateways features checks.settings", ""),
     "net": allow(
         "errors certificates work.scheduler",
         "grpc structlog coordinator_common.x509",
@@ -241,7 +241,7 @@ PACKAGES = {
     "settings.core": allow("errors net.naming settings.fields", "coordinator_common.schemes"),
     "settings": allow("settings.core errors net.naming", "coordinator_common.configuration.text"),
     "agent": allow(
-        "errors access.browsers catalog checks gateways.consul gateways.dns gateways.interface net.naming "
+        "errors access.browsers catalog checks gateways.consul gateways.dns plugins.interface net.naming "
         "net.datagrams net.http.listener.server_log net.outbound server.logs server.readiness settings.core "
         "work.process",
         "aiohttp click msgspec structlog yarl coordinator_common coordinator_client.errors",
@@ -366,7 +366,7 @@ CLIENT_PACKAGES = {
     ),
     "openfeature": allow(LIBRARY, "openfeature"),
     "pb": allow("coordinator_client.pb", "grpc google"),
-    "testing": allow(f"{LIBRARY} coordctl.die_with_parent", "pytest"),
+    "testing": allow(f"{LIBRARY} coordctl.processes.die_with_parent", "pytest"),
     "_async": allow(LIBRARY, "grpc grpc_status google httpx"),
     "_sync": allow(LIBRARY, "grpc grpc_status google httpx"),
     "_services.http_retries": allow(LIBRARY, "httpx"),
@@ -468,8 +468,12 @@ def complain_about_import(module: str, imported: str) -> str | None:
         outside = not includes({package}, module)
         if outside and includes({package}, name) and not includes(public, name):
             return f"coordinator.{name} is private to its package: use {package}.manager"
+    if includes({"catalog.reading"}, module) and includes({"catalog.writing"}, name):
+        return (
+            f"catalog/reading/ may not import coordinator.{name}: move what both need to catalog/"
+        )
     if includes(HOSTED, module) and includes(UNCHECKED, name):
-        return f"{home}/ may not import coordinator.{name}: use the host, see gateways/interface.py"
+        return f"{home}/ may not import coordinator.{name}: use the host, see plugins/interface.py"
     fine = includes(
         rules.own
         | {home, "__version__", "version"}

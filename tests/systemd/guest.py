@@ -20,7 +20,7 @@ from pathlib import Path
 
 import pytest
 
-from coordctl import die_with_parent
+from coordctl.processes import die_with_parent
 from coordinator import __version__
 from scripts.environment import ROOT
 from tests.clients.packages import need
@@ -36,9 +36,9 @@ SCRIPT_S = 400
 """By the guest's clock."""
 CURRENT = f"/opt/coordinator-{__version__}"
 EARLIER = {
-    releases.FIRST: "/opt/coordinator-first",
-    releases.SECOND: "/opt/coordinator-0.1.0",
-    releases.THIRD: "/opt/coordinator-third",
+    releases.EARLY_BUILD: "/opt/coordinator-first",
+    releases.V0_1_0: "/opt/coordinator-0.1.0",
+    releases.V0_2_0_EARLY: "/opt/coordinator-third",
 }
 """The virtual environments of all machines."""
 AGENT = """\

@@ -18,7 +18,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from coordctl import die_with_parent
+from coordctl.processes import die_with_parent
 from coordinator_client._process import isolation
 from coordinator_client._sync.client import Client, connect
 from coordinator_client.errors import CoordinatorError, SessionNotFound

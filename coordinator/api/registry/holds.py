@@ -8,9 +8,9 @@ from coordinator.api import render
 from coordinator.api.convert import Converter
 from coordinator.api.registry.messages import STATES, registration_of
 from coordinator.api.session import Renewing
-from coordinator.catalog import held_instance
 from coordinator.catalog.encoding import field_errors
-from coordinator.catalog.holds import Holds
+from coordinator.catalog.writing import held_instance
+from coordinator.catalog.writing.holds import Holds
 from coordinator.net.protobuf import EncodedMessage
 from coordinator.net.rpc import Message, WatchedStream
 from coordinator.node.interface import Node

@@ -5,10 +5,11 @@ from __future__ import annotations
 from bisect import insort
 
 from coordinator.api import render
-from coordinator.catalog import listing, machines
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.interface import Services
-from coordinator.catalog.subscriptions import EVERY
+from coordinator.catalog.reading import listing
+from coordinator.catalog.reading.subscriptions import EVERY
+from coordinator.catalog.writing import machines
 from coordinator.net.rpc import Call, deadline_of
 from coordinator.node.interface import Node
 from coordinator.work.scheduler import current_scheduler

@@ -8,13 +8,13 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from coordinator.catalog.audience import BALANCERS, Audience
 from coordinator.catalog.declared_checks import KINDS, kind_of
 from coordinator.catalog.encoding import FieldError
 from coordinator.catalog.instances import PROTOCOL, Instance
-from coordinator.catalog.listing import InstanceFilter
-from coordinator.catalog.registration import Port, Registration
-from coordinator.catalog.subscriptions import Change
+from coordinator.catalog.reading.audience import BALANCERS, Audience
+from coordinator.catalog.reading.listing import InstanceFilter
+from coordinator.catalog.reading.subscriptions import Change
+from coordinator.catalog.writing.registration import Port, Registration
 from coordinator.net.rpc import CLIENT
 from coordinator.state.model import signed_id
 from coordinator_client.pb import common_pb2, registry_pb2

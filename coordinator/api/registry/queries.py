@@ -14,13 +14,13 @@ from coordinator.api.registry.messages import (
     filter_of,
     instance_message,
 )
-from coordinator.catalog import last_lists, listing
 from coordinator.catalog.encoding import check_prefix_field, check_service_field
-from coordinator.catalog.endpoints import EndpointList, Signal, Wanted
 from coordinator.catalog.instances import Instance
 from coordinator.catalog.interface import Services
-from coordinator.catalog.listing import InstanceFilter
-from coordinator.catalog.subscriptions import Step, Subscription
+from coordinator.catalog.reading import last_lists, listing
+from coordinator.catalog.reading.endpoints import EndpointList, Signal, Wanted
+from coordinator.catalog.reading.listing import InstanceFilter
+from coordinator.catalog.reading.subscriptions import Step, Subscription
 from coordinator.errors import invalid
 from coordinator.net.protobuf import PartlyEncoded, field
 from coordinator.net.rpc import CLIENT, Call, Message, Stream, deadline_of

@@ -9,9 +9,9 @@ from coordinator.api.registry.holds import RegistryHolds
 from coordinator.api.registry.machines import RegistryMachines
 from coordinator.api.registry.messages import registration_of, status_of
 from coordinator.api.registry.queries import RegistryQueries
-from coordinator.catalog import registration
 from coordinator.catalog.encoding import field_errors
 from coordinator.catalog.interface import Services
+from coordinator.catalog.writing import registration
 from coordinator.errors import invalid
 from coordinator.net.rpc import Bidi, Call, Service, Unary, deadline_of
 from coordinator.node.interface import Node

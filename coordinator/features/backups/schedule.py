@@ -18,9 +18,9 @@ from coordinator.errors import DamageError, RequestError
 from coordinator.features.backups.folder import Backup, BackupFolder, surplus
 from coordinator.features.backups.settings import BackupSettings
 from coordinator.features.backups.trial import Trial, Unloadable
-from coordinator.gateways.interface import Host
 from coordinator.metrics.measures import BackupStatus
 from coordinator.node.serving.feed import catch_up
+from coordinator.plugins.interface import Host
 from coordinator.settings.core import MIB
 from coordinator.state.model import SYSTEM
 

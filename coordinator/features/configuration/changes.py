@@ -10,22 +10,22 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
-from coordinator.catalog.writes import as_found
+from coordinator.catalog.writing.writes import as_found
 from coordinator.errors import RequestError, Status, invalid
 from coordinator.features.configuration.endpoints import ApplicationName, ApplicationPath
 from coordinator.features.configuration.jobs import check_document
 from coordinator.features.configuration.reading import check_size, run
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions, ETag, etag_of_keys
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.many_keys import (
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag, etag_of_keys
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.many_keys import (
     ATTEMPTS_MAX,
     keys_changed,
     nothing_new,
     read_all,
     run_all,
 )
-from coordinator.gateways.http_framework.values import Revision, signature, text_of
+from coordinator.http_framework.values import Revision, signature, text_of
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import (

@@ -9,9 +9,9 @@ from msgspec import UNSET, Meta, Struct
 from coordinator.access.user_node import UserNode
 from coordinator.features.configuration import jobs
 from coordinator.features.configuration.reading import check_size, may_read, readable_keys, run
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.reviews import Review, line_of
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.reviews import Review, line_of
 from coordinator.schemas.job import fault_of
 from coordinator.schemas.prover import CHECK_S
 from coordinator.state.commands import Put

@@ -16,10 +16,10 @@ from coordinator.features.configuration.reading import (
     readable_keys,
     run,
 )
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import ETag, etag_of_keys
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.values import Base64Value, TextValue, signature, text_of
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.conditions import ETag, etag_of_keys
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.values import Base64Value, TextValue, signature, text_of
 from coordinator.state.model import KeyValue
 from coordinator.state.schemas import schema_key
 from coordinator.work.steps import TimeSlicer

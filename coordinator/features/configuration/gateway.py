@@ -8,8 +8,8 @@ from coordinator.features.configuration.endpoints import ENDPOINTS
 from coordinator.features.configuration.overview import Overview
 from coordinator.features.configuration.programs import Programs
 from coordinator.features.configuration.spring import SpringGateway
-from coordinator.gateways.http_framework.json_api import JsonApi
-from coordinator.gateways.interface import Host
+from coordinator.http_framework.json_api import JsonApi
+from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
 
 

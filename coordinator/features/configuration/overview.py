@@ -12,9 +12,9 @@ from coordinator.access.user_node import UserNode
 from coordinator.features.configuration.endpoints import by_application, fault_in
 from coordinator.features.configuration.reading import readable_keys
 from coordinator.features.configuration.refresh_records import refreshed_instances
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.values import signature
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.values import signature
 from coordinator.state.commands import Range
 from coordinator.state.model import KeyValue
 from coordinator.state.results import RangeResult

@@ -17,9 +17,9 @@ from coordinator.features.configuration.refresh_records import (
     record_key,
     refreshed_instances,
 )
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.values import signature
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.values import signature
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range
 from coordinator.state.model import KeyValue

@@ -10,8 +10,8 @@ from typing import Any, TypeVar
 from coordinator.access.user_node import UserNode
 from coordinator.errors import too_large, too_many_bytes
 from coordinator.features.configuration.jobs import SIZE_BYTES_MAX, Entries
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.many_keys import read_all
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.many_keys import read_all
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import Access, KeyValue

@@ -20,7 +20,7 @@ import structlog
 
 from coordinator.catalog.instances import Instance, portable_service
 from coordinator.catalog.interface import CheckedServices
-from coordinator.catalog.subscriptions import EVERY, Step
+from coordinator.catalog.reading.subscriptions import EVERY, Step
 from coordinator.errors import RequestError
 from coordinator.features.configuration.refresh_records import (
     PATH,
@@ -33,12 +33,12 @@ from coordinator.features.configuration.refresh_records import (
 from coordinator.features.configuration.settings import RefreshSettings
 from coordinator.features.webhooks.sender import NotDelivered, Sender
 from coordinator.features.webhooks.settings import WebhookSettings
-from coordinator.gateways.interface import Background, Host
 from coordinator.net.outbound.networks import WebhookNetworks
 from coordinator.net.outbound.resolver import Resolver
 from coordinator.node.interface import Node
 from coordinator.node.reads.watches import MatchedBatch, Snapshot
 from coordinator.node.serving.feed import Reload, follow_prefix
+from coordinator.plugins.interface import Background, Host
 from coordinator.settings.core import Settings
 from coordinator.state.commands import DeleteRange, Put, Range, Selector, Write
 from coordinator.state.model import SYSTEM

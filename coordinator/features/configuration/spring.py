@@ -14,10 +14,10 @@ from coordinator.errors import RequestError, Status
 from coordinator.features.configuration import spring_answers as answers
 from coordinator.features.configuration.reading import read_entries, run
 from coordinator.features.configuration.spring_answers import Asked
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.failures import failure
-from coordinator.gateways.http_framework.json_api import JsonApi
-from coordinator.gateways.interface import Caller, Host
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.failures import failure
+from coordinator.http_framework.json_api import JsonApi
+from coordinator.plugins.interface import Caller, Host
 from coordinator.state.commands import Range
 from coordinator.state.view import with_prefix
 from coordinator_common.configuration.keys import prefix_of

@@ -1,1 +1,1 @@
-"""Records and reports dead services. `catalog/departures.py` decides when a service counts as dead."""
+"""Records and reports dead services. `catalog/reading/departures.py` decides when a service counts as dead."""

@@ -7,13 +7,13 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.audit.entries import format_time
-from coordinator.catalog.departures import Fault
+from coordinator.catalog.reading.departures import Fault
 from coordinator.features.dead_services.recorder import Recorder
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions, ETag
-from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.services import catch_up
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag
+from coordinator.http_framework.endpoints import Endpoint
 from coordinator.work.steps import TimeSlicer
 
 

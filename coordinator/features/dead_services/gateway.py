@@ -7,8 +7,8 @@ from coordinator.features.dead_services.metrics import DeadServiceMetrics
 from coordinator.features.dead_services.recorder import Recorder
 from coordinator.features.dead_services.service import service_for
 from coordinator.features.dead_services.settings import DeadServiceSettings
-from coordinator.gateways.http_framework.json_api import JsonApi
-from coordinator.gateways.interface import Host
+from coordinator.http_framework.json_api import JsonApi
+from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
 
 

@@ -8,7 +8,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from coordinator.features.dead_services.settings import DeadServiceSettings
-from coordinator.gateways.interface import User
+from coordinator.plugins.interface import User
 
 
 class DeadServiceMetrics(Collector):

@@ -1,4 +1,4 @@
-"""Writes the records of dead services (`catalog/dead_services.py`), and deletes those that an operator dismisses."""
+"""Writes the records of dead services (`dead_services.py`), and deletes those that an operator dismisses."""
 
 from __future__ import annotations
 
@@ -12,11 +12,12 @@ from msgspec.structs import replace
 from coordinator.access.changes import change
 from coordinator.audit.entries import host_of
 from coordinator.audit.log import AuditLog
-from coordinator.catalog import listing, writes
-from coordinator.catalog.dead_services import CURSOR, record_key
 from coordinator.catalog.encoding import check_service_field
+from coordinator.catalog.reading import listing
+from coordinator.catalog.writing import writes
+from coordinator.catalog.writing.dead_services import CURSOR, record_key
 from coordinator.errors import RequestError, invalid
-from coordinator.gateways.interface import User
+from coordinator.plugins.interface import User
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 
 PERIOD_S = 1.0

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from coordinator.api import render
-from coordinator.catalog import listing
+from coordinator.catalog.reading import listing
 from coordinator.features.dead_services.recorder import Recorder
-from coordinator.gateways.interface import User
 from coordinator.net.rpc import Call, Service, Unary, deadline_of
+from coordinator.plugins.interface import User
 from coordinator_client.pb import dead_services_pb2 as pb
 
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from coordinator.features.doctor.addresses import AddressProbes
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.json_api import JsonApi
-from coordinator.gateways.interface import Host
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.json_api import JsonApi
 from coordinator.node.interface import EXAMINE_S
+from coordinator.plugins.interface import Host
 from coordinator_common.diagnosis.rules import Diagnosis, diagnose
 
 

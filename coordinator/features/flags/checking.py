@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import UNSET, Meta, UnsetType
 
 from coordinator.features.flags.shares import Group, groups_of
-from coordinator.gateways.http_framework.reviews import Review, line_of
+from coordinator.http_framework.reviews import Review, line_of
 from coordinator_common.configuration.text import InvalidDocument, decode
 from coordinator_common.files.json_text import read_json
 from coordinator_common.flags.definitions import check_bytes

@@ -8,8 +8,8 @@ from coordinator.features.flags.reader import FlagReader
 from coordinator.features.flags.rollouts import RolloutRunner
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.flags.use import UseRecorder
-from coordinator.gateways.http_framework.json_api import JsonApi
-from coordinator.gateways.interface import Host
+from coordinator.http_framework.json_api import JsonApi
+from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
 
 

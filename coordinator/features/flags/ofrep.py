@@ -37,15 +37,15 @@ from coordinator.features.flags.reader import (
 )
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.flags.use import UseRecorder
-from coordinator.gateways.http_framework.calls import HttpCall, allows_stale
-from coordinator.gateways.http_framework.endpoints import read_document
-from coordinator.gateways.http_framework.failures import failure
-from coordinator.gateways.http_framework.json_api import JsonApi
-from coordinator.gateways.http_framework.server_sent_events import PING_S, event, ping, send_events
-from coordinator.gateways.interface import Host
+from coordinator.http_framework.calls import HttpCall, allows_stale
+from coordinator.http_framework.endpoints import read_document
+from coordinator.http_framework.failures import failure
+from coordinator.http_framework.json_api import JsonApi
+from coordinator.http_framework.server_sent_events import PING_S, event, ping, send_events
 from coordinator.net.http.listener import Route
 from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.node.serving.feed import follow
+from coordinator.plugins.interface import Host
 from coordinator.state.commands import Range, Selector
 from coordinator.state.model import SYSTEM
 from coordinator.work.steps import TimeSlicer

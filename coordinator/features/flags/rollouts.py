@@ -20,14 +20,14 @@ from msgspec.structs import replace
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.instances import portable_service
 from coordinator.catalog.interface import Services
-from coordinator.catalog.subscriptions import EVERY as EVERY_SERVICE
+from coordinator.catalog.reading.subscriptions import EVERY as EVERY_SERVICE
 from coordinator.errors import RequestError
 from coordinator.features.flags.changes import change_flag
 from coordinator.features.flags.jobs import INVALID_FLAG
 from coordinator.features.flags.reader import EVERY, QUICK_BYTES, FlagReader, StoredFlag
-from coordinator.gateways.interface import Background
 from coordinator.node.reads.watches import MatchedBatch
 from coordinator.node.serving.feed import follow_prefix
+from coordinator.plugins.interface import Background
 from coordinator.state.model import SYSTEM
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.flags.definitions import Rollout

@@ -10,8 +10,8 @@ import asyncio
 import structlog
 
 from coordinator.errors import RequestError
-from coordinator.gateways.interface import Background
 from coordinator.node.interface import Node
+from coordinator.plugins.interface import Background
 from coordinator.state.commands import DeleteRange, Put, Range, Selector, Txn, Write
 from coordinator.state.results import RangeResult
 from coordinator.state.view import with_prefix

@@ -7,10 +7,10 @@ from typing import Annotated
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions, ETag
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.values import text_of
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.values import text_of
 from coordinator.state.commands import Compare, unchanged
 from coordinator_common.quota_keys import Amount, key_of
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from coordinator.features.quotas.endpoints import ENDPOINTS
 from coordinator.features.quotas.metrics import QuotaMetrics
-from coordinator.gateways.http_framework.json_api import JsonApi
-from coordinator.gateways.interface import Host
+from coordinator.http_framework.json_api import JsonApi
+from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
 
 

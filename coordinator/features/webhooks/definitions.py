@@ -15,7 +15,7 @@ import msgspec
 
 from coordinator.access.user_node import WEBHOOKS
 from coordinator.errors import RequestError
-from coordinator.gateways.http_framework.selection import select
+from coordinator.http_framework.selection import select
 from coordinator.node.interface import State
 from coordinator.node.serving.slots import slot_of
 from coordinator.settings.core import Limits

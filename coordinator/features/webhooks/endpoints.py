@@ -10,10 +10,10 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.audit.entries import format_time
 from coordinator.features.webhooks.definitions import DELIVERIES_MAX, Sent
 from coordinator.features.webhooks.management import Client, Report, WebhookManager
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions, ETag
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.values import (
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.values import (
     Base64Key,
     Revision,
     TextKey,

@@ -8,10 +8,10 @@ from coordinator.features.webhooks.metrics import WebhookMetrics
 from coordinator.features.webhooks.runner import WebhookRunner
 from coordinator.features.webhooks.service import WebhookService
 from coordinator.features.webhooks.settings import WebhookSettings
-from coordinator.gateways.http_framework.json_api import JsonApi
-from coordinator.gateways.interface import Host
+from coordinator.http_framework.json_api import JsonApi
 from coordinator.net.outbound.networks import WebhookNetworks
 from coordinator.net.outbound.resolver import Resolver
+from coordinator.plugins.interface import Host
 
 
 def setup(host: Host) -> None:

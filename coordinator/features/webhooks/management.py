@@ -31,11 +31,11 @@ from coordinator.features.webhooks.definitions import (
 from coordinator.features.webhooks.requests import trial_request
 from coordinator.features.webhooks.sender import Sender
 from coordinator.features.webhooks.settings import WebhookSettings
-from coordinator.gateways.http_framework.selection import select
-from coordinator.gateways.interface import Host
+from coordinator.http_framework.selection import select
 from coordinator.net.outbound.resolver import Outside, Resolver, Unreachable
 from coordinator.node.serving.failures import error_of
 from coordinator.node.serving.feed import compacted
+from coordinator.plugins.interface import Host
 from coordinator.state.commands import (
     Compare,
     DeleteRange,

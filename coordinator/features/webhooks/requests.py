@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, cast
 import msgspec
 
 from coordinator.features.webhooks.definitions import Plan
-from coordinator.gateways.http_framework.values import signature
 from coordinator.gateways.rest.watch import Changes, change_of
+from coordinator.http_framework.values import signature
 from coordinator.node.reads.watches import MatchedBatch
 from coordinator.state.model import Event
 

@@ -26,10 +26,10 @@ from coordinator.features.webhooks.delivery import Delivery
 from coordinator.features.webhooks.metrics import WebhookMetrics
 from coordinator.features.webhooks.sender import Sender
 from coordinator.features.webhooks.settings import WebhookSettings
-from coordinator.gateways.interface import Background, Host
 from coordinator.net.outbound.resolver import Resolver
 from coordinator.node.serving.feed import follow_prefix
 from coordinator.node.serving.slots import SlotAssignment, slot_key
+from coordinator.plugins.interface import Background, Host
 from coordinator.state.commands import (
     Compare,
     Operator,

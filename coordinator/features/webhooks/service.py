@@ -11,8 +11,8 @@ from coordinator.api import render
 from coordinator.audit.entries import host_of
 from coordinator.features.webhooks.definitions import Sent
 from coordinator.features.webhooks.management import Client, Report, WebhookManager
-from coordinator.gateways.interface import Host
 from coordinator.net.rpc import Call, Service, Unary, deadline_of
+from coordinator.plugins.interface import Host
 from coordinator_client.pb import webhook_pb2 as pb
 
 

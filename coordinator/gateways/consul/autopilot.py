@@ -12,8 +12,8 @@ from coordinator.gateways.consul.documents import Document, decode
 from coordinator.gateways.consul.durations import SECOND, Duration, format_duration
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.status import server_id
-from coordinator.gateways.interface import User
 from coordinator.node.interface import EXAMINE_S
+from coordinator.plugins.interface import User
 from coordinator.state.commands import Put, Txn, Write, unchanged
 from coordinator.state.consul.sessions import ROOT
 from coordinator.state.results import TxnResult

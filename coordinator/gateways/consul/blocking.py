@@ -19,9 +19,9 @@ from aiohttp import hdrs, web
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.account_texts import edited_at
 from coordinator.gateways.consul.holders import Holders
-from coordinator.gateways.http_framework.bodies import PART_SIZE_BYTES, Body
-from coordinator.gateways.interface import User
+from coordinator.http_framework.bodies import PART_SIZE_BYTES, Body
 from coordinator.node.reads.watches import Filter, Watcher
+from coordinator.plugins.interface import User
 from coordinator.state.accounts import Concerned
 from coordinator.state.commands import Selector
 from coordinator.work.lock import TurnLock

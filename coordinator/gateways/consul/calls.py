@@ -15,7 +15,7 @@ import msgspec
 from aiohttp import hdrs, web
 
 from coordinator.access.user_catalog import UserCatalog
-from coordinator.catalog.audience import Audience
+from coordinator.catalog.reading.audience import Audience
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.blocking import Answer, Identity, Look, Queries, encoded
 from coordinator.gateways.consul.callers import Proxies, is_loopback
@@ -23,9 +23,9 @@ from coordinator.gateways.consul.documents import DocumentT, decode
 from coordinator.gateways.consul.durations import parse_duration
 from coordinator.gateways.consul.errors import NO_HOLD, ConsulError
 from coordinator.gateways.consul.settings import ConsulSettings
-from coordinator.gateways.interface import Caller, Site
 from coordinator.node.health.freshness import NotCurrent, StaleWait, StaleWaitDeadline
 from coordinator.node.serving.failures import error_of
+from coordinator.plugins.interface import Caller, Site
 from coordinator.state.commands import ClientCommand
 from coordinator.state.results import Failure, Outcome
 

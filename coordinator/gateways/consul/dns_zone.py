@@ -26,7 +26,6 @@ from typing import NamedTuple, Self
 import msgspec
 from msgspec.structs import replace
 
-from coordinator.catalog.endpoints import choose, last_resort
 from coordinator.catalog.instances import (
     NODES,
     PASSING,
@@ -37,6 +36,7 @@ from coordinator.catalog.instances import (
     portable_service,
 )
 from coordinator.catalog.interface import CheckedServices
+from coordinator.catalog.reading.endpoints import choose, last_resort
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.prepared_queries import PreparedQueries
 from coordinator.gateways.consul.services.records import (
@@ -65,7 +65,7 @@ from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.dns.subsets import ring_of
 from coordinator.gateways.dns.zone import INSTANCES_MAX, Zone
 from coordinator.gateways.dns.zones import Zones
-from coordinator.gateways.interface import Host
+from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
 
 _KINDS = (b"service", b"instances", b"node", b"addr", b"query")

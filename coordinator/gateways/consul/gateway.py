@@ -36,7 +36,7 @@ from coordinator.gateways.consul.services.routes import service_routes
 from coordinator.gateways.consul.session_checks import end_unhealthy
 from coordinator.gateways.consul.sessions import Sessions
 from coordinator.gateways.consul.settings import ConsulSettings
-from coordinator.gateways.interface import Caller, Host
+from coordinator.plugins.interface import Caller, Host
 from coordinator.state.model import SYSTEM
 
 PREFIX = "/v1/"

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
-from coordinator.catalog.subscriptions import EVERY
+from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.gateways.consul.calls import BODY_SIZE_BYTES_MAX, Call, Route, reply
 from coordinator.gateways.consul.entries import Entries
 from coordinator.state.commands import Range

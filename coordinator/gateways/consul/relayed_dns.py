@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from aiohttp import web
 
 from coordinator.catalog.instances import pack_address
-from coordinator.catalog.subscriptions import EVERY
+from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.errors import ConfigError
 from coordinator.gateways.consul.calls import Call, Route
 from coordinator.gateways.consul.dns_zone import ConsulZone, Wishes
@@ -21,7 +21,7 @@ from coordinator.gateways.dns.queries import NXDOMAIN, REFUSED
 from coordinator.gateways.dns.responder import Responder
 from coordinator.gateways.dns.settings import TTL_S_MAX, DnsSettings, check_domain
 from coordinator.gateways.dns.zones import Zones
-from coordinator.gateways.interface import Host
+from coordinator.plugins.interface import Host
 
 
 def _wishes_of(call: Call) -> Wishes:

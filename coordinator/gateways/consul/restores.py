@@ -11,10 +11,11 @@ import structlog
 from aiohttp import web
 
 from coordinator.access.user_node import UserNode
-from coordinator.catalog import ownership, writes
+from coordinator.catalog import ownership
 from coordinator.catalog.encoding import checks_prefix, definition_key, state_key
 from coordinator.catalog.health import has_agent
 from coordinator.catalog.instances import NODES, ROOT, Instance, portable_id
+from coordinator.catalog.writing import writes
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.consul.autopilot import AUTOPILOT
 from coordinator.gateways.consul.calls import Call, Route, reply
@@ -31,7 +32,7 @@ from coordinator.gateways.consul.saved_state import (
 )
 from coordinator.gateways.consul.services.prepared_queries import QUERIES
 from coordinator.gateways.consul.services.records import INTERFACE
-from coordinator.gateways.interface import Host
+from coordinator.plugins.interface import Host
 from coordinator.state.commands import (
     Compare,
     DeleteRange,

@@ -13,7 +13,7 @@ from aiohttp import web
 
 from coordinator.gateways.consul.calls import Call, Route
 from coordinator.gateways.consul.saved_state import FORMAT_VERSION
-from coordinator.gateways.http_framework.parts import send_parts
+from coordinator.http_framework.parts import send_parts
 from coordinator.node.reads.snapshot_downloads import SnapshotDownload
 
 CHUNK_SIZE_BYTES = 256 * 1024

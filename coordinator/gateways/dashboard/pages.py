@@ -12,7 +12,7 @@ from pathlib import Path
 
 from aiohttp import ETag, web
 
-from coordinator.gateways.interface import Host, Site
+from coordinator.plugins.interface import Host, Site
 
 FOLDER = Path(__file__).parent / "static"
 TYPES = {

@@ -10,8 +10,8 @@ from coordinator.gateways.dns.rate_limit import ResponseRateLimit
 from coordinator.gateways.dns.responder import Responder
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.dns.zones import Zones
-from coordinator.gateways.interface import Host
 from coordinator.net.naming import split_address
+from coordinator.plugins.interface import Host
 
 
 def setup(host: Host) -> None:

@@ -19,8 +19,8 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass, replace
 
-from coordinator.catalog.audience import BALANCERS, CALLERS, Audience
 from coordinator.catalog.instances import portable_service
+from coordinator.catalog.reading.audience import BALANCERS, CALLERS, Audience
 
 Labels = tuple[bytes, ...]
 

@@ -14,10 +14,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Self
 
-from coordinator.catalog.audience import Audience
-from coordinator.catalog.endpoints import choose
 from coordinator.catalog.instances import PROTOCOL, Instance
 from coordinator.catalog.interface import CheckedServices, Services
+from coordinator.catalog.reading.audience import Audience
+from coordinator.catalog.reading.endpoints import choose
 from coordinator.gateways.dns import records as render
 from coordinator.gateways.dns.cache import RevisionCache
 from coordinator.gateways.dns.messages import SHUFFLED_MAX, Answer

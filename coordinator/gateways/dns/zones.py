@@ -9,9 +9,9 @@ from coordinator.catalog.instances import pack_address
 from coordinator.gateways.dns.names import read_domain
 from coordinator.gateways.dns.settings import DnsSettings
 from coordinator.gateways.dns.zone import Zone
-from coordinator.gateways.interface import Host
 from coordinator.net.naming import split_address
 from coordinator.node.interface import Node
+from coordinator.plugins.interface import Host
 
 DNS_USER = "dns"
 """DNS has no login: while authentication is on, it answers with what this user may read."""

@@ -17,9 +17,9 @@ from coordinator.gateways.etcd.metrics import EtcdCollector
 from coordinator.gateways.etcd.registries import Registries
 from coordinator.gateways.etcd.watch import WatchService
 from coordinator.gateways.etcd.whole_ranges import WholeRanges
-from coordinator.gateways.interface import Host
 from coordinator.net.rpc import Service
 from coordinator.node.interface import Node
+from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
 
 

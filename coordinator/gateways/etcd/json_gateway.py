@@ -21,10 +21,10 @@ from coordinator.gateways.etcd.json_calls import (
 )
 from coordinator.gateways.etcd.maintenance import alarm_name, etcd_alarms
 from coordinator.gateways.etcd.versions import CLUSTER_VERSION, ETCD_VERSION
-from coordinator.gateways.interface import ANONYMOUS_SIZE_BYTES_MAX, Site
 from coordinator.net.http.listener import Route, Stopping
 from coordinator.net.rpc import Bidi, Call, Service, Unary
 from coordinator.node.interface import Node
+from coordinator.plugins.interface import ANONYMOUS_SIZE_BYTES_MAX, Site
 from coordinator.settings.core import KIB
 from coordinator.thresholds import STALE_ELECTIONS
 from coordinator.work.steps import before_parsing

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from coordinator.catalog.conventions import weight_in, word_in
-from coordinator.catalog.registration import Port, Registration
+from coordinator.catalog.writing.registration import Port, Registration
 from coordinator_common.service_rules import WEIGHT_MAX, is_label
 
 SIZE_BYTES_MAX = 256 * 1024

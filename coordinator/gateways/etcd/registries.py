@@ -13,11 +13,11 @@ import msgspec
 
 from coordinator.access.user_node import REGISTRIES
 from coordinator.catalog.instances import ROOT
-from coordinator.catalog.mirror import Layout, Mirror
+from coordinator.catalog.writing.mirror import Layout, Mirror
 from coordinator.gateways.etcd.layouts import LAYOUTS, registration_of
-from coordinator.gateways.interface import Host
 from coordinator.metrics.measures import SkippedKey
 from coordinator.node.serving.feed import follow_prefix
+from coordinator.plugins.interface import Host
 from coordinator.state.commands import Range
 from coordinator.state.model import SYSTEM
 from coordinator.state.results import RangeResult

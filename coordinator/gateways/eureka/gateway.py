@@ -9,10 +9,10 @@ from urllib.parse import unquote
 from aiohttp import hdrs, web
 
 from coordinator.access.user_catalog import keys_of
-from coordinator.catalog.audience import NO_PROXIES, Audience
 from coordinator.catalog.instances import portable_service
 from coordinator.catalog.interface import CLUSTER_ID, PARTIAL_VIEW
-from coordinator.catalog.subscriptions import EVERY
+from coordinator.catalog.reading.audience import NO_PROXIES, Audience
+from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.errors import RequestError, Status, invalid, too_many_bytes
 from coordinator.gateways.eureka import leases
 from coordinator.gateways.eureka.formats import JSON, XML
@@ -20,9 +20,9 @@ from coordinator.gateways.eureka.registry import Question, Registry
 from coordinator.gateways.eureka.reports import BODY_SIZE_BYTES_MAX, read_number, read_report
 from coordinator.gateways.eureka.settings import EurekaSettings
 from coordinator.gateways.eureka.statuses import STATES
-from coordinator.gateways.interface import Caller, Host, Site
 from coordinator.net.http.statuses import HTTP_STATUS
 from coordinator.net.naming import is_loopback
+from coordinator.plugins.interface import Caller, Host, Site
 from coordinator.state.model import SYSTEM, Access
 
 PREFIX = "/eureka"

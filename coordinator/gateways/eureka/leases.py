@@ -12,7 +12,6 @@ from typing import Any, NamedTuple
 import msgspec
 
 from coordinator.access.user_node import UserNode
-from coordinator.catalog import instance_sessions, registration, writes
 from coordinator.catalog.conventions import HTTPS, weight_in, word_in
 from coordinator.catalog.encoding import (
     definition_key,
@@ -31,8 +30,9 @@ from coordinator.catalog.instances import (
     portable_id,
     portable_service,
 )
-from coordinator.catalog.past import presumed_run
-from coordinator.catalog.results import Results
+from coordinator.catalog.reading.past import presumed_run
+from coordinator.catalog.writing import instance_sessions, registration, writes
+from coordinator.catalog.writing.results import Results
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.eureka.details import (
     DURATION_S,

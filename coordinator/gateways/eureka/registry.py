@@ -15,8 +15,6 @@ from typing import Literal, NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
 from coordinator.access.user_catalog import UserCatalog
-from coordinator.catalog.audience import CALLERS, Audience
-from coordinator.catalog.endpoints import is_last_resort
 from coordinator.catalog.instances import (
     NODES,
     PASSING,
@@ -26,12 +24,14 @@ from coordinator.catalog.instances import (
     portable_id,
     portable_service,
 )
-from coordinator.catalog.subscriptions import EVERY
+from coordinator.catalog.reading.audience import CALLERS, Audience
+from coordinator.catalog.reading.endpoints import is_last_resort
+from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.gateways.eureka.entries import ListedInstance
 from coordinator.gateways.eureka.formats import ADDED, DELETED, MODIFIED, Around, Format
 from coordinator.gateways.eureka.recent_changes import WHOLE_SERVICE, RecentChange, RecentChanges
-from coordinator.gateways.http_framework.bodies import Body
-from coordinator.gateways.interface import User
+from coordinator.http_framework.bodies import Body
+from coordinator.plugins.interface import User
 from coordinator.state.model import SYSTEM
 from coordinator.work.lock import TurnLock
 from coordinator.work.steps import TimeSlicer

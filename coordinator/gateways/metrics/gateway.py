@@ -9,9 +9,9 @@ from prometheus_client import CollectorRegistry, ProcessCollector, generate_late
 from prometheus_client.core import Metric
 from prometheus_client.registry import Collector
 
-from coordinator.gateways.interface import Host
 from coordinator.gateways.metrics.node import NodeCollector
 from coordinator.gateways.metrics.upkeep import UpkeepCollector
+from coordinator.plugins.interface import Host
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 

@@ -13,7 +13,6 @@ from coordinator.access.opened import USER_CHANGED
 from coordinator.access.stale_refusals import retryable_if_stale
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError
-from coordinator.gateways.interface import Caller
 from coordinator.gateways.redis import replies
 from coordinator.gateways.redis.requests import (
     ProtocolError,
@@ -24,6 +23,7 @@ from coordinator.gateways.redis.requests import (
 )
 from coordinator.limit_log import report_closed
 from coordinator.node.channels.subscriber import Subscriber
+from coordinator.plugins.interface import Caller
 from coordinator.work.scheduler import Kind, current_scheduler
 from coordinator.work.steps import TimeSlicer
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import itertools
 
-from coordinator.gateways.interface import Caller, Host
 from coordinator.gateways.redis import replies
 from coordinator.gateways.redis.commands import Commands
 from coordinator.gateways.redis.connection import Connection
+from coordinator.plugins.interface import Caller, Host
 
 
 def setup(host: Host) -> None:

@@ -7,10 +7,10 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import PREFIX, Endpoint
-from coordinator.gateways.interface import Host
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import PREFIX, Endpoint
 from coordinator.net.naming import reachable
+from coordinator.plugins.interface import Host
 
 _PATHS = {
     "HTTP API": PREFIX,

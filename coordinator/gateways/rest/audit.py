@@ -9,10 +9,10 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.audit import entries
 from coordinator.audit.files import Query
 from coordinator.audit.log import AuditLog
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.selection import SelectedKeys, describe_keys
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.selection import SelectedKeys, describe_keys
 
 PARTS_MAX = 16
 """Parts of the log that one request searches."""

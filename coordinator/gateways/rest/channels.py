@@ -12,9 +12,9 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access.channels import need_of
 from coordinator.access.user_node import UserNode
 from coordinator.errors import invalid
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.server_sent_events import (
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.server_sent_events import (
     EVENT_STREAM,
     PING_S,
     Progress,
@@ -23,7 +23,7 @@ from coordinator.gateways.http_framework.server_sent_events import (
     progress,
     send_events,
 )
-from coordinator.gateways.http_framework.values import Base64Value, TextValue, text_of
+from coordinator.http_framework.values import Base64Value, TextValue, text_of
 from coordinator.node.channels import listing
 from coordinator.node.channels.subscriber import STREAM_COST, Delivery
 from coordinator.state.model import Access

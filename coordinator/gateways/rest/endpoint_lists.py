@@ -8,13 +8,14 @@ from typing import Annotated
 from aiohttp import web
 from msgspec import Meta, Struct
 
-from coordinator.catalog import last_lists
 from coordinator.catalog.encoding import check_prefix_field, check_service_field
-from coordinator.catalog.endpoints import EndpointFollower, Signal, Wanted
 from coordinator.catalog.instances import Instance
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.server_sent_events import (
+from coordinator.catalog.reading import last_lists
+from coordinator.catalog.reading.endpoints import EndpointFollower, Signal, Wanted
+from coordinator.gateways.rest.services import audience_of, catch_up, ports_of
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.server_sent_events import (
     EVENT_STREAM,
     Progress,
     event,
@@ -23,8 +24,7 @@ from coordinator.gateways.http_framework.server_sent_events import (
     progress,
     send_events,
 )
-from coordinator.gateways.interface import STALE
-from coordinator.gateways.rest.services import audience_of, catch_up, ports_of
+from coordinator.plugins.interface import STALE
 
 _EVENT = b'event: endpoints\ndata: {"service":"%b","revision":%d,%b"endpoints":[%b]}\n\n'
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from coordinator.catalog.holds import Holds
-from coordinator.gateways.http_framework.json_api import JsonApi
-from coordinator.gateways.interface import Host
+from coordinator.catalog.writing.holds import Holds
 from coordinator.gateways.rest import (
     accounts,
     channels,
@@ -34,6 +32,8 @@ from coordinator.gateways.rest.machines import MachineApi
 from coordinator.gateways.rest.overview import Tables
 from coordinator.gateways.rest.search import Search
 from coordinator.gateways.subtrees.store import Store
+from coordinator.http_framework.json_api import JsonApi
+from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
 
 ENDPOINTS = (

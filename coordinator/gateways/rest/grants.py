@@ -8,9 +8,9 @@ from typing import Annotated, Literal, TypeVar
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import invalid
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.selection import describe_keys, one_key
-from coordinator.gateways.http_framework.values import Base64Key, TextKey, bytes_of, text_of
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.selection import describe_keys, one_key
+from coordinator.http_framework.values import Base64Key, TextKey, bytes_of, text_of
 from coordinator.node.serving.requests import check_key_size
 from coordinator.settings.core import Limits
 from coordinator.state.commands import GrantPermission, RevokePermission

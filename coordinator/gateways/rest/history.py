@@ -7,10 +7,11 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import invalid
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.selection import Local, ValueLimit, one_key
-from coordinator.gateways.http_framework.values import (
+from coordinator.gateways.rest.ranges import HasNext, Limit, Next
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.selection import Local, ValueLimit, one_key
+from coordinator.http_framework.values import (
     Base64Value,
     Id,
     TextValue,
@@ -18,7 +19,6 @@ from coordinator.gateways.http_framework.values import (
     signature,
     text_of,
 )
-from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 from coordinator.node.serving.key_history import list_versions
 from coordinator.state.commands import Selector
 from coordinator.state.model import Cause, KeyValue, signed_id

@@ -8,21 +8,21 @@ from typing import Annotated
 from aiohttp import web
 from msgspec import Meta
 
-from coordinator.catalog import held_instance
 from coordinator.catalog.encoding import field_errors
-from coordinator.catalog.held_instance import Listing, Standing
-from coordinator.catalog.holds import Hold, Holds
+from coordinator.catalog.writing import held_instance
+from coordinator.catalog.writing.held_instance import Listing, Standing
+from coordinator.catalog.writing.holds import Hold, Holds
 from coordinator.errors import invalid
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.server_sent_events import (
+from coordinator.gateways.rest.instances import Registration, Which, instance_of, may_change
+from coordinator.gateways.rest.sessions import TtlSeconds, ttl_ms_of
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.server_sent_events import (
     EVENT_STREAM,
     event,
     ping,
     send_events,
 )
-from coordinator.gateways.rest.instances import Registration, Which, instance_of, may_change
-from coordinator.gateways.rest.sessions import TtlSeconds, ttl_ms_of
 from coordinator.net.dead_peers import expect_acknowledgements
 
 

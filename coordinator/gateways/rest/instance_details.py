@@ -8,7 +8,7 @@ from typing import Annotated, Any
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_catalog import keys_of
-from coordinator.catalog import instances, machines, past
+from coordinator.catalog import instances
 from coordinator.catalog.encoding import (
     check_service_field,
     checks_prefix,
@@ -16,15 +16,17 @@ from coordinator.catalog.encoding import (
     field_errors,
 )
 from coordinator.catalog.health import is_current
-from coordinator.catalog.instance_sessions import metadata_of, session_with
+from coordinator.catalog.reading import past
+from coordinator.catalog.writing import machines
+from coordinator.catalog.writing.instance_sessions import metadata_of, session_with
 from coordinator.errors import RequestError, Status
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import ETag
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.values import signature
 from coordinator.gateways.rest.instances import Which
 from coordinator.gateways.rest.last_healthy import impact_of
 from coordinator.gateways.rest.services import Instance, catch_up, check_id, describe
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.conditions import ETag
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.values import signature
 from coordinator.node.interface import Node
 from coordinator.state.commands import Range
 from coordinator_common.check_definitions import HttpTarget, InvalidCheck, parse_check

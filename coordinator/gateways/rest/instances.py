@@ -11,16 +11,16 @@ from msgspec import Meta, Struct
 
 from coordinator.access.user_catalog import keys_of
 from coordinator.access.user_node import UserNode
-from coordinator.catalog import instance_sessions, registration
 from coordinator.catalog.declared_checks import stored_check
 from coordinator.catalog.encoding import definition_key, field_errors, is_successor
+from coordinator.catalog.writing import instance_sessions, registration
 from coordinator.errors import RequestError, Status, invalid
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import IF_MATCH
-from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
-from coordinator.gateways.http_framework.values import Id, session_of
 from coordinator.gateways.rest.last_healthy import write_if_match
 from coordinator.gateways.rest.sessions import Alive, TtlSeconds, renew, ttl_ms_of
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.conditions import IF_MATCH
+from coordinator.http_framework.endpoints import Endpoint, Reply
+from coordinator.http_framework.values import Id, session_of
 from coordinator.state.model import Access, KeyValue, signed_id
 
 UP = "up"

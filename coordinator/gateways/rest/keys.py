@@ -11,14 +11,14 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, invalid
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import Conditions
-from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
-from coordinator.gateways.http_framework.failures import key_not_found, revision_mismatch
-from coordinator.gateways.http_framework.long_polls import wait_for_change
-from coordinator.gateways.http_framework.many_keys import ATTEMPTS_MAX
-from coordinator.gateways.http_framework.selection import AtRevision, Local, Wait, one_key
-from coordinator.gateways.http_framework.values import Id, session_of, signature
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.conditions import Conditions
+from coordinator.http_framework.endpoints import Endpoint, Reply
+from coordinator.http_framework.failures import key_not_found, revision_mismatch
+from coordinator.http_framework.long_polls import wait_for_change
+from coordinator.http_framework.many_keys import ATTEMPTS_MAX
+from coordinator.http_framework.selection import AtRevision, Local, Wait, one_key
+from coordinator.http_framework.values import Id, session_of, signature
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import (
     Compare,

@@ -8,12 +8,12 @@ from typing import NamedTuple, TypeVar
 
 from coordinator.catalog.encoding import check_service_field, definition_key, state_key
 from coordinator.catalog.instances import Instance, portable_id
-from coordinator.catalog.writes import ATTEMPTS_MAX, changed_meanwhile
+from coordinator.catalog.writing.writes import ATTEMPTS_MAX, changed_meanwhile
 from coordinator.errors import RequestError, outdated
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import Conditions, etag_of
-from coordinator.gateways.http_framework.many_keys import nothing_new
 from coordinator.gateways.rest.services import catch_up
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.conditions import Conditions, etag_of
+from coordinator.http_framework.many_keys import nothing_new
 from coordinator.state.commands import Compare, Selector, unchanged
 from coordinator.work.steps import TimeSlicer
 

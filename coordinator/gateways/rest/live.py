@@ -15,10 +15,10 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from coordinator.audit.entries import format_time
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.server_sent_events import EVENT_STREAM, event, send_events
 from coordinator.gateways.rest.cluster import Role, role_of
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.server_sent_events import EVENT_STREAM, event, send_events
 from coordinator.metrics.measures import SHORT_S
 from coordinator.node.interface import MemberStatus, Node
 from coordinator.node.messages import Figures

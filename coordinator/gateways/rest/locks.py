@@ -9,13 +9,13 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.catalog import instances
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.selection import Search, finds
-from coordinator.gateways.http_framework.values import Id, session_of, shorten, shown, signature
 from coordinator.gateways.rest import lock_queues
 from coordinator.gateways.rest.lock_queues import Place, Queue
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.selection import Search, finds
+from coordinator.http_framework.values import Id, session_of, shorten, shown, signature
 from coordinator.node.interface import Node
 from coordinator.node.serving.client_sessions import list_sessions
 from coordinator.state.commands import Range

@@ -10,18 +10,19 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_catalog import keys_of
 from coordinator.access.user_node import UserNode
-from coordinator.catalog import listing, machines
 from coordinator.catalog.encoding import state_key
-from coordinator.catalog.subscriptions import EVERY
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions, ETag
-from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
+from coordinator.catalog.reading import listing
+from coordinator.catalog.reading.subscriptions import EVERY
+from coordinator.catalog.writing import machines
 from coordinator.gateways.rest.instance_details import interface_of
 from coordinator.gateways.rest.last_healthy import impact_of
 from coordinator.gateways.rest.overview import Partial, position_in
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.services import AttentionFirst, Instance, catch_up, describe
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag
+from coordinator.http_framework.endpoints import Endpoint, Reply
 from coordinator.node.interface import Node
 from coordinator.state.commands import Put
 from coordinator.state.model import Access

@@ -10,18 +10,18 @@ from typing import Annotated, Any, Literal, NamedTuple, get_args
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
-from coordinator.catalog import machines
 from coordinator.catalog.instances import Instance
-from coordinator.catalog.subscriptions import EVERY
+from coordinator.catalog.reading.subscriptions import EVERY
+from coordinator.catalog.writing import machines
 from coordinator.errors import invalid
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.selection import Search, finds
-from coordinator.gateways.interface import User
 from coordinator.gateways.rest.instance_details import interface_of
 from coordinator.gateways.rest.ranges import HasNext, Next
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.services import VALUES_SHOWN, catch_up, count_some
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.selection import Search, finds
+from coordinator.plugins.interface import User
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import OPERATORS_STATUSES
 

@@ -9,11 +9,11 @@ import msgspec
 from aiohttp import web
 from msgspec import Meta, Struct
 
-from coordinator.catalog import listing
 from coordinator.catalog.instances import Instance, portable_service
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
+from coordinator.catalog.reading import listing
 from coordinator.gateways.rest.subscribers import using
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
 from coordinator.work.steps import TimeSlicer
 
 LABEL_PREFIX = "__meta_coordinator_"

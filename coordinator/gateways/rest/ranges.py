@@ -11,10 +11,10 @@ from typing import Annotated
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import invalid
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.selection import AtRevision, Local, Prefix, ValueLimit
-from coordinator.gateways.http_framework.values import Entry, entry, text_of
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.selection import AtRevision, Local, Prefix, ValueLimit
+from coordinator.http_framework.values import Entry, entry, text_of
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import Range, Selector

@@ -9,16 +9,16 @@ from typing import Annotated
 from aiohttp import web
 from msgspec import Meta, Struct
 
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.selection import Prefix, Readable
-from coordinator.gateways.http_framework.server_sent_events import (
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.selection import Prefix, Readable
+from coordinator.http_framework.server_sent_events import (
     EVENT_STREAM,
     event,
     ping,
     send_events,
 )
-from coordinator.gateways.http_framework.values import entry
+from coordinator.http_framework.values import entry
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import Range, Selector

@@ -7,8 +7,8 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, UnsetType
 
-from coordinator.catalog import listing
-from coordinator.gateways.http_framework.calls import HttpCall
+from coordinator.catalog.reading import listing
+from coordinator.http_framework.calls import HttpCall
 
 DisplayNames = Annotated[
     dict[str, str],

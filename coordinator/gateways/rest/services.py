@@ -12,24 +12,25 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_catalog import keys_of
-from coordinator.catalog import instances, listing, past
-from coordinator.catalog.audience import BALANCERS, Audience
+from coordinator.catalog import instances
 from coordinator.catalog.encoding import (
     check_service_field,
     checks_prefix,
     definition_key,
     state_key,
 )
+from coordinator.catalog.reading import listing, past
+from coordinator.catalog.reading.audience import BALANCERS, Audience
 from coordinator.gateways.consul.services.records import own_of
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import Conditions
-from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
-from coordinator.gateways.http_framework.long_polls import wait_for_change
-from coordinator.gateways.http_framework.selection import Local, Search, Wait, finds
-from coordinator.gateways.http_framework.values import Id, signature
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next, position_of, token_of
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
 from coordinator.gateways.rest.subscribers import using
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.conditions import Conditions
+from coordinator.http_framework.endpoints import Endpoint, Reply
+from coordinator.http_framework.long_polls import wait_for_change
+from coordinator.http_framework.selection import Local, Search, Wait, finds
+from coordinator.http_framework.values import Id, signature
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn
 from coordinator.state.model import KeyValue, signed_id
 from coordinator.state.view import with_prefix

@@ -10,17 +10,17 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.errors import RequestError, Status, invalid
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions, ETag, etag_of
-from coordinator.gateways.http_framework.endpoints import Endpoint, Reply
-from coordinator.gateways.http_framework.selection import Local, Search, finds
-from coordinator.gateways.http_framework.values import Entry, Id, entry, session_of, shown
-from coordinator.gateways.interface import User
 from coordinator.gateways.rest.ranges import HasNext, Limit, Next
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.conditions import IF_MATCH, Conditions, ETag, etag_of
+from coordinator.http_framework.endpoints import Endpoint, Reply
+from coordinator.http_framework.selection import Local, Search, finds
+from coordinator.http_framework.values import Entry, Id, entry, session_of, shown
 from coordinator.node.health.freshness import StaleWaitDeadline
 from coordinator.node.messages import ONLY_LOOK
 from coordinator.node.serving import client_sessions
+from coordinator.plugins.interface import User
 from coordinator.state import model
 from coordinator.state.consul.sessions import WITHOUT_TTL_MS, record_key
 from coordinator.state.model import SYSTEM, SYSTEM_NAME, session_id, signed_id

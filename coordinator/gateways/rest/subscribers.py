@@ -15,9 +15,9 @@ from coordinator.access.user_subscribers import (
     ServiceSubscribers,
     UserSubscribers,
 )
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.rest.service_names import DisplayNames, display_names
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
 
 
 def using(call: HttpCall, service: str | None) -> AbstractContextManager[None]:

@@ -12,21 +12,21 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status, invalid, outdated, permission_denied, too_large
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.failures import key_not_found, revision_mismatch
-from coordinator.gateways.http_framework.many_keys import (
+from coordinator.gateways.subtrees.reading import Reader
+from coordinator.gateways.subtrees.store import Store
+from coordinator.gateways.subtrees.writing import TEXT_LEFT_OUT, Change, Mode, Plan
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.failures import key_not_found, revision_mismatch
+from coordinator.http_framework.many_keys import (
     ATTEMPTS_MAX,
     keys_changed,
     nothing_new,
     read_all,
 )
-from coordinator.gateways.http_framework.parts import send_parts
-from coordinator.gateways.http_framework.selection import Prefix, one_key
-from coordinator.gateways.http_framework.values import Base64Key, Revision, TextKey, bytes_of
-from coordinator.gateways.subtrees.reading import Reader
-from coordinator.gateways.subtrees.store import Store
-from coordinator.gateways.subtrees.writing import TEXT_LEFT_OUT, Change, Mode, Plan
+from coordinator.http_framework.parts import send_parts
+from coordinator.http_framework.selection import Prefix, one_key
+from coordinator.http_framework.values import Base64Key, Revision, TextKey, bytes_of
 from coordinator.node.interface import Node
 from coordinator.node.serving.failures import error_of
 from coordinator.state.commands import (

@@ -13,11 +13,11 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from coordinator.access import api_tokens
 from coordinator.access.account_changes import change_accounts, check_name, hash_password
 from coordinator.errors import RequestError, Status, invalid, partly_applied
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.conditions import IF_MATCH, Conditions
-from coordinator.gateways.http_framework.endpoints import Endpoint
 from coordinator.gateways.rest.grants import Grant, list_purposes, taken_by, to_grant, to_revoke
 from coordinator.gateways.rest.users import etag_of_account
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.conditions import IF_MATCH, Conditions
+from coordinator.http_framework.endpoints import Endpoint
 from coordinator.node.serving.failures import error_of
 from coordinator.state import commands
 from coordinator.state.accounts import Accounts

@@ -9,12 +9,13 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from coordinator.catalog.subscribers import followed
+from coordinator.catalog.reading.subscribers import followed
 from coordinator.errors import invalid
-from coordinator.gateways.http_framework.calls import HttpCall
-from coordinator.gateways.http_framework.endpoints import Endpoint
-from coordinator.gateways.http_framework.long_polls import wait_for_change
-from coordinator.gateways.http_framework.selection import (
+from coordinator.gateways.rest.subscribers import using
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import Endpoint
+from coordinator.http_framework.long_polls import wait_for_change
+from coordinator.http_framework.selection import (
     Key,
     Prefix,
     Readable,
@@ -22,7 +23,7 @@ from coordinator.gateways.http_framework.selection import (
     ValueLimit,
     select,
 )
-from coordinator.gateways.http_framework.server_sent_events import (
+from coordinator.http_framework.server_sent_events import (
     EVENT_STREAM,
     PING_S,
     Progress,
@@ -31,7 +32,7 @@ from coordinator.gateways.http_framework.server_sent_events import (
     progress,
     send_events,
 )
-from coordinator.gateways.http_framework.values import (
+from coordinator.http_framework.values import (
     SIZE_OVERHEAD_BYTES,
     Base64Key,
     Entry,
@@ -41,7 +42,6 @@ from coordinator.gateways.http_framework.values import (
     signature,
     text_of,
 )
-from coordinator.gateways.rest.subscribers import using
 from coordinator.node.interface import Node
 from coordinator.node.reads.watches import MatchedBatch
 from coordinator.node.serving.failures import error_of

@@ -5,10 +5,10 @@ from __future__ import annotations
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.ownership import author_at
 from coordinator.gateways.consul.settings import ConsulSettings
-from coordinator.gateways.interface import Host
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
 from coordinator.node.interface import State
 from coordinator.node.serving.znode_writes import mount
+from coordinator.plugins.interface import Host
 from coordinator.state.commands import Range, Selector
 from coordinator.state.consul.sessions import record_in, record_key, session_of
 from coordinator.state.model import DELETED, RESTORING_VERSION, SYSTEM, KeyValue, signed_id

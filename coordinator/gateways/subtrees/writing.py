@@ -16,11 +16,11 @@ from msgspec.structs import replace
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.consul.account_texts import TEXTS, is_missing
-from coordinator.gateways.http_framework import many_keys
 from coordinator.gateways.subtrees import guards
 from coordinator.gateways.subtrees.guards import Refused
 from coordinator.gateways.subtrees.reading import UNREADABLE_ACL, Reader
 from coordinator.gateways.subtrees.store import Store
+from coordinator.http_framework import many_keys
 from coordinator.state.commands import (
     Compare,
     DeleteRange,

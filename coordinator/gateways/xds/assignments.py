@@ -11,8 +11,8 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from coordinator.catalog.endpoints import EndpointList
 from coordinator.catalog.instances import Instance
+from coordinator.catalog.reading.endpoints import EndpointList
 from coordinator.gateways.xds import resources
 from coordinator.gateways.xds.reports import Reports
 from coordinator.net.protobuf import EncodedMessage

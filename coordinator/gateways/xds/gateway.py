@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import deque
 from typing import Any
 
-from coordinator.gateways.interface import Host, User
 from coordinator.gateways.xds.pb.discovery_pb2 import DiscoveryRequest, DiscoveryResponse
 from coordinator.gateways.xds.reports import Reports
 from coordinator.gateways.xds.settings import XdsSettings
 from coordinator.gateways.xds.streams import DiscoveryStream, unserved
 from coordinator.net.rpc import Bidi, Service
+from coordinator.plugins.interface import Host, User
 
 SERVICE = "envoy.service.discovery.v3.AggregatedDiscoveryService"
 REFUSED_MAX = 4_096

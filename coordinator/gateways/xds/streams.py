@@ -12,12 +12,11 @@ from collections import deque
 from contextlib import suppress
 from typing import NoReturn
 
-from coordinator.catalog import last_lists
-from coordinator.catalog.audience import Audience, split_tag
-from coordinator.catalog.endpoints import EndpointList, Wanted
 from coordinator.catalog.instances import portable_service
+from coordinator.catalog.reading import last_lists
+from coordinator.catalog.reading.audience import Audience, split_tag
+from coordinator.catalog.reading.endpoints import EndpointList, Wanted
 from coordinator.errors import RequestError, Status, too_large
-from coordinator.gateways.interface import User
 from coordinator.gateways.xds import resources
 from coordinator.gateways.xds.assignments import Assignment, assignment_of
 from coordinator.gateways.xds.clients import C_CORE, JAVA, JS, Client
@@ -27,6 +26,7 @@ from coordinator.gateways.xds.resources import ASSIGNMENT, CLUSTER, LISTENER
 from coordinator.gateways.xds.settings import XdsSettings
 from coordinator.net.rpc import DivertibleStream, Message, deadline_of
 from coordinator.node.health.freshness import NotCurrent
+from coordinator.plugins.interface import User
 from coordinator.work.steps import TimeSlicer
 from coordinator_common.service_rules import service_fault
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from typing import Protocol
 
-from coordinator.gateways.interface import Caller
 from coordinator.gateways.zookeeper.sasl import Exchange
 from coordinator.node.health.freshness import StaleWaitDeadline
 from coordinator.node.serving.znode_writes import ZnodeWriter
+from coordinator.plugins.interface import Caller
 from coordinator.state.model import Identity
 from coordinator.state.znodes import acls
 

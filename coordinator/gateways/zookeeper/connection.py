@@ -11,7 +11,6 @@ import structlog
 
 from coordinator.access.stale_refusals import retryable_if_stale
 from coordinator.errors import RequestError
-from coordinator.gateways.interface import Caller
 from coordinator.gateways.zookeeper import identities, jute, replies, requests, writes
 from coordinator.gateways.zookeeper.client import SUPER, Client
 from coordinator.gateways.zookeeper.protocol import (
@@ -26,6 +25,7 @@ from coordinator.gateways.zookeeper.requests import Read, Request
 from coordinator.gateways.zookeeper.sessions import RENEW_AFTER, Expired
 from coordinator.gateways.zookeeper.traffic import Traffic
 from coordinator.limit_log import Excess, report_closed
+from coordinator.plugins.interface import Caller
 from coordinator.state.znodes.paths import is_path
 from coordinator.work.scheduler import Kind, current_scheduler
 

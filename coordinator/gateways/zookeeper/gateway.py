@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from functools import partial
 
-from coordinator.gateways.interface import Host
 from coordinator.gateways.zookeeper.connection import Connection
 from coordinator.gateways.zookeeper.instances import list_instances
 from coordinator.gateways.zookeeper.metrics import ZooKeeperMetrics
 from coordinator.gateways.zookeeper.service import Service
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
+from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
 
 

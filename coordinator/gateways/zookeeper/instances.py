@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from coordinator.catalog import registration
 from coordinator.catalog.conventions import HTTPS, weight_in, word_in
 from coordinator.catalog.instances import parse_object
-from coordinator.catalog.mirror import Layout, Mirror
-from coordinator.gateways.interface import Host
+from coordinator.catalog.writing import registration
+from coordinator.catalog.writing.mirror import Layout, Mirror
 from coordinator.gateways.zookeeper.settings import ZooKeeperSettings
+from coordinator.plugins.interface import Host
 from coordinator.state.model import SYSTEM
 
 SIZE_BYTES_MAX = 64 * 1024

@@ -12,7 +12,6 @@ import structlog
 from coordinator.access.logins import Logins
 from coordinator.access.user_node import UserNode
 from coordinator.errors import RequestError, Status
-from coordinator.gateways.interface import Caller
 from coordinator.gateways.zookeeper import identities, jaas, membership, words
 from coordinator.gateways.zookeeper.client import SUPER, Client
 from coordinator.gateways.zookeeper.connection import Connection
@@ -25,6 +24,7 @@ from coordinator.gateways.zookeeper.traffic import Traffic
 from coordinator.gateways.zookeeper.watches import NO_ZXID, Watches
 from coordinator.limit_log import Excess, report_closed
 from coordinator.metrics.measures import Measures
+from coordinator.plugins.interface import Caller
 from coordinator.state.accounts import Concerned
 from coordinator.state.znodes.events import EventType, ZnodeEvent
 from coordinator.state.znodes.paths import CONFIG

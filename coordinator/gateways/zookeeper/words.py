@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 from coordinator import __version__
 from coordinator.consensus.interface import Role
 from coordinator.errors import RequestError
-from coordinator.gateways.interface import Caller
 from coordinator.gateways.zookeeper import membership
 from coordinator.gateways.zookeeper.protocol import COMPATIBLE_VERSION, Op
 from coordinator.metrics.measures import Histogram
 from coordinator.net.naming import split_address
+from coordinator.plugins.interface import Caller
 
 if TYPE_CHECKING:
     from coordinator.gateways.zookeeper.connection import Connection

@@ -1,6 +1,6 @@
 """Renews and expires sessions, which etcd calls leases.
 
-Code outside this package uses only `manager.SessionManager`, and the types in `expiry`. Sessions and their keys are
+Code outside this package uses only `manager.SessionManager`, and the types in `policy`. Sessions and their keys are
 part of the replicated state, and clients open and close them with ordinary commands. The deadlines are not replicated:
 they exist only in the leader's memory.
 

@@ -23,8 +23,8 @@ from itertools import islice
 
 from coordinator.node.health.load import Load
 from coordinator.node.sessions.disruptions import FEW_SESSIONS, GAP_S_MAX, Disruptions
-from coordinator.node.sessions.expiry import Silence
 from coordinator.node.sessions.extensions import NO_ROUTE, ROAMING_TTLS, Extensions, Route
+from coordinator.node.sessions.policy import Silence
 from coordinator.node.sessions.silences import SilenceNotes
 from coordinator.node.sessions.streams import Streams
 from coordinator.state.machine import StateMachine

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from coordinator.errors import OutcomeUnknown, RequestError
 from coordinator.metrics.measures import Measures
 from coordinator.node.sessions.deadlines import Deadlines
-from coordinator.node.sessions.expiry import ExpiryPolicy, Inheritance
+from coordinator.node.sessions.policy import ExpiryPolicy, Inheritance
 from coordinator.settings.core import Timing
 from coordinator.state.commands import Explanation, SessionExpire
 from coordinator.state.machine import StateMachine

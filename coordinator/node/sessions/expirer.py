@@ -22,9 +22,9 @@ from coordinator.metrics.measures import Measures
 from coordinator.node.health.load import Load
 from coordinator.node.sessions.deadlines import Deadlines
 from coordinator.node.sessions.endings import Endings
-from coordinator.node.sessions.expiry import ExpiryPolicy
 from coordinator.node.sessions.explanations import explain
 from coordinator.node.sessions.overload_poll import OverloadPoll
+from coordinator.node.sessions.policy import ExpiryPolicy
 from coordinator.node.sessions.renewer import Renewer
 from coordinator.node.sessions.reports import Reports
 from coordinator.node.sessions.silences import SilenceNotes

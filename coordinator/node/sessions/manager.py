@@ -23,11 +23,11 @@ from coordinator.node.messages import (
 )
 from coordinator.node.sessions.attachments import Attachments
 from coordinator.node.sessions.expirer import SessionExpirer
-from coordinator.node.sessions.expiry import ExpiryPolicy
 from coordinator.node.sessions.explanations import Explanations
 from coordinator.node.sessions.keepalives import KeepAlives
 from coordinator.node.sessions.key_ttls import KeyTtls
 from coordinator.node.sessions.overload_poll import OverloadPoll
+from coordinator.node.sessions.policy import ExpiryPolicy
 from coordinator.node.sessions.silences import SilenceLedger
 from coordinator.node.writes.internal_proposer import Offer
 from coordinator.node.writes.proposals import Proposals

@@ -6,7 +6,7 @@ import grpc
 import pytest
 from structlog.testing import capture_logs
 
-from coordinator.catalog.dead_services import record_key
+from coordinator.catalog.writing.dead_services import record_key
 from coordinator.features.dead_services.metrics import DeadServiceMetrics
 from coordinator.features.dead_services.settings import DeadServiceSettings
 from coordinator.state.commands import SessionExpire

@@ -12,9 +12,9 @@ import pytest
 
 from coordinator.errors import RequestError
 from coordinator.gateways.etcd import json_calls, json_gateway
-from coordinator.gateways.http_framework.json_api import JsonApi
-from coordinator.gateways.interface import ANONYMOUS_SIZE_BYTES_MAX
+from coordinator.http_framework.json_api import JsonApi
 from coordinator.net.rpc import CLIENT, Service, SplitMethod, Unary
+from coordinator.plugins.interface import ANONYMOUS_SIZE_BYTES_MAX
 from coordinator.state.accounts import Need
 from coordinator.state.commands import AddRole, ChangeAccounts, Put, SessionOpen, Txn, Write
 from coordinator.state.model import Access

@@ -15,8 +15,8 @@ from coordinator.gateways.consul.errors import NO_HOLD, NOT_APPLIED
 from coordinator.gateways.etcd.pb import concurrency_pb2 as etcd_locks
 from coordinator.gateways.etcd.pb import kv_pb2 as etcd
 from coordinator.gateways.etcd.pb import watch_pb2 as etcd_watch
-from coordinator.gateways.interface import ANONYMOUS_SIZE_BYTES_MAX, STALE
 from coordinator.gateways.zookeeper.protocol import Error
+from coordinator.plugins.interface import ANONYMOUS_SIZE_BYTES_MAX, STALE
 from coordinator.state.model import VERSION
 from coordinator_client.pb import auth_pb2, cluster_pb2, kv_pb2, pipeline_pb2, watch_pb2
 from tests.support.waiting import until

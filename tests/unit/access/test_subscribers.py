@@ -13,9 +13,9 @@ import pytest
 from coordinator.access.control import AccessControl
 from coordinator.access.user_subscribers import UserSubscribers
 from coordinator.audit.log import AuditLog
-from coordinator.catalog import subscribers
 from coordinator.catalog.catalog import Catalog
-from coordinator.catalog.subscribers import Use, followed
+from coordinator.catalog.reading import subscribers
+from coordinator.catalog.reading.subscribers import Use, followed
 from coordinator.errors import RequestError
 from coordinator.gateways.etcd.pb import watch_pb2 as etcd_watch
 from coordinator.node.messages import (

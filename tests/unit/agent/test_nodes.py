@@ -8,7 +8,7 @@ from aiohttp import web
 
 from coordinator.agent.nodes import Nodes, Unavailable
 from coordinator.gateways.consul.errors import NO_HOLD, NOT_APPLIED, ConsulError
-from coordinator.gateways.interface import STALE
+from coordinator.plugins.interface import STALE
 from tests.support.ports import find_free_ports
 from tests.support.waiting import forever, until
 

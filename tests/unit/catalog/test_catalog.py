@@ -10,8 +10,8 @@ from collections.abc import AsyncIterator
 import pytest
 
 from coordinator.catalog.catalog import Catalog
-from coordinator.catalog.endpoints import Signal, Wanted
-from coordinator.catalog.subscriptions import EVERY
+from coordinator.catalog.reading.endpoints import Signal, Wanted
+from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.errors import RequestError
 from coordinator.node.reads.watches import WatchStream
 from coordinator.settings.core import Limits, Timing

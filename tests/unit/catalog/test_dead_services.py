@@ -7,10 +7,11 @@ import itertools
 
 import pytest
 
-from coordinator.catalog import dead_services, departures
 from coordinator.catalog.catalog import RECALLED_REVISIONS, Catalog
-from coordinator.catalog.dead_services import CURSOR, RECORDS, record_key
 from coordinator.catalog.encoding import definition_key, encode_definition, encode_state, state_key
+from coordinator.catalog.reading import departures
+from coordinator.catalog.writing import dead_services
+from coordinator.catalog.writing.dead_services import CURSOR, RECORDS, record_key
 from coordinator.state.commands import Compact, DeleteRange, Put, Range, Selector, Txn, Write
 from coordinator.state.model import Cause, Event, KeyValue, Stamp
 from coordinator.state.view import with_prefix

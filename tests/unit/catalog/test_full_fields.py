@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from coordinator.catalog.encoding import FieldError, definition_key
-from coordinator.catalog.index import Index
 from coordinator.catalog.instances import portable_id, portable_service
-from coordinator.catalog.registration import Registration
+from coordinator.catalog.reading.index import Index
+from coordinator.catalog.writing.registration import Registration
 from coordinator.state.model import KeyValue
 from coordinator_client import Instance, InvalidArgument
 from coordinator_client import KeyValue as ClientKeyValue
@@ -129,7 +129,7 @@ print(json.dumps([[i.endpoint, i.tags, i.metadata.get("short")] for i in read_in
 
 @pytest.mark.ci
 def test_the_released_library_finds_every_instance_that_has_a_port(tmp_path):
-    source = releases.unpack(releases.SECOND, tmp_path / "released")
+    source = releases.unpack(releases.V0_1_0, tmp_path / "released")
     if source is None:
         pytest.skip("the history of the repository is not available")
     ids = ["host1:orders:8080", "a/b", "-", "ü" * 512, "web@ip-10-0-0-7"]

@@ -7,10 +7,10 @@ import json
 
 import pytest
 
-from coordinator.catalog import guard as guards
-from coordinator.catalog.guard import Guard, Rule, guarded_state, read_rule
 from coordinator.catalog.instances import parse_state
-from coordinator.node.sessions.expiry import Inheritance, Silence
+from coordinator.catalog.writing import guard as guards
+from coordinator.catalog.writing.guard import Guard, Rule, guarded_state, read_rule
+from coordinator.node.sessions.policy import Inheritance, Silence
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
     Command,

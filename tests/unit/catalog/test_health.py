@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coordinator.catalog.health import CheckResult, is_current, parse_result, worst
-from coordinator.catalog.index import Index
 from coordinator.catalog.instances import STATUSES, Instance, InstanceState
+from coordinator.catalog.reading.index import Index
 from coordinator.state.model import KeyValue
 from coordinator_client import EventBatch
 from coordinator_client import Instance as ClientInstance

@@ -9,12 +9,12 @@ from collections.abc import AsyncIterator
 import pytest
 
 from coordinator.access.user_node import UserNode
-from coordinator.catalog import registration
 from coordinator.catalog.encoding import definition_key, state_key
-from coordinator.catalog.guard import Guard
-from coordinator.catalog.held_instance import Listing
-from coordinator.catalog.holds import Holds
 from coordinator.catalog.instances import HEALTHY, ROOT, parse_state
+from coordinator.catalog.writing import registration
+from coordinator.catalog.writing.guard import Guard
+from coordinator.catalog.writing.held_instance import Listing
+from coordinator.catalog.writing.holds import Holds
 from coordinator.errors import ENDED_BY_SERVER, RequestError
 from coordinator.node.messages import KeepAliveReply, decode_message
 from coordinator.node.serving.client_sessions import close_session, open_session

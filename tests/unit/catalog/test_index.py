@@ -9,7 +9,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coordinator.catalog.index import Index
 from coordinator.catalog.instances import (
     PASSING,
     Instance,
@@ -17,6 +16,7 @@ from coordinator.catalog.instances import (
     parse_instance,
     parse_state,
 )
+from coordinator.catalog.reading.index import Index
 from coordinator.catalog.service_settings import parse_settings
 from coordinator.state.model import KeyValue
 

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from coordinator.catalog import instance_sessions
+from coordinator.catalog.writing import instance_sessions
 from coordinator.errors import RequestError
 from coordinator.settings.core import Limits, Timing
 from tests.support.bus import Bus

@@ -10,9 +10,9 @@ from collections.abc import AsyncIterator, Iterable
 
 import pytest
 
-from coordinator.catalog import guard
-from coordinator.catalog.guard import Guard
 from coordinator.catalog.instances import parse_state
+from coordinator.catalog.writing import guard
+from coordinator.catalog.writing.guard import Guard
 from coordinator.settings.core import Limits, Timing
 from coordinator.state.commands import (
     DeleteRange,

@@ -8,7 +8,7 @@ import pytest
 from coordinator.access.user_node import UserNode
 from coordinator.catalog.encoding import FieldError
 from coordinator.catalog.instances import OWN_SIZE_BYTES_MAX
-from coordinator.catalog.registration import (
+from coordinator.catalog.writing.registration import (
     Port,
     Registration,
     deregister,

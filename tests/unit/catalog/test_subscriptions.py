@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from coordinator.catalog.index import Index
-from coordinator.catalog.subscriptions import EVERY, Subscription, Subscriptions
+from coordinator.catalog.reading.index import Index
+from coordinator.catalog.reading.subscriptions import EVERY, Subscription, Subscriptions
 from coordinator.state.model import Cause, Event, KeyValue
 
 pytestmark = pytest.mark.virtual_clock

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from coordinator.catalog.writes import change_of_state, run, run_optimistic
+from coordinator.catalog.writing.writes import change_of_state, run, run_optimistic
 from coordinator.errors import RequestError
 from coordinator.state.commands import Put, RequestId, SessionOpen, Txn, Write
 from coordinator.state.results import RangeResult

@@ -10,8 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from coordinator.catalog.health import CheckResult
-from coordinator.catalog.index import Index
 from coordinator.catalog.instances import Instance, InstanceState
+from coordinator.catalog.reading.index import Index
 from coordinator.checks.scheduled_check import (
     RECHECK_S,
     ScheduledCheck,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from coordinator.catalog.index import Index
 from coordinator.catalog.instances import Instance, InstanceState
+from coordinator.catalog.reading.index import Index
 from coordinator.checks.transactions import remove_instance, write_result
 from coordinator.node.serving.slots import slot_key
 from coordinator.state.commands import DeleteRange, Put, Range, Selector, SessionOpen, Txn, Write

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from coordctl.child import Child
+from coordctl.processes.child import Child
 
-RUN = "import sys; from coordctl.child import Child; sys.exit(Child(sys.argv[1:]).run())"
+RUN = "import sys; from coordctl.processes.child import Child; sys.exit(Child(sys.argv[1:]).run())"
 
 
 @pytest.mark.ci
@@ -62,7 +62,7 @@ def test_signals_are_passed_on(name: str) -> None:
 def test_before_end_runs_before_sigterm_is_passed_on() -> None:
     """It runs once. A second SIGTERM does not wait for it."""
     run = (
-        "import signal, sys, threading; from coordctl.child import Child\n"
+        "import signal, sys, threading; from coordctl.processes.child import Child\n"
         "def before(): print('before', flush=True); threading.Event().wait(float(sys.argv[1]))\n"
         "sys.exit(Child(sys.argv[2:], before).run())"
     )

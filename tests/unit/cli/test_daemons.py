@@ -16,7 +16,7 @@ from signal import SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSEGV, SIGTERM, SIGUSR1
 
 import pytest
 
-from coordctl.child import NAMED_MAX
+from coordctl.processes.child import NAMED_MAX
 from coordinator_client import Client, connect
 from coordinator_client._process import clock
 from tests.support.waiting import wait_until

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from coordctl import die_with_parent
+from coordctl.processes import die_with_parent
 
 
 def run(*command: str) -> subprocess.CompletedProcess[str]:

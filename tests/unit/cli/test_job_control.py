@@ -31,7 +31,7 @@ IDLE = (
     "for _ in range(600): time.sleep(0.1)"
 )
 LATE_SIGNALS = (
-    "import time; from coordctl.job import Job; send = Job.signal_own_group\n"
+    "import time; from coordctl.processes.job import Job; send = Job.signal_own_group\n"
     "Job.signal_own_group = lambda *arguments: (time.sleep(0.2), send(*arguments), time.sleep(0.05))\n"
 )
 """Makes the wrapper lose the CPU around each signal, as on a busy machine."""

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from structlog.testing import capture_logs
 
 from coordctl.commands import root
-from coordinator.catalog import listing
+from coordinator.catalog.reading import listing
 from coordinator_client import connect
 from tests.unit.client.stage import StageThread
 

@@ -9,7 +9,7 @@ import pytest
 
 from coordinator.errors import OutcomeUnknown
 from coordinator.node.sessions.endings import EXPIRE_IDS_MAX, EXPIRE_KEYS_MAX
-from coordinator.node.sessions.expiry import Inheritance, KeepNothing
+from coordinator.node.sessions.policy import Inheritance, KeepNothing
 from coordinator.state.commands import (
     Keep,
     Put,

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from coordinator.catalog.guard import Guard
+from coordinator.catalog.writing.guard import Guard
 from coordinator.errors import OutcomeUnknown, RequestError, Status
 from coordinator.node.messages import (
     NOT_ATTACHED,

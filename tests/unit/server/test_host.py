@@ -18,7 +18,7 @@ import pytest
 
 from coordinator.access.logins import hash_password
 from coordinator.errors import ConfigError
-from coordinator.gateways.interface import Gateway
+from coordinator.plugins.interface import Gateway
 from coordinator.server.bootstrap import find_initial_cluster
 from coordinator.server.garbage_collection import GcFreezer
 from coordinator.server.host import NodeHost

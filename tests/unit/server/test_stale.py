@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from coordinator.gateways.interface import Caller, Host
+from coordinator.plugins.interface import Caller, Host
 from coordinator.settings.core import Settings
 from coordinator.settings.fields import Section, address, limit
 from tests.support.bus import Bus

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from coordinator.errors import RequestError
-from coordinator.gateways.http_framework import many_keys
 from coordinator.gateways.subtrees.reading import Reader
 from coordinator.gateways.subtrees.store import Store
 from coordinator.gateways.subtrees.writing import Change, Mode, Outcome, Plan
+from coordinator.http_framework import many_keys
 from coordinator.state import commands as c
 from coordinator.state.consul.sessions import record_key
 from coordinator.state.model import SYSTEM

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.documents import Document, decode
 from coordinator.gateways.consul.errors import ConsulError
-from coordinator.gateways.http_framework.endpoints import read_document
+from coordinator.http_framework.endpoints import read_document
 from coordinator.work.json_values import has_more_values
 
 TEXTS = st.text('"\\,[{:é')

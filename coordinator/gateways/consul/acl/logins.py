@@ -26,7 +26,7 @@ from coordinator.gateways.consul.documents import Document, decode
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.filters import Filter
 from coordinator.gateways.consul.settings import ConsulSettings
-from coordinator.gateways.interface import ANONYMOUS_SIZE_BYTES_MAX, Host
+from coordinator.plugins.interface import ANONYMOUS_SIZE_BYTES_MAX, Host
 from coordinator.state.accounts import ROLES_MAX, TOKENS_MAX
 from coordinator.state.model import SYSTEM
 from coordinator.work.scheduler import overloaded

@@ -9,7 +9,7 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from coordinator.catalog.subscriptions import EVERY
+from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services import declared_checks, replies
@@ -30,7 +30,7 @@ from coordinator.gateways.consul.services.requests import (
     CatalogDeregistration,
     CatalogRegistration,
 )
-from coordinator.gateways.interface import User
+from coordinator.plugins.interface import User
 from coordinator_common.service_rules import CHECKS_MAX, id_fault
 
 CHECKS_PER_REQUEST_MAX = 4 * CHECKS_MAX

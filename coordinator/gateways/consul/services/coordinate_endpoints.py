@@ -22,8 +22,8 @@ from coordinator.gateways.consul.services.coordinates import (
 )
 from coordinator.gateways.consul.services.directory import Directory, Listing
 from coordinator.gateways.consul.services.queries import array, named
-from coordinator.gateways.interface import User
 from coordinator.node.serving.failures import error_of
+from coordinator.plugins.interface import User
 from coordinator.state.commands import Put, Range, Selector, Write
 from coordinator.state.results import Failure
 from coordinator.state.view import with_prefix

@@ -14,7 +14,7 @@ from msgspec import field
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.documents import Document
 from coordinator.gateways.consul.entries import read
-from coordinator.gateways.interface import User
+from coordinator.plugins.interface import User
 from coordinator.state.commands import (
     UNREADABLE,
     DeleteRange,

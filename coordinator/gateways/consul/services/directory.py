@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Siz
 from typing import NamedTuple
 
 from coordinator.access.user_catalog import UserCatalog, keys_of
-from coordinator.catalog.audience import BALANCERS, CALLERS, Audience, split_tag
 from coordinator.catalog.instances import (
     NODES,
     PASSING,
@@ -14,8 +13,9 @@ from coordinator.catalog.instances import (
     portable_id,
     portable_service,
 )
-from coordinator.catalog.listing import slices
-from coordinator.catalog.subscriptions import EVERY
+from coordinator.catalog.reading.audience import BALANCERS, CALLERS, Audience, split_tag
+from coordinator.catalog.reading.listing import slices
+from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.consensus.interface import Peer
 from coordinator.gateways.consul.services import replies
 from coordinator.gateways.consul.services.records import INTERFACE, SERVERS, own_of, representative

@@ -16,7 +16,7 @@ import structlog
 from msgspec.structs import replace
 
 from coordinator.access.user_node import UserNode
-from coordinator.catalog import instance_sessions, ownership, registration, writes
+from coordinator.catalog import ownership
 from coordinator.catalog.conventions import HTTPS, marked_secure, word_in
 from coordinator.catalog.encoding import (
     checks_prefix,
@@ -29,7 +29,8 @@ from coordinator.catalog.encoding import (
 from coordinator.catalog.health import ALIAS, TTL, keeps_result
 from coordinator.catalog.instances import NODES, Instance, InstanceState, portable_id
 from coordinator.catalog.instances import portable_service as portable
-from coordinator.catalog.registration import Port, Registration
+from coordinator.catalog.writing import instance_sessions, registration, writes
+from coordinator.catalog.writing.registration import Port, Registration
 from coordinator.errors import RequestError, Status
 from coordinator.gateways.consul.calls import Call
 from coordinator.gateways.consul.errors import ConsulError
@@ -46,8 +47,8 @@ from coordinator.gateways.consul.services.records import (
 )
 from coordinator.gateways.consul.services.replies import is_reserved
 from coordinator.gateways.consul.services.requests import Service
-from coordinator.gateways.interface import User
 from coordinator.node.serving.requests import check_request_size, size_of_put
+from coordinator.plugins.interface import User
 from coordinator.state.commands import DeleteRange, Put, Selector, Txn, unchanged
 from coordinator.state.model import SYSTEM, Cause
 from coordinator.state.view import with_prefix

@@ -12,7 +12,7 @@ from coordinator.catalog.instances import Instance
 from coordinator.gateways.consul.calls import Call
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.records import INTERFACE
-from coordinator.gateways.interface import User
+from coordinator.plugins.interface import User
 from coordinator.state.commands import Range, Selector
 from coordinator.work.steps import TimeSlicer
 

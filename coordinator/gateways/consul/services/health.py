@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterable, Iterator
 
 from aiohttp import web
 
-from coordinator.catalog.audience import Audience
-from coordinator.catalog.endpoints import last_resort
 from coordinator.catalog.instances import portable_service
-from coordinator.catalog.subscriptions import EVERY
+from coordinator.catalog.reading.audience import Audience
+from coordinator.catalog.reading.endpoints import last_resort
+from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.gateways.consul.calls import Call, Route
 from coordinator.gateways.consul.services import replies
 from coordinator.gateways.consul.services.directory import Directory, Listing
@@ -22,7 +22,7 @@ from coordinator.gateways.consul.services.queries import (
     query,
 )
 from coordinator.gateways.consul.services.records import own_of
-from coordinator.gateways.interface import User
+from coordinator.plugins.interface import User
 
 
 class Health:

@@ -12,9 +12,10 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from coordinator.catalog import instance_sessions, ownership
+from coordinator.catalog import ownership
 from coordinator.catalog.health import TTL, has_agent, is_lost
 from coordinator.catalog.instances import NODES, Instance, portable_id, portable_service
+from coordinator.catalog.writing import instance_sessions
 from coordinator.errors import RequestError
 from coordinator.gateways.consul.acl.permissions import AGENTS
 from coordinator.gateways.consul.acl.tokens import sent_with
@@ -34,7 +35,7 @@ from coordinator.gateways.consul.services.records import (
 from coordinator.gateways.consul.services.replies import ALIVE, ALIVE_STATE, NODE_ALIVE, is_reserved
 from coordinator.gateways.consul.services.requests import too_many_checks
 from coordinator.gateways.consul.status import leader_of
-from coordinator.gateways.interface import User
+from coordinator.plugins.interface import User
 from coordinator.state.accounts import Need
 from coordinator.state.model import SYSTEM, Access
 from coordinator.work.steps import TimeSlicer

@@ -10,7 +10,7 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from coordinator.catalog.endpoints import last_resort
+from coordinator.catalog.reading.endpoints import last_resort
 from coordinator.gateways.consul.blocking import Answer, Pieces
 from coordinator.gateways.consul.calls import Call, Route, reply
 from coordinator.gateways.consul.entries import last_deletion
@@ -22,7 +22,7 @@ from coordinator.gateways.consul.services.prepared_queries import Definition, Pr
 from coordinator.gateways.consul.services.queries import near_of, using
 from coordinator.gateways.consul.services.replies import as_last_resort, entry_of
 from coordinator.gateways.consul.session_ids import UUID
-from coordinator.gateways.interface import User
+from coordinator.plugins.interface import User
 from coordinator.state.commands import (
     DeleteRange,
     Put,

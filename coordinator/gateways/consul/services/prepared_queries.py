@@ -19,8 +19,8 @@ from coordinator.gateways.consul.services.filters import compile_pattern
 from coordinator.gateways.consul.services.records import INTERFACE
 from coordinator.gateways.consul.services.replies import entry_of
 from coordinator.gateways.consul.session_ids import UUID, session_in
-from coordinator.gateways.interface import User
 from coordinator.node.reads.watches import Filter, Watcher
+from coordinator.plugins.interface import User
 from coordinator.state.commands import UNREADABLE, Range
 from coordinator.state.consul.sessions import ROOT, record_key
 from coordinator.state.model import KeyValue

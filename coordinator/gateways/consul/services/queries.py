@@ -10,17 +10,17 @@ from typing import TypeVar
 import msgspec
 from aiohttp import hdrs, web
 
-from coordinator.catalog.audience import CALLERS, Audience
 from coordinator.catalog.instances import node_name, portable_service
 from coordinator.catalog.interface import PARTIAL_VIEW
-from coordinator.catalog.subscriptions import EVERY
+from coordinator.catalog.reading.audience import CALLERS, Audience
+from coordinator.catalog.reading.subscriptions import EVERY
 from coordinator.gateways.consul.blocking import Answer, Pieces
 from coordinator.gateways.consul.calls import Call
 from coordinator.gateways.consul.errors import ConsulError
 from coordinator.gateways.consul.services.coordinates import COORDINATES, Coordinates
 from coordinator.gateways.consul.services.directory import Directory, Listing
 from coordinator.gateways.consul.services.filters import Filter
-from coordinator.gateways.interface import User
+from coordinator.plugins.interface import User
 from coordinator.state.view import with_prefix
 
 ItemT = TypeVar("ItemT")

@@ -22,7 +22,7 @@ from coordinator.gateways.consul.services.requests import (
     CheckUpdate,
     too_many_checks,
 )
-from coordinator.gateways.interface import User
+from coordinator.plugins.interface import User
 from coordinator_common.service_rules import CHECKS_MAX, RESULTS
 
 

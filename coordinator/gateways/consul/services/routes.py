@@ -13,7 +13,7 @@ from coordinator.gateways.consul.services.health import Health
 from coordinator.gateways.consul.services.hosts import Hosts
 from coordinator.gateways.consul.services.prepared_endpoints import PreparedEndpoints
 from coordinator.gateways.consul.services.registration import Registrations
-from coordinator.gateways.interface import User
+from coordinator.plugins.interface import User
 from coordinator.state.model import SYSTEM
 
 

@@ -24,7 +24,7 @@ from coordinator.catalog.declared_checks import stored_check, validate_checks
 from coordinator.catalog.encoding import FieldError, field_errors
 from coordinator.catalog.instances import CHECK_FIELDS, Instance, InstanceState, parse_instance
 from coordinator.catalog.instances import STATUSES as WORDS
-from coordinator.catalog.subscriptions import Change
+from coordinator.catalog.reading.subscriptions import Change
 from coordinator.errors import RequestError
 from coordinator.settings.core import Limits
 from coordinator.state.model import Cause, KeyValue

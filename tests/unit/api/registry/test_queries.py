@@ -389,7 +389,7 @@ async def test_follow_sends_whole_lists(api: Api) -> None:
 
 
 async def test_follow_gives_the_last_list_to_those_who_ask(api: Api, monkeypatch) -> None:
-    monkeypatch.setattr("coordinator.catalog.last_lists.LINGER_S", 0)
+    monkeypatch.setattr("coordinator.catalog.reading.last_lists.LINGER_S", 0)
     await define(api, "a")
     before = await follow(api, service="pay", allow_stale=True)
     current = await before.read()

@@ -18,7 +18,7 @@ from coordinator.features.flags.gateway import serve_flags
 from coordinator.features.flags.rollouts import RolloutRunner
 from coordinator.features.flags.settings import FlagSettings
 from coordinator.features.flags.use import UseRecorder
-from coordinator.gateways.interface import Host
+from coordinator.plugins.interface import Host
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Limits, Settings
 from coordinator.state.commands import (

@@ -20,10 +20,10 @@ from coordinator.features.webhooks.management import WebhookManager
 from coordinator.features.webhooks.metrics import WebhookMetrics
 from coordinator.features.webhooks.runner import WebhookRunner
 from coordinator.features.webhooks.settings import WebhookSettings
-from coordinator.gateways.http_framework.json_api import JsonApi
-from coordinator.gateways.interface import Host
+from coordinator.http_framework.json_api import JsonApi
 from coordinator.net.outbound.networks import WebhookNetworks
 from coordinator.net.outbound.resolver import Resolver
+from coordinator.plugins.interface import Host
 from coordinator.server.tasks import Supervisor
 from coordinator.settings.core import Settings
 from coordinator.state.commands import (

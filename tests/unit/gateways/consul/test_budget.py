@@ -7,11 +7,11 @@ import json
 
 import pytest
 
-from coordinator.catalog import listing
 from coordinator.catalog.catalog import Catalog
+from coordinator.catalog.reading import listing
 from coordinator.gateways.consul import blocking, sessions
 from coordinator.gateways.consul.services import directory
-from coordinator.gateways.http_framework import bodies
+from coordinator.http_framework import bodies
 from coordinator.state.commands import Put, SessionOpen, Txn, Write
 from coordinator.state.copy_on_write import CopyOnWriteMap
 from coordinator.work.scheduler import TURN_S, Kind, current_scheduler

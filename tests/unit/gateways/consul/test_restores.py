@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from coordinator.catalog import writes
+from coordinator.catalog.writing import writes
 from coordinator.consensus.disk import LocalDisk
 from coordinator.consensus.interface import Peer
 from coordinator.consensus.member_set import member_set_of

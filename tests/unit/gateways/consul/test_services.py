@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from coordinator.catalog.registration import Registration, deregister, register
+from coordinator.catalog.writing.registration import Registration, deregister, register
 from coordinator.consensus.interface import AddLearner
 from coordinator.gateways.consul.blocking import Queries
 from coordinator.gateways.consul.callers import Proxies

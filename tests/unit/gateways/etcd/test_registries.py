@@ -10,8 +10,8 @@ from itertools import count
 import pytest
 
 from coordinator.access.user_node import UserNode
-from coordinator.catalog import mirror, registration
 from coordinator.catalog.instances import parse_object
+from coordinator.catalog.writing import mirror, registration
 from coordinator.errors import RequestError
 from coordinator.gateways.etcd.layouts import LAYOUTS, registration_of
 from coordinator.gateways.etcd.registries import Registries

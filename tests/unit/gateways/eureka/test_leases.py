@@ -7,10 +7,10 @@ import base64
 
 import pytest
 
-from coordinator.catalog.guard import Guard
+from coordinator.catalog.writing.guard import Guard
 from coordinator.gateways.eureka import gateway
 from coordinator.gateways.eureka.reports import read_report
-from coordinator.node.sessions.expiry import Silence
+from coordinator.node.sessions.policy import Silence
 from coordinator.state.commands import (
     AddUser,
     ChangeAccounts,

@@ -14,7 +14,7 @@ from coordinator.gateways.eureka import recent_changes, registry
 from coordinator.gateways.eureka.entries import ListedInstance
 from coordinator.gateways.eureka.formats import JSON, XML
 from coordinator.gateways.eureka.registry import Question, Registry
-from coordinator.gateways.http_framework import bodies
+from coordinator.http_framework import bodies
 from coordinator.node.health.clock import ClusterClock
 from coordinator.state.commands import (
     AddUser,

@@ -14,7 +14,7 @@ import pytest
 from yarl import URL
 
 from coordinator.audit.log import AuditLog
-from coordinator.gateways.http_framework.json_api import JsonApi
+from coordinator.http_framework.json_api import JsonApi
 from coordinator.settings.core import Limits, Settings, Timing
 from coordinator.state.commands import AccountChange, ChangeAccounts, UseVersion
 from coordinator.state.model import SYSTEM

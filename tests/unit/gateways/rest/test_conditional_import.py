@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from coordinator.gateways.http_framework import many_keys
 from coordinator.gateways.subtrees.writing import Plan
+from coordinator.http_framework import many_keys
 from tests.unit.access.teams import sharing
 
 pytestmark = pytest.mark.ci

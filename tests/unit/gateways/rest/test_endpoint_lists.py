@@ -7,8 +7,8 @@ import json
 
 import pytest
 
-from coordinator.catalog import endpoints
-from coordinator.catalog.endpoints import Wanted
+from coordinator.catalog.reading import endpoints
+from coordinator.catalog.reading.endpoints import Wanted
 from tests.unit.gateways.rest.conftest import Events, Rest
 
 LOST = {"state": "critical", "guarded": True}

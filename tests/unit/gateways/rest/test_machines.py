@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from coordinator.catalog import machines, registration
+from coordinator.catalog.writing import machines, registration
 from coordinator.state import commands
 from coordinator.state.model import Access
 from tests.support.waiting import until

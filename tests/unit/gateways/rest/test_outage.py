@@ -25,9 +25,7 @@ async def rest(tmp_path: Path) -> AsyncIterator[Rest]:
 def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lets requests that wait for a majority give up at once."""
     now = asyncio.get_running_loop().time
-    monkeypatch.setattr(
-        "coordinator.gateways.http_framework.calls.HttpCall.deadline_s", lambda call: now()
-    )
+    monkeypatch.setattr("coordinator.http_framework.calls.HttpCall.deadline_s", lambda call: now())
 
 
 async def test_only_reads_that_allow_it_get_the_last_known_state(rest: Rest, monkeypatch) -> None:

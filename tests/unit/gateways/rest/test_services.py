@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from coordinator.catalog import registration
 from coordinator.catalog.instances import parse_object
+from coordinator.catalog.writing import registration
 from coordinator.gateways.rest import sessions
 from coordinator.state.commands import Compact
 from coordinator_client._services.instances import Instance as ClientInstance

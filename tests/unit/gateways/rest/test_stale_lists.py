@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from coordinator.catalog import last_lists
+from coordinator.catalog.reading import last_lists
 from tests.unit.gateways.rest.conftest import Rest
 from tests.unit.gateways.rest.test_access import basic, with_users
 from tests.unit.gateways.rest.test_endpoint_lists import define

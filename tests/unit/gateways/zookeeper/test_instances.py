@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from coordinator.catalog import registration
 from coordinator.catalog.instances import parse_object
+from coordinator.catalog.writing import registration
 from coordinator.gateways.zookeeper.instances import registration_of
 from coordinator.gateways.zookeeper.protocol import Op
 from coordinator.state.commands import (

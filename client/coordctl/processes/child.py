@@ -1,0 +1,244 @@
+"""Runs a command until it and all processes that it has started have ended, and passes signals on to them.
+
+The command normally stays in the caller's process group, so that the terminal and the shell treat it as they would
+without coordctl. It gets a process group of its own, which `job_control.py` manages, in three cases: if an interactive
+shell would have given it one, if SIGTERM must not reach it at once, or if the system has no other way to find its
+children.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+
+from coordctl.options import warn
+from coordctl.processes import group_signals, job_control
+from coordctl.processes.descendants import Process
+from coordctl.processes.job import Job, started
+from coordctl.processes.job_control import JobControl
+from coordctl.signals import FROM_KEYBOARD, Ended, handling, named
+from coordinator_client import errors
+from coordinator_client._process import clock
+from coordinator_client._transport.mailbox_sync import Mailbox
+from coordinator_common.standard_streams import drop_output
+
+FOR_COMMAND = named("SIGHUP SIGUSR1 SIGUSR2 SIGWINCH SIGALRM SIGABRT SIGPWR")
+"""These make a server reload or report, and would kill its workers. So only the command itself gets them."""
+REQUESTS_TO_END = (signal.SIGTERM, *FROM_KEYBOARD)
+
+POLL_S = 0.1
+LINGER_S = 0.5
+"""How long processes may outlive the command before they get SIGTERM: a `tee` still has to write its last lines."""
+KILL_AFTER_S = 5.0
+KILL_S = 0.05
+"""The time that is allowed for killing all processes."""
+LEFT_BEHIND = "ending the processes that the command has left behind"
+SETSID_ADVICE = "; run a server in the foreground, or start with setsid what should go on"
+NAMED_MAX = 100
+"""A warning names at most this many processes."""
+
+
+def require_unix() -> None:
+    """Raises InvalidArgument on a system where `Child` does not work."""
+    if not named("SIGCHLD"):
+        raise errors.InvalidArgument(
+            "running a COMMAND needs Linux or macOS: on Windows, use WSL or the Python client"
+        )
+
+
+def _warn(message: str) -> None:
+    try:
+        warn(message)
+    except OSError:
+        # Its reader has ended. Python would fail to write the text again at exit, and change the exit code.
+        drop_output(sys.stderr)
+
+
+def _list(processes: list[Process]) -> str:
+    names = ", ".join(f"{each.id} ({each.name})" for each in processes[:NAMED_MAX])
+    more = len(processes) - NAMED_MAX
+    return f"{names} and {more} more" if more > 0 else names
+
+
+class Child:
+    """One run of a command. It receives the signals sent to this process, and dies with this process."""
+
+    def __init__(
+        self,
+        command: Sequence[str],
+        before_end: Callable[[], object] | None = None,
+        *,
+        on_request_to_end: Callable[[], object] | None = None,
+        variables: Mapping[str, str] = {},
+        may_run: Callable[[], bool] = lambda: True,
+        kill_after_s: float = KILL_AFTER_S,
+        remaining_s: Callable[[], float] = lambda: math.inf,
+        notice_s: float = 0.0,
+        kill_daemons: bool = False,
+        daemon_warning: str = "these processes run on after the command",
+    ) -> None:
+        """`before_end` is called before the first SIGTERM is passed on. A second SIGTERM is passed on at once.
+        `on_request_to_end` is called before the first SIGTERM or SIGINT is passed on, and must return quickly.
+
+        `variables`: added to the environment. All processes get SIGTERM when `may_run` returns False or the command has
+        ended, and SIGKILL `kill_after_s` seconds later. After a SIGTERM from outside, its sender decides how long the
+        processes may take.
+
+        `remaining_s` returns in how many seconds all must have ended, even if this process is stopped; with 0, its
+        last answer stands. They get SIGTERM `notice_s` seconds before that.
+
+        A daemon is a process in another session whose parent has ended. It outlives the command, unless `kill_daemons`
+        is set, `may_run` has returned False, or this process was told to stop while the daemon ran. Those that run
+        on are named after `daemon_warning`.
+        """
+        self._command = list(command)
+        self._before_end = before_end
+        self._on_request_to_end = on_request_to_end
+        self._variables = variables
+        self._may_run = may_run
+        self._kill_after_s = kill_after_s
+        self._remaining_s = remaining_s
+        self._notice_s = notice_s
+        self._kill_daemons = kill_daemons
+        self._daemon_warning = daemon_warning
+        self._signals = Mailbox[int]()
+        self._group_signals = group_signals.GroupSignals()
+        self._received: set[int] = set()
+        self._ran_at: dict[int, list[Process]] = {}
+        """For each request to end, the processes that ran when this process last saw it."""
+        self._fatal_signal = 0
+        self._terminated = self._terminated_other_groups = False
+        self._terminate_at_s = self._kill_at_s = self._deadline_s = math.inf
+        self.cut_short = False
+        """Whether `may_run` has ever returned False, or the time has run out."""
+
+    def run(self) -> int:
+        """Runs the command; returns its exit code, or 128 + n if signal n ended it."""
+        alone = job_control.started_alone()
+        own_group = bool(self._before_end) or alone or not group_signals.available()
+        handled = (*REQUESTS_TO_END, *FOR_COMMAND, *([signal.SIGTSTP] if own_group else []))
+        with (
+            handling(handled, self._signals.put),
+            contextlib.closing(self._group_signals),
+            started(
+                self._command,
+                self._variables,
+                self._signals.put,
+                shared_group=None if own_group else self._group_signals,
+                terminal=alone,
+                deadline=self._deadline(),
+            ) as job,
+            job_control.controlling(job) if own_group else contextlib.nullcontext() as control,
+        ):
+            # The news of the command's death can overtake the request to end that has caused it.
+            while not job.has_ended() or (job.survivors and self._signals):
+                self._step(job, control)
+            interrupted = control is not None and control.was_interrupted()
+        if job.survivors:
+            _warn(f"{self._daemon_warning}: {_list(job.survivors)}")
+        while self._signals:
+            self._received.add(self._signals.next())
+        code = -signal.SIGKILL if job.code is None else job.code
+        if -code in self._received or interrupted:
+            self._fatal_signal = -code
+        return code if code >= 0 else 128 - code
+
+    def raise_if_signalled(self) -> None:
+        """Raises Ended if the command died of a signal that was meant for this process, too."""
+        if self._fatal_signal:
+            raise Ended(self._fatal_signal)
+
+    @property
+    def _asked_to_end(self) -> bool:
+        return not self._received.isdisjoint(REQUESTS_TO_END)
+
+    def has_failed(self, code: int) -> bool:
+        """Returns whether the result of `run` is an error, and not the reaction to a request to end."""
+        return not self._asked_to_end and code not in (0, 128 + signal.SIGINT, 128 + signal.SIGTERM)
+
+    def _deadline(self) -> tuple[float, float]:
+        # In this order, a pause between the two can only make it earlier.
+        now_s, remaining_s = clock.now_s(), self._remaining_s()
+        if remaining_s > 0:
+            self._deadline_s = now_s + remaining_s - KILL_S
+        return self._deadline_s - self._notice_s, self._deadline_s
+
+    def _step(self, job: Job, control: JobControl | None) -> None:
+        try:
+            self._forward(self._signals.next(POLL_S), job, control)
+        except TimeoutError:
+            self._group_signals.expire()
+        stopped_by = job.poll()
+        resume = control and stopped_by and control.follow_stop(stopped_by)
+        # Before it continues, as a lock may have been lost while the job was stopped.
+        self._end_if_due(job, control)
+        if control and resume:
+            if stopped_by in job_control.NEEDS_TERMINAL:
+                # Without a shell, this process is not stopped, and the command would stop again at once, without end.
+                time.sleep(POLL_S)
+            control.resume()
+
+    def _forward(self, number: int, job: Job, control: JobControl | None) -> None:
+        self._received.add(number)
+        reached_our_group = self._group_signals.take(number)
+        if number in REQUESTS_TO_END:
+            # The command has got a signal to the group already, and may have started a daemon in reaction to it.
+            sent_after_s = self._group_signals.quiet_s if reached_our_group else math.inf
+            ran = self._ran_at[number] = job.processes()
+            job.never_spare(each for each in ran if each.started_by_s <= sent_after_s)
+        if number == signal.SIGTERM and self._before_end is not None:
+            before_end, self._before_end = self._before_end, None
+            threading.Thread(target=self._end_after, args=[before_end], daemon=True).start()
+        elif number in REQUESTS_TO_END:
+            # Some programs survive SIGQUIT: Java only prints its threads.
+            if self._on_request_to_end is not None and number != signal.SIGQUIT:
+                self._on_request_to_end()
+                self._on_request_to_end = None
+            self._terminated |= number == signal.SIGTERM
+            job.interrupt(number, reached_our_group=reached_our_group)
+        elif control and number == signal.SIGTSTP:
+            control.suspend()
+        elif control and number == signal.SIGWINCH:
+            control.resize()
+        elif number in FOR_COMMAND:
+            job.signal_command(number, reached_our_group=reached_our_group)
+
+    def _end_after(self, before_end: Callable[[], object]) -> None:
+        try:
+            before_end()
+        finally:
+            self._signals.put(signal.SIGTERM)
+
+    def _end_if_due(self, job: Job, control: JobControl | None) -> None:
+        now_s = time.monotonic()
+        if job.expired:
+            self.cut_short = self._terminated = self._terminated_other_groups = True
+        self.cut_short = self.cut_short or not self._may_run()
+        if (deadline := self._deadline())[1] < math.inf:
+            job.set_deadline(*deadline)
+        if job.code is not None:
+            self._terminate_at_s = min(self._terminate_at_s, now_s + LINGER_S)
+            job.never_spare(self._ran_at.pop(-job.code, ()))
+            interrupted = control is not None and control.was_interrupted()
+            job.spares_daemons = not (self._kill_daemons or self.cut_short or interrupted)
+        lingered = now_s >= self._terminate_at_s
+        left_behind = lingered and not self._terminated
+        if self.cut_short or left_behind:
+            self._kill_at_s = min(self._kill_at_s, now_s + self._kill_after_s)
+            if not self._terminated:
+                self._terminated = self._terminated_other_groups = True
+                job.terminate()
+        # After a SIGTERM from outside, the command first gets the chance to end these in its own order.
+        if (self.cut_short or lingered) and not self._terminated_other_groups:
+            self._terminated_other_groups = True
+            job.terminate_other_groups()
+        if left_behind:
+            setsid_helps = job.spares_daemons and not self._asked_to_end
+            _warn(LEFT_BEHIND + SETSID_ADVICE if setsid_helps else LEFT_BEHIND)
+        if now_s >= self._kill_at_s:
+            job.kill()

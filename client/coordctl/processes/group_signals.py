@@ -1,0 +1,79 @@
+"""Distinguishes signals sent to the whole process group, such as Ctrl-C, from signals sent to this process alone.
+
+A command in the same group has already received a signal to the group, so coordctl must not forward it again. But a
+signal does not say where it was sent. So coordctl runs an idle `cat` in the group with all signals blocked, and Linux's
+/proc shows which signals are pending for that `cat`. Linux signals the newest member of a group first, so `cat` has the
+signal before coordctl does. The helper is not a Python process, so that a signal to all processes named `python` does
+not reach it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+from coordctl.processes import descendants
+from coordctl.signals import all_blocked
+from coordinator_client._process import clock
+
+
+def _pending(pid: int) -> int | None:
+    with contextlib.suppress(OSError, IndexError):
+        return int(Path(f"/proc/{pid}/status").read_bytes().split(b"\nShdPnd:")[1].split()[0], 16)
+    return None
+
+
+def available() -> bool:
+    """Returns whether this system has what it takes."""
+    has_cat = shutil.which("cat", path=os.defpath) is not None
+    return has_cat and descendants.visible() and _pending(os.getpid()) is not None
+
+
+class GroupSignals:
+    """The signals that the group has got since `start`."""
+
+    def __init__(self) -> None:
+        self._cat: subprocess.Popen[bytes] | None = None
+        self._seen = 0
+        """One bit for each signal."""
+        self.quiet_s = 0.0
+        """Each signal that is still to be taken was sent after this time of `clock.now_s`."""
+
+    def start(self) -> None:
+        """Starts a new process, as that is the only way to clear its pending signals."""
+        with all_blocked():
+            cat = subprocess.Popen(
+                ["cat"], env={}, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL
+            )
+        self.close()
+        self._cat = cat
+
+    def close(self) -> None:
+        """Ends the process."""
+        if self._cat is not None:
+            with self._cat:
+                self._seen |= _pending(self._cat.pid) or 0
+                self._cat.kill()
+
+    def _update(self) -> None:
+        now_s = clock.now_s()
+        if self._cat is not None and _pending(self._cat.pid):
+            with contextlib.suppress(OSError):
+                self.start()
+        elif not self._seen:
+            self.quiet_s = now_s
+
+    def take(self, number: int) -> bool:
+        """Returns whether the group has got a signal, and forgets that."""
+        self._update()
+        bit = self._seen & 1 << number - 1
+        self._seen ^= bit
+        return bool(bit)
+
+    def expire(self) -> None:
+        """Forgets signals that were not taken. To be called whenever this process has got none for a while."""
+        self._seen = 0
+        self._update()

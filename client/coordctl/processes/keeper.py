@@ -1,0 +1,165 @@
+"""The keeper: a process between coordctl and a command, which ends the command's descendants if coordctl can't.
+
+The keeper kills them when its socket to coordctl closes, which happens however coordctl dies. It also ends them at a
+deadline that coordctl must keep extending. The keeper blocks signals and leaves coordctl's process group, so it is not
+stopped or killed together with that group. It runs without site-packages.
+
+Messages are lines of JSON. coordctl sends the times at which SIGTERM and SIGKILL are due; its first message also has
+the arguments of `_start`. The keeper sends pairs of an event and a number.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+import os
+import selectors
+import signal
+import sys
+import time
+
+from coordctl.processes import descendants, die_with_parent
+from coordinator_client._process.clock import now_s
+
+POLL_S = 0.1
+
+
+def open_descriptors() -> list[int]:
+    """Returns the file descriptors that a program would inherit."""
+    try:
+        numbers = list(map(int, os.listdir("/dev/fd")))
+    except OSError:
+        numbers = list(range(1024))
+    found = []
+    for number in numbers:
+        with contextlib.suppress(OSError):
+            if os.get_inheritable(number):
+                found.append(number)
+    return found
+
+
+def _start(
+    command: list[str], environment: list[str], blocked: list[int], own_group: bool, terminal: bool
+) -> int:
+    """Returns the command's process id. Each character of the texts stands for a byte."""
+    waiting, ready = os.pipe()
+    if (pid := os.fork()) == 0:
+        os.close(ready)
+        if not os.read(waiting, 1):
+            os._exit(1)
+        if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
+        signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
+        words = [os.fsdecode(each.encode("latin-1")) for each in command]
+        variables = dict(each.encode("latin-1").split(b"=", 1) for each in environment)
+        os._exit(die_with_parent.main(words, variables))
+    # A group only has job control while one of its processes has a parent in another group of the same session. The
+    # keeper must be that parent for a new group, and must not become it for the caller's.
+    if own_group:
+        os.setpgid(pid, pid)
+        # Before the command runs. Later it would need a SIGCONT too, which could undo a Ctrl-Z.
+        with contextlib.suppress(OSError):
+            if terminal and os.tcgetpgrp(0) == os.getpgrp():
+                os.tcsetpgrp(0, pid)
+        os.setpgid(0, 0)
+    else:
+        os.setsid()
+        # The command did not exist yet when the group got these.
+        for number in signal.sigpending():
+            os.kill(pid, number)
+    os.write(ready, b"1")
+    return pid
+
+
+class Keeper:
+    """Starts the command, and attends to it until all its descendants have ended."""
+
+    def __init__(self, socket: int) -> None:
+        self._socket = socket
+        os.set_inheritable(socket, False)
+        descendants.adopt_orphans(True)
+        signal.signal(signal.SIGCHLD, lambda *_: None)
+        self._unread = b""
+        self._terminate_at_s = self._kill_at_s = math.inf
+        self._command = 0
+        self._expired = False
+
+    def _report(self, event: str, number: int = 0) -> None:
+        with contextlib.suppress(OSError):
+            os.write(self._socket, json.dumps([event, number]).encode() + b"\n")
+
+    def _receive(self) -> None:
+        """Raises OSError once coordctl has ended."""
+        if not (received := os.read(self._socket, 1 << 16)):
+            raise BrokenPipeError
+        *lines, self._unread = (self._unread + received).split(b"\n")
+        for message in map(json.loads, lines):
+            self._terminate_at_s, self._kill_at_s, *arguments = message
+            if arguments:
+                self._command = _start(*arguments)
+                self._report("started", self._command)
+                for number in open_descriptors():
+                    os.close(number)
+
+    def _collect(self) -> bool:
+        """Collects the children that have ended; returns whether any process is left."""
+        with contextlib.suppress(ChildProcessError):
+            while (change := os.waitpid(-1, os.WNOHANG | os.WUNTRACED))[0]:
+                if change[0] == self._command:
+                    self._report("status", change[1])
+            return True
+        # Where orphans are not adopted. macOS refuses the signal if only zombies are left.
+        try:
+            os.killpg(self._command, 0)
+        except OSError:
+            return False
+        return True
+
+    def _relay_signal(self) -> None:
+        """What the command sends to its parent is meant for coordctl."""
+        if sys.platform == "linux":
+            got = signal.sigtimedwait(signal.valid_signals() - {signal.SIGCHLD}, 0)
+            if got is not None and got.si_pid == self._command:
+                self._report("signal", got.si_signo)
+
+    def _find(self) -> list[descendants.Process]:
+        return descendants.find(os.getpid())
+
+    def _attend(self) -> None:
+        """Returns when no process is left, or all must be killed."""
+        woken, wake = os.pipe()
+        os.set_blocking(wake, False)
+        signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGCHLD])
+        events = selectors.DefaultSelector()
+        for number in (woken, self._socket):
+            events.register(number, selectors.EVENT_READ)
+        while self._collect():
+            due_s = self._kill_at_s if self._expired else self._terminate_at_s
+            ready = [key.fd for key, _ in events.select(min(POLL_S, due_s - now_s()))]
+            if woken in ready:
+                os.read(woken, 1 << 16)
+            if self._socket in ready:
+                self._receive()
+            self._relay_signal()
+            if not self._expired and now_s() >= self._terminate_at_s:
+                self._expired = True
+                self._report("expired")
+                descendants.send_together(self._find, self._command, signal.SIGTERM)
+            if now_s() >= self._kill_at_s:
+                return
+
+    def run(self) -> None:
+        """Returns when no process is left."""
+        try:
+            with contextlib.suppress(ConnectionError):
+                while not self._command:
+                    self._receive()
+                self._attend()
+        finally:
+            pause_s = 0.001
+            while self._command and self._collect():
+                targets = [-self._command, *(each.id for each in self._find())]
+                descendants.send(targets, signal.SIGKILL)
+                time.sleep(pause_s := min(2 * pause_s, POLL_S))

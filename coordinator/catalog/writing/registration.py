@@ -1,0 +1,302 @@
+"""Registers instances, changes their states and removes them, for clients that let the server write the keys.
+
+An instance has a *definition* key with its address and other fields, and a *state* key with its status.
+
+This is not the only code that writes instances. The Python client writes the keys itself. Held registrations (streaming
+calls that keep an instance registered), Eureka's API and `mirror.py` build their own transactions. DESIGN.md in this
+folder lists all writers.
+
+The argument `node` of the functions acts for the caller, and so checks the caller's rights. The functions raise
+RequestError. The argument `request` gives a write a unique id, so that the write is applied only once even if it is
+sent again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from coordinator.catalog.declared_checks import validate_checks
+from coordinator.catalog.encoding import (
+    FieldError,
+    checks_prefix,
+    definition_key,
+    encode_definition,
+    encode_state,
+    field_errors,
+    is_successor,
+    state_kept,
+    state_key,
+)
+from coordinator.catalog.instances import OWN_SIZE_BYTES_MAX, PROTOCOL, parse_state
+from coordinator.catalog.reading.past import presumed_run
+from coordinator.catalog.writing import writes
+from coordinator.catalog.writing.instance_sessions import kept_alive, metadata_of
+from coordinator.catalog.writing.results import Results, may
+from coordinator.errors import RequestError, Status, invalid
+from coordinator.node.interface import Node
+from coordinator.node.serving.requests import check_key, check_request_size, size_of_put
+from coordinator.state.commands import Compare, Put, Range, RequestId, Selector, Txn
+from coordinator.state.model import Access, signed_id
+from coordinator.state.results import DeleteResult
+from coordinator.state.view import with_prefix
+from coordinator_common.service_reader import StoredValue
+from coordinator_common.sizes import over_limit
+
+
+class Port(NamedTuple):
+    """An additional port of an instance, besides its main port."""
+
+    number: int
+    protocol: str = ""
+    """The protocol of the port; empty means TCP."""
+
+
+class Registration(msgspec.Struct, frozen=True, kw_only=True):
+    """An instance, as it is to be registered. docs/reference/keys.md explains the fields."""
+
+    service: str
+    id: str
+    address: str
+    port: int
+    ports: Mapping[str, Port] = {}
+    metadata: Mapping[str, str] = {}
+    tags: Sequence[str] = ()
+    weight: int | None = None
+    zone: str = ""
+    version: str = ""
+    checks: Mapping[str, Mapping[str, Any]] = {}
+    """The health checks by name, in the form that `declared_checks.stored_check` returns."""
+    status: str = "passing"
+    note: str = ""
+    interface: str = ""
+    """The API through which the instance is registered, such as `consul`; empty for Coordinator's own APIs.
+
+    The port may be 0 only if this field is set.
+    """
+    own: object = None
+    """Data that the registering API stores for itself (`Instance.own`), so that its clients get back what they sent."""
+    node: str = ""
+
+    def definition(self) -> bytes:
+        """Returns the value of the definition key. Equal registrations give equal bytes. Raises FieldError."""
+        ports = {
+            name: number if protocol in ("", PROTOCOL) else {"port": number, "protocol": protocol}
+            for name, (number, protocol) in sorted(self.ports.items())
+        }
+        checks = {
+            name: {f: _sorted(v) if isinstance(v, dict) else v for f, v in fields.items()}
+            for name, fields in self.checks.items()
+        }
+        fields = {
+            "address": self.address,
+            "port": self.port,
+            "metadata": _sorted(self.metadata),
+            "ports": ports or None,
+            "tags": list(self.tags) or None,
+            "weight": self.weight,
+            "zone": self.zone or None,
+            "version": self.version or None,
+            "checks": _sorted(checks) or None,
+            "node": self.node or None,
+            "interface": self.interface or None,
+            "own": self._own(),
+        }
+        return encode_definition(self.service, self.id, fields)
+
+    def _own(self) -> msgspec.Raw | None:
+        if self.own is None:
+            return None
+        encoded = msgspec.json.encode(self.own)
+        if len(encoded) > OWN_SIZE_BYTES_MAX:
+            raise FieldError("own", f"takes {over_limit(len(encoded), OWN_SIZE_BYTES_MAX)}")
+        return msgspec.Raw(encoded)
+
+
+def _sorted(mapping: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: mapping[name] for name in sorted(mapping)}
+
+
+class Written(NamedTuple):
+    """The result of a registration or a removal."""
+
+    revision: int
+    session: int
+    """The session that owns the instance, or owned it until the removal; 0 if there is none."""
+
+
+async def register(
+    node: Node,
+    instance: Registration,
+    deadline: float,
+    *,
+    session: int = 0,
+    keep_state: bool = False,
+    request: RequestId | None = None,
+) -> Written:
+    """Writes the definition and the state of an instance.
+
+    `session` will own the instance; with 0, the instance stays until it is removed. `keep_state` says that the program
+    has not restarted since the last registration with this id, so the instance keeps its state. But if the address,
+    port or version differ from that registration, the program counts as restarted, and the state is not kept.
+    """
+    _check_session(session)
+    return await _write(
+        node, instance, puts(node, instance), session, keep_state, request, deadline
+    )
+
+
+async def register_with_ttl(
+    node: Node,
+    instance: Registration,
+    ttl_ms: int,
+    deadline: float,
+    *,
+    disconnect_grace_ms: int | None = None,
+    keep_state: bool = False,
+    may_be_new: bool = False,
+    held: bool = False,
+) -> Written:
+    """Like `register`, but opens a new session for the instance. The caller has to keep that session alive.
+
+    `may_be_new` says that the program sends the same request when it starts, so the program may have restarted although
+    `keep_state` is set. `held` says that the program renews and closes the session by its id; see `metadata_of`.
+    """
+    both = puts(node, instance)
+    metadata = metadata_of(instance.service, instance.id, held=held)
+    async with kept_alive(node, metadata, 0, ttl_ms, deadline, disconnect_grace_ms) as session:
+        return await _write(node, instance, both, session, keep_state, None, deadline, may_be_new)
+
+
+def puts(node: Node, instance: Registration) -> tuple[Put, Put]:
+    """Validates an instance, and returns the puts of its definition and its state."""
+    service, id = instance.service, instance.id
+    with field_errors("instance."):
+        definition = Put(definition_key(service, id), instance.definition())
+        validate_checks(instance.checks, instance.address, instance.port, node.limits)
+        state = Put(state_key(service, id), encode_state(instance.status, instance.note))
+    check_key(node.limits, "key", definition.key)
+    check_request_size(node.limits, size_of_put(definition) + size_of_put(state))
+    return definition, state
+
+
+async def _write(
+    node: Node,
+    instance: Registration,
+    both: tuple[Put, Put],
+    session: int,
+    keep_state: bool,
+    request: RequestId | None,
+    deadline: float,
+    may_be_new: bool = False,
+) -> Written:
+    definition, state = (Put(put.key, put.value, session) for put in both)
+    results: Results | None = None
+
+    def make(found: writes.Found) -> Txn:
+        nonlocal results
+        (old, before), value, run = found, state.value, None
+        if keep_state and not (old and is_successor(old.value, definition.value)):
+            if before is None or parse_state(before.value).guarded:
+                run = presumed_run(node, keys, definition.value)
+            value = state_kept(before.value if before else None, value, run, uncertain=may_be_new)
+        previous: StoredValue | None
+        if run is not None and not may_be_new:
+            previous = run.definition.kv
+        elif old is not None and keep_state:
+            # If the program may have restarted, and the definition is equal to the stored one, assume a restart,
+            # because an update would have changed something. The check results then begin anew.
+            previous = None if may_be_new and (run or old.value == definition.value) else old
+        else:
+            previous = old if old is not None and old.session == session else None
+        results = Results(node, definition, previous)
+        return Txn(
+            (*map(writes.as_found, keys, found), *results.compares) if keep_state else (),
+            (definition, Put(state.key, value, session), *results.operations),
+            tuple(Range(Selector(key)) for key in keys) if keep_state else (),
+        )
+
+    keys = definition.key, state.key
+    if keep_state or (instance.checks and may(node, Access.READ, keys)):
+        write = writes.OptimisticWrite(keys, make, needed=False, exact=not keep_state)
+        written = await writes.run_optimistic(node, write, request, deadline)
+        assert written is not None and results is not None
+        await results.close_sessions(deadline)
+    else:
+        written = await writes.run(node, Txn((), (definition, state)), request, deadline)
+    return Written(written.revision, session)
+
+
+async def deregister(
+    node: Node,
+    service: str,
+    id: str,
+    deadline: float,
+    *,
+    session: int = 0,
+    request: RequestId | None = None,
+    conditions: tuple[Compare, ...] = (),
+) -> Written:
+    """Deletes an instance: its definition, its state and the results of its checks.
+
+    If `session` is not 0, the request fails unless that session owns the instance. See `writes.run` for `conditions`.
+    """
+    _check_session(session)
+    with field_errors():
+        others = Selector(state_key(service, id)), with_prefix(checks_prefix(service, id))
+        txn = writes.removal(definition_key(service, id), others, session)
+    written = await writes.run(node, txn, request, deadline, conditions)
+    if not written.result.succeeded:
+        (found,) = written.found
+        if found is None:
+            raise _not_found(service, id)
+        raise writes.session_mismatch(found.session, session)
+    removed = written.result.responses[0]
+    assert isinstance(removed, DeleteResult)
+    return Written(written.revision, signed_id(removed.prevs[0].session))
+
+
+async def set_state(
+    node: Node,
+    service: str,
+    id: str,
+    status: str,
+    note: str,
+    deadline: float,
+    *,
+    session: int = 0,
+    request: RequestId | None = None,
+    conditions: tuple[Compare, ...] = (),
+) -> int:
+    """Writes the state of an instance, under the session that owns its definition; returns the revision.
+
+    If `session` is not 0, the request fails unless that session owns the instance. See `writes.run` for `conditions`.
+    """
+    _check_session(session)
+    with field_errors():
+        definition, state = definition_key(service, id), state_key(service, id)
+        # This call only validates the status and the note. The value to write depends on the present state, and is
+        # encoded later.
+        encode_state(status, note)
+    check_key(node.limits, "key", state)
+    write = writes.change_of_state(definition, state, status, note, session)
+    written = await writes.run_optimistic(node, write, request, deadline, conditions)
+    if written is None:
+        raise _not_found(service, id)
+    return written.revision
+
+
+def _check_session(session: int) -> None:
+    if session < 0:
+        raise invalid("session", "is negative")
+
+
+def _not_found(service: str, id: str) -> RequestError:
+    return RequestError(
+        Status.NOT_FOUND,
+        "INSTANCE_NOT_FOUND",
+        f"service {service} has no instance {id}",
+        {"service": service, "id": id, "applied": "no"},
+    )

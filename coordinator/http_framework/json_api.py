@@ -1,0 +1,122 @@
+"""Dispatches the HTTP API: finds each request's endpoint and user, and turns results and errors into responses."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import msgspec
+from aiohttp import hdrs, web
+
+from coordinator.access.browsers import HEADERS
+from coordinator.errors import RequestError, Status
+from coordinator.http_framework.calls import HttpCall, allows_stale
+from coordinator.http_framework.endpoints import (
+    PREFIX,
+    Endpoint,
+    Reply,
+    read_document,
+    read_query,
+)
+from coordinator.http_framework.failures import failure
+from coordinator.http_framework.openapi import Description
+from coordinator.plugins.interface import STALE, Caller, Host
+
+
+def _api_key(request: web.Request) -> str:
+    """Returns the token of a client of OpenFeature, which may send it as an API key."""
+    return "" if request.headers.get(hdrs.AUTHORIZATION) else request.headers.get("X-API-Key", "")
+
+
+def _reads_locally(endpoint: Endpoint, request: web.Request) -> bool:
+    """Returns whether a request asks for the node's own state, of an endpoint that offers that."""
+    offered = endpoint.query is not None and "local" in endpoint.query.__struct_fields__
+    return offered and request.query.get("local", "0").lower() not in ("0", "false")
+
+
+def _nobody() -> str:
+    """The user of public endpoints, whatever credentials the client sends."""
+    return ""
+
+
+def _json_response(result: object) -> web.Response:
+    reply = result if isinstance(result, Reply) else Reply(result)
+    return web.Response(
+        body=msgspec.json.encode(reply.document),
+        status=reply.status,
+        headers=reply.headers,
+        content_type="application/json",
+    )
+
+
+class JsonApi:
+    """Serves everything below `/api/v1`. Gateways and features get it from `Host.shared`, and add their endpoints."""
+
+    def __init__(self, host: Host) -> None:
+        self.site = host.http(failure, token_of=_api_key, asks_for_stale=allows_stale)
+        """Its errors are those of this API."""
+        self._logins = host.logins
+        self._workers = host.workers
+        self._offered: list[Endpoint] = []
+        self.add(())
+        # Paths are matched here, as aiohttp decodes them first: then `%2F` and `/` would be the same in names.
+        self.site.open_route("*", PREFIX + r"{path:(?:/[\s\S]*)?}", self._answer)
+
+    def add(self, endpoints: Iterable[Endpoint]) -> None:
+        """Serves further endpoints, and includes them in the description of the API."""
+        self._offered += endpoints
+        self._endpoints = (*self._offered, Description(self._offered).endpoint)
+
+    def call(self, request: web.Request, caller: Caller) -> HttpCall:
+        """Returns a request as endpoints get it."""
+        return HttpCall(request, self.site, caller, self._logins, self._workers)
+
+    async def _answer(self, request: web.Request) -> web.StreamResponse:
+        path, _, query = request.raw_path.partition("?")
+        endpoint, variables = self._find(request.method, path)
+        stale = endpoint.about_node or _reads_locally(endpoint, request)
+        public = endpoint.public
+        caller = await self.site.caller_of(
+            request, user=_nobody if public else None, public=public, stale=stale
+        )
+        call = self.call(request, caller)
+        arguments: dict[str, Any] = {}
+        if endpoint.query is not None:
+            arguments["query"] = read_query(endpoint.query, variables, query)
+        if endpoint.authorise is not None:
+            endpoint.authorise(call.node, arguments.get("query"))
+        if endpoint.body is not None:
+            if not public:
+                call.node.require_user()
+            content = await self.site.body_of(request)
+            body = content if endpoint.body is bytes else read_document(endpoint.body, content)
+            arguments["body"] = body
+        reply = await endpoint.handler(call, **arguments)
+        response = reply if isinstance(reply, web.StreamResponse) else _json_response(reply)
+        if not response.prepared:
+            response.headers.update(HEADERS)
+            if call.stale:
+                response.headers[STALE] = "yes"
+        return response
+
+    def _find(self, method: str, path: str) -> tuple[Endpoint, dict[str, str]]:
+        """Returns the endpoint of a request, and the variables in its path. Raises RequestError."""
+        position = path.find(PREFIX)
+        below = path[position + len(PREFIX) :]
+        allowed = set()
+        for endpoint in self._endpoints:
+            if (found := endpoint.pattern.fullmatch(below)) is not None:
+                if method == endpoint.method or (method == "HEAD" and endpoint.method == "GET"):
+                    return endpoint, found.groupdict()
+                allowed.add(endpoint.method)
+        if allowed:
+            methods = ", ".join(sorted(allowed))
+            raise RequestError(
+                Status.UNIMPLEMENTED,
+                "METHOD_NOT_ALLOWED",
+                f"this path takes {methods}",
+                {"allow": methods},
+            )
+        raise RequestError(
+            Status.NOT_FOUND, "PATH_NOT_FOUND", f"there is nothing here; see {PREFIX}/openapi.json"
+        )

@@ -1,0 +1,109 @@
+"""Helpers for endpoints that read or write many keys in one transaction."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from coordinator.access.user_node import UserNode
+from coordinator.errors import RequestError, Status, too_large, too_many_bytes
+from coordinator.http_framework.calls import HttpCall
+from coordinator.node.interface import Node
+from coordinator.node.serving.failures import error_of
+from coordinator.settings.core import Limits
+from coordinator.state.commands import (
+    Compare,
+    DeleteRange,
+    Operator,
+    Put,
+    Range,
+    Selector,
+    Target,
+    Txn,
+    Write,
+)
+from coordinator.state.model import KeyValue
+from coordinator.state.results import Failure, TxnResult
+
+OpT = TypeVar("OpT", bound=Put | DeleteRange)
+
+ATTEMPTS_MAX = 10
+"""Attempts of a conditional write, if others change the key meanwhile."""
+
+
+OPERATION_OVERHEAD_BYTES = 100
+"""About what a write of one key takes in a command, besides its key and value."""
+
+
+def read_all(node: Node, selector: Selector, revision: int = 0) -> tuple[KeyValue, ...]:
+    """Returns keys of a transaction. Raises RequestError if there are too many."""
+    limit = node.limits.import_keys_max
+    result = node.state.range(Range(selector, revision, limit), counted=False, archived=True)
+    if isinstance(result, Failure):
+        raise error_of(result)
+    if result.more:
+        raise too_large("the number of keys", limit + 1, limit)
+    return result.kvs
+
+
+def nothing_new(selector: Selector, revision: int) -> Compare:
+    """Returns the condition that no key was written after a revision."""
+    return Compare(selector, Operator.LESS_OR_EQUAL, Target.MOD_REVISION, revision)
+
+
+async def run_all(
+    call: HttpCall, compares: Sequence[Compare], ops: Sequence[Put | DeleteRange]
+) -> int | None:
+    """Returns the revision of a transaction; None if a condition does not hold. Raises RequestError.
+
+    People use these writes to change values, so keys keep their sessions.
+    """
+    check_size(call.node.limits, compares, ops)
+    await call.read()
+    kept = tuple(keeping_session(call.node, op) for op in ops)
+    return await run(call.node, Txn(tuple(compares), kept))
+
+
+def check_size(
+    limits: Limits,
+    compares: Sequence[Compare],
+    ops: Sequence[Put | DeleteRange],
+    more_bytes: int = 0,
+) -> None:
+    """Raises RequestError if a transaction is too large."""
+    puts = [op for op in ops if isinstance(op, Put)]
+    if len(ops) > limits.import_keys_max:
+        raise too_large("the number of keys", len(ops), limits.import_keys_max)
+    size = more_bytes + sum(len(put.key) + len(put.value) for put in puts)
+    size += OPERATION_OVERHEAD_BYTES * (len(ops) + len(compares))
+    # Members send it to each other in one piece.
+    size_max = limits.peer_frame_size_bytes_max // 2
+    if size > size_max:
+        raise too_many_bytes("the size of all keys and values", size, size_max)
+
+
+async def run(node: UserNode, txn: Txn) -> int | None:
+    """Returns the revision of a transaction; None if a condition does not hold. Raises RequestError."""
+    outcome = await node.propose(Write(txn), node.timing.deadline())
+    if isinstance(outcome.result, Failure):
+        raise error_of(outcome.result)
+    assert isinstance(outcome.result, TxnResult)
+    return outcome.revision if outcome.result.succeeded else None
+
+
+def keeping_session(node: UserNode, op: OpT) -> OpT:
+    """Returns an operation with which an existing key stays in its session."""
+    if isinstance(op, Put) and not op.session:
+        readable = node.rights.missing(Range(Selector(op.key))) is None
+        if readable and (kv := node.state.get(op.key)) is not None and kv.session:
+            return replace(op, keep_session=True)
+    return op
+
+
+def keys_changed() -> RequestError:
+    """Returns the error after too many attempts."""
+    return RequestError(
+        Status.ABORTED, "KEY_CHANGED", "others keep changing the keys; try again", {"applied": "no"}
+    )

@@ -1,0 +1,181 @@
+"""Describes the API as OpenAPI 3.1 does (https://spec.openapis.org/oas/v3.1.1), from the types of its endpoints."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+import msgspec
+from aiohttp import web
+
+from coordinator import __version__
+from coordinator.access.browsers import PAGE_TOKEN, SAFE_METHODS
+from coordinator.http_framework.calls import HttpCall
+from coordinator.http_framework.endpoints import PREFIX, Endpoint
+from coordinator.http_framework.failures import Problem
+
+REFERENCE = "#/components/schemas/{name}"
+JSON = "application/json"
+
+_HEADERS = {
+    "If-Match": 'Only if the revision or `etag` is one of these: `"7"`, `"7", "8"`, or `*` for any.',
+    "If-None-Match": "Only if the key is at none of these revisions; `*`: only if it does not exist.",
+    "Last-Event-ID": "Continue after this event, in place of `from`.",
+    PAGE_TOKEN: "Only for requests of browsers: the `page_token` of `/api/v1/me`.",
+}
+_STATUSES = {
+    200: "Success.",
+    201: "Something was created.",
+    304: "The client has this already.",
+    409: "Only a part was done.",
+}
+
+Document = dict[str, Any]
+References = Mapping[Any, Document]
+"""The references to the schemas of types."""
+
+
+class Description:
+    """The endpoint that returns the description."""
+
+    def __init__(self, endpoints: Iterable[Endpoint]) -> None:
+        self.endpoint = Endpoint("GET", "/openapi.json", self.read, public=True, about_node=True)
+        self._endpoints = (*endpoints, self.endpoint)
+        self._document: Document = {}
+
+    async def read(self, call: HttpCall) -> Document:
+        """Returns this description."""
+        if not self._document:
+            self._document = describe(self._endpoints)
+        return self._document
+
+
+def describe(endpoints: Sequence[Endpoint]) -> Document:
+    """Returns the description of endpoints."""
+    kinds: dict[Any, None] = {Problem: None}
+    for endpoint in endpoints:
+        kinds |= dict.fromkeys(filter(_is_struct, (endpoint.body, *endpoint.replies)))
+    # Types of the same name get longer names.
+    found, schemas = msgspec.json.schema_components(tuple(kinds), ref_template=REFERENCE)
+    references = dict(zip(kinds, found, strict=True))
+    paths: dict[str, Document] = {}
+    names = set[str]()
+    for endpoint in endpoints:
+        name = endpoint.handler.__name__
+        if name in names:
+            # The other path for keys.
+            name += "_by_name"
+        names.add(name)
+        path = paths.setdefault(PREFIX + re.sub(r"\{/(\w+)\}", r"/{\1}", endpoint.path), {})
+        path[endpoint.method.lower()] = _operation(endpoint, name, references)
+    return {
+        "openapi": "3.1.0",
+        "info": {
+            "title": "Coordinator",
+            "version": __version__,
+            "description": "Keys, changes and services of a cluster. Every node answers.",
+        },
+        "paths": paths,
+        "components": {
+            "schemas": schemas,
+            "securitySchemes": {
+                "token": {"type": "http", "scheme": "bearer"},
+                "password": {"type": "http", "scheme": "basic"},
+            },
+        },
+        # The first one: if no users are set up.
+        "security": [{}, {"token": []}, {"password": []}],
+    }
+
+
+def _is_struct(kind: Any) -> bool:
+    return isinstance(kind, type) and issubclass(kind, msgspec.Struct)
+
+
+def _operation(endpoint: Endpoint, name: str, references: References) -> Document:
+    summary, _, description = inspect.cleandoc(endpoint.handler.__doc__ or "").partition("\n\n")
+    operation: Document = {
+        "operationId": name,
+        "summary": " ".join(summary.split()),
+        "parameters": [*_parameters(endpoint), *_header_parameters(endpoint)],
+        "responses": _responses(endpoint, references),
+    }
+    if description:
+        operation["description"] = " ".join(description.split())
+    if endpoint.public:
+        operation["security"] = []
+    if endpoint.body is not None:
+        content = _content(endpoint, endpoint.body, references)
+        operation["requestBody"] = {"required": True, "content": content}
+    return operation
+
+
+def _parameters(endpoint: Endpoint) -> Iterator[Document]:
+    if endpoint.query is None:
+        return
+    document = msgspec.json.schema(endpoint.query)
+    schema = document["$defs"][endpoint.query.__name__]
+    for name, field in schema["properties"].items():
+        in_path = name in endpoint.pattern.groupindex
+        field = _simplified(field)
+        description = field.pop("description", "")
+        yield {
+            "name": name,
+            "in": "path" if in_path else "query",
+            "required": in_path or name in schema.get("required", ()),
+            "schema": field,
+            **({"description": description} if description else {}),
+        }
+
+
+def _simplified(field: Document) -> Document:
+    """Returns the schema of a parameter: without null, which can't be sent, and with bytes as they are written."""
+    field = dict(field)
+    if field.get("default", 0) is None:
+        del field["default"]
+    for one in field.pop("anyOf", ()):
+        if one != {"type": "null"}:
+            field |= one
+    if field.pop("contentEncoding", None) and "minLength" in field:
+        # That in the schema is the length in base64.
+        field["minLength"] = 1
+    return field
+
+
+def _header_parameters(endpoint: Endpoint) -> Iterator[Document]:
+    page = () if endpoint.method in SAFE_METHODS else (PAGE_TOKEN,)
+    for name in (*endpoint.headers, *page):
+        yield {
+            "name": name,
+            "in": "header",
+            "schema": {"type": "string"},
+            "description": _HEADERS[name],
+        }
+
+
+def _content(endpoint: Endpoint, kind: Any, references: References) -> Document:
+    if kind in references:
+        return {JSON: {"schema": references[kind]}}
+    if kind == Document:
+        return {JSON: {"schema": {"type": "object"}}}
+    return {media_type: {} for media_type in endpoint.media_types}
+
+
+def _responses(endpoint: Endpoint, references: References) -> Document:
+    content: Document = {}
+    for kind in endpoint.replies:
+        # Beside a document, a `web.Response` is one without content.
+        if kind is not web.Response or len(endpoint.replies) == 1:
+            content |= _content(endpoint, kind, references)
+    found: Document = {
+        str(status): {
+            "description": _STATUSES[status],
+            **({} if status == 304 else {"content": content}),
+        }
+        for status in endpoint.statuses
+    }
+    problem = {JSON: {"schema": references[Problem]}}
+    found["default"] = {"description": "The request failed.", "content": problem}
+    return found

@@ -1,0 +1,1 @@
+"""Defines how plug-ins, which are the gateways, the features and the health checks, attach to a node."""
