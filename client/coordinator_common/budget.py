@@ -57,6 +57,6 @@ def is_limited() -> bool:
 
 
 def spend(steps: int) -> None:
-    """Counts work against the budget of the innermost `limited`, if there is one. Raises OverBudget."""
+    """Counts work against the budget of the innermost `limited` block, if there is one. Raises OverBudget."""
     if (budget := _current.get()) is not None:
         budget.spend(steps)

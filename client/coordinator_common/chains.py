@@ -1,10 +1,10 @@
-"""Builds chains of certificates, and judges their dates and purposes, for nodes, agents and the library alike.
+"""Builds certificate chains and checks their validity dates and key usage, for nodes, agents and the library.
 
-OpenSSL judges the peer in each full handshake. This module applies the same rules where there is no such handshake: to
-a program's own files, to resumed sessions, and for warnings. As in etcd, every certificate in a CA file is a trust
-anchor. `Authorities.up_to_roots` describes the one exception.
+OpenSSL verifies the peer's certificate in each full handshake. This module applies the same rules where there is no
+such handshake: to a program's own files, to resumed sessions, and for warnings. As in etcd, every certificate in a CA
+file is a trust anchor. `Authorities.up_to_roots` describes the one exception.
 
-A parameter named `shown` holds the certificates that a program presents in a handshake, with its own one first.
+A parameter named `shown` holds the certificates that a program presents in a handshake, with its own certificate first.
 """
 
 from __future__ import annotations
@@ -25,27 +25,34 @@ Chain = Sequence[Certificate]
 
 
 def trust(context: ssl.SSLContext, authorities: str | os.PathLike[str]) -> None:
-    """Makes every certificate in a file a trust anchor, even without its root. Raises OSError."""
+    """Makes every certificate in a file a trust anchor, even if the file lacks its root CA. Raises OSError."""
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.load_verify_locations(authorities)
 
 
 @dataclass(frozen=True)
 class Authorities:
-    """The certificates in a file of authorities."""
+    """The trusted certificates in a CA file."""
 
     certificates: Sequence[Certificate] = ()
     is_signed_by: Callable[[Certificate, Certificate], bool] = lambda certificate, issuer: True
-    """Checks a signature. By default, names alone link a chain, which is enough only for a program's own files."""
+    """The function that checks whether a certificate was signed by an issuer.
+
+    The default accepts every signature, so names alone link a chain. That is safe only for a program's own files.
+    """
     up_to_roots: bool = False
     """Whether a peer's chain is verified up to its root if the file has the whole chain.
 
-    The dates and constraints of all authorities in that chain then apply. The `rootless` certificates stay anchors.
+    If so, the validity dates and constraints of all CAs in that chain apply. The `rootless` certificates remain trust
+    anchors.
     """
 
     @cached_property
     def rootless(self) -> frozenset[Certificate]:
-        """The certificates that don't lead to a root in the file, neither themselves nor through another version."""
+        """The certificates whose chain does not reach a root CA within the file.
+
+        A certificate also reaches a root if another certificate with the same subject and key does.
+        """
         rooted = [each for each in self.certificates if each.is_root]
         rest = {each for each in self.certificates if not each.is_root}
         while rooted and rest:
@@ -56,7 +63,7 @@ class Authorities:
         return frozenset(rest)
 
     def links(self, certificate: Certificate, issuer: Certificate) -> bool:
-        """Returns whether one certificate has issued another."""
+        """Returns whether `issuer` has issued `certificate`."""
         return certificate.issuer == issuer.subject and self.is_signed_by(certificate, issuer)
 
     def chain_of_peer(self, shown: Chain) -> list[Certificate]:
@@ -67,7 +74,7 @@ class Authorities:
         return chain
 
     def needed_of(self, shown: Chain) -> list[Certificate]:
-        """Returns the part of a presented chain that a peer with these authorities needs.
+        """Returns the part of a presented chain that a peer needs if it trusts these CAs.
 
         That part ends below the first trusted root, so it leaves out a cross-signed copy of the root.
         """
@@ -78,9 +85,10 @@ class Authorities:
         return chain
 
     def chain_of(self, shown: Chain) -> list[Certificate]:
-        """Returns the chain from the first certificate to its nearest trust anchor, or as far as it leads.
+        """Returns the chain from the first certificate to its nearest trust anchor.
 
-        The other certificates may be in any order, and need not belong to it.
+        If an issuer is missing, the chain ends early. The other certificates in `shown` may be in any order, and need
+        not belong to the chain.
         """
         chain = list(shown[:1])
         intermediates = [each for each in shown[1:LENGTH_MAX] if each.is_authority]
@@ -89,21 +97,24 @@ class Authorities:
             if issuer is None:
                 break
             chain.append(issuer)
-            # An authority that changes its key appears twice in a chain. Allowing no more than that limits the number
-            # of signatures that a peer can make us verify.
+            # A CA that changes its key appears twice in a chain. Allowing no more than that limits the number of
+            # signatures that a peer can make us verify.
             if sum(each.subject == issuer.subject for each in chain) > 1:
                 intermediates = [each for each in intermediates if each.subject != issuer.subject]
         return chain
 
     def extended(self, chain: Chain) -> list[Certificate]:
-        """Returns a chain followed by the authorities above its end, as far as the file has them."""
+        """Returns the chain extended towards its root, with as many of the further issuers as the CA file has."""
         longer = list(chain)
         while longer and (issuer := self._next(longer, self.certificates)):
             longer.append(issuer)
         return longer
 
     def _next(self, chain: Chain, candidates: Sequence[Certificate]) -> Certificate | None:
-        """Returns the issuer of a chain's end. Of several versions, it is the valid one that lasts longest."""
+        """Returns the issuer of the chain's last certificate, or None if the chain can't be extended.
+
+        Among several matching candidates, it prefers a currently valid certificate, and then the latest expiry.
+        """
         last, now_s = chain[-1], time.time()
         named = [each for each in candidates if each.subject == last.issuer and each not in chain]
         if (
@@ -116,7 +127,10 @@ class Authorities:
         return next((each for each in named if self.is_signed_by(last, each)), None)
 
     def faults_of_own(self, shown: Chain, purposes: Sequence[Purpose]) -> list[str]:
-        """Returns why peers would refuse a program's own certificate, with or without these authorities."""
+        """Returns the reasons why peers would refuse a program's own certificate.
+
+        It checks both the chain that the program sends and the chain that can be built with these CAs.
+        """
         return _faults(self.needed_of(shown), purposes) + _faults(self.chain_of(shown), purposes)
 
     def _fault_of_trusted(self, trusted: Certificate, purposes: Sequence[Purpose]) -> str:
@@ -125,14 +139,14 @@ class Authorities:
         return next(filter(None, faults), "")
 
     def fault(self, purposes: Sequence[Purpose]) -> str:
-        """Returns why no peer would be accepted, or an empty string if one of the authorities is usable."""
+        """Returns why no peer would be accepted, or an empty string if at least one of the CAs is usable."""
         faults = [self._fault_of_trusted(each, purposes) for each in self.certificates]
         return faults[0] if faults and all(faults) else ""
 
     def loss_since(self, before: Authorities, purposes: Sequence[Purpose]) -> str:
-        """Returns why these authorities must not replace those in `before`, or an empty string if they may.
+        """Returns why these CAs must not replace the CAs in `before`, or an empty string if they may.
 
-        Removing an authority is allowed. Replacing a usable authority by an unusable one is not.
+        Removing a CA is allowed. Replacing a usable CA by an unusable CA is not allowed.
         """
         usable, were_usable = (
             {
@@ -191,5 +205,5 @@ def fault_of_link(certificate: Certificate, purposes: Sequence[Purpose], *, issu
 
 
 def spell_time(time_s: float) -> str:
-    """Returns a date of a certificate for a message."""
+    """Formats a certificate's start or expiry time for a message."""
     return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(time_s))

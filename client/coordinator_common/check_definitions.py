@@ -1,7 +1,7 @@
 """Parses and validates the health checks in the definition of an instance (docs/reference/keys.md has the fields).
 
-Clients may write any definition, so each error has a message for users. The client library refuses the same errors when
-a program declares a check.
+Any client can store an invalid definition, so each error has a message that is meant for users. The client library
+applies the same validation when a program declares a check.
 """
 
 from __future__ import annotations
@@ -60,11 +60,11 @@ class HttpTarget(msgspec.Struct, frozen=True):
     tls_verify: bool
     body: str = ""
     warning_status: int = 0
-    """The status code that means `warning`; 0 if no code does."""
+    """The HTTP status code that gives the result `warning`. 0 means that there is no such code."""
     redirects: bool = False
     """Whether redirects are followed."""
     server_name: str = ""
-    """The name that the server's certificate must have; empty means the same as `host`."""
+    """The name that the server's certificate must have. If it is empty, `host` is used."""
 
     @property
     def authority(self) -> str:
@@ -116,7 +116,7 @@ class Check(msgspec.Struct, frozen=True):
     """A valid check."""
 
     target: Target | None
-    """What the nodes probe; None for a TTL check, whose result the service itself reports, and for an alias."""
+    """The target that the nodes probe. It is None for an alias, and for a TTL check, which the service reports."""
     interval_s: float
     timeout_s: float
     failures_before_critical: int
@@ -133,7 +133,7 @@ class Check(msgspec.Struct, frozen=True):
 def parse_check(fields: Mapping[str, Any], address: str, port: int, interval_ms_min: int) -> Check:
     """Parses the fields of a check, and ignores unknown fields. Raises InvalidCheck.
 
-    `address` and `port` are the instance's. The check probes them unless its fields name another host or port.
+    `address` and `port` belong to the instance. The check probes them unless its fields name another host or port.
     """
     kind = fields.get("kind")
     if kind != "alias" and (not isinstance(kind, str) or kind not in _TARGETS):

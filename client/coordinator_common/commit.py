@@ -13,13 +13,16 @@ STAMP = "commit.txt"
 
 
 def with_commit(version: str) -> str:
-    """Returns the version with the commit appended, such as 0.3.0+g1a2b3c4d; unchanged if the commit is unknown."""
+    """Appends the commit to a version, as in 0.3.0+g1a2b3c4d. Appends nothing if the commit is unknown."""
     commit = find_commit(Path(__file__).parent)
     return f"{version}+g{commit[:8]}" if commit else version
 
 
 def find_commit(package: Path) -> str:
-    """Returns the commit of the folder `coordinator_common`, in a distribution or a checkout; empty if unknown."""
+    """Returns the commit of a distribution or checkout, or an empty string if it is unknown.
+
+    `package` is the path of the folder `coordinator_common`.
+    """
     found, top = _read(package / STAMP), package.parent.parent
     # Ask git only in Coordinator's own checkout: the library may have been copied into another project's repository.
     if not found and _read(top / "client" / "hatch_build.py"):
@@ -29,7 +32,7 @@ def find_commit(package: Path) -> str:
 
 def _head(checkout: Path) -> str:
     """Returns the commit at HEAD. It reads git's files directly, because running git would delay every start."""
-    # In a worktree or a submodule, .git is a file that names the folder.
+    # In a worktree or a submodule, .git is a file that holds the path of the real git folder.
     git = checkout / (_read(checkout / ".git").removeprefix("gitdir: ") or ".git")
     head = _read(git / "HEAD")
     if not head.startswith("ref: "):

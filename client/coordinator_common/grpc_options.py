@@ -3,7 +3,7 @@
 MESSAGE_SIZE_BYTES_MAX = 16 * 1024 * 1024
 
 # With pings, a node that disappeared silently is noticed within seconds, also on idle connections. Each client has its
-# own connections, so that it is not delayed by the back-off of another one.
+# own connections, so that it is not delayed by the back-off of another client.
 CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_send_message_length", MESSAGE_SIZE_BYTES_MAX),
     ("grpc.max_receive_message_length", MESSAGE_SIZE_BYTES_MAX),
@@ -13,7 +13,8 @@ CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.http2.ping_timeout_ms", 3_000),
     ("grpc.keepalive_permit_without_calls", 1),
     ("grpc.http2.max_pings_without_data", 0),
-    # A fixed window bounds what a stream buffers for a slow reader; grpcio's own grows with the round-trip time.
+    # A fixed window bounds what a stream buffers for a slow reader. The default window of grpcio grows with the
+    # round-trip time.
     ("grpc.http2.bdp_probe", 0),
     ("grpc.http2.lookahead_bytes", 4 * 1024 * 1024),
     ("grpc.initial_reconnect_backoff_ms", 50),

@@ -1,8 +1,8 @@
 """Maps between the permissions of a role and purposes (permission presets such as `--locks`; see `purposes.py`).
 
-`coordctl` and the nodes use it to find the purposes that a role has, and the permissions to grant or revoke for a
-purpose. Only permissions for one key or for a prefix can be parts of a purpose. Functions raise InvalidArgument if a
-name is invalid.
+`coordctl` and the nodes use this module to find the purposes that a role has, and the permissions to grant or revoke
+for a purpose. Only permissions for one key or for a prefix can be parts of a purpose. Functions raise InvalidArgument
+if a name is invalid.
 """
 
 from __future__ import annotations

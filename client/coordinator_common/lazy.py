@@ -1,7 +1,7 @@
 """Imports parts of the library when they are first used, so that a program only loads what it needs.
 
-Only calls of the program may cause such an import. Background work and the handling of failures must not: they have to
-go on when the process can't open a file.
+Such an import may happen only during a call that the program makes. Background work and error handling must not import
+anything, because they have to keep working when the process can't open a file.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Any
 FORK_WAIT_S_MAX = 5.0
 
 _importers: list[int] = []
-"""The threads that are importing a part."""
+"""The threads that are currently importing a part of the library."""
 
 
 @contextlib.contextmanager
@@ -28,7 +28,7 @@ def importing() -> Iterator[None]:
     try:
         yield
     finally:
-        with contextlib.suppress(ValueError):  # A signal handler has forked meanwhile.
+        with contextlib.suppress(ValueError):  # A fork in a signal handler clears the list.
             _importers.remove(thread)
 
 
@@ -44,7 +44,7 @@ if hasattr(os, "register_at_fork"):  # not on Windows, which has no forks
 
 
 class Module:
-    """Stands for a module, which is imported when one of its names is used.
+    """A proxy that imports a module when one of the module's attributes is used.
 
     A `name` that begins with a dot is relative to `coordinator_client`.
     """

@@ -10,7 +10,10 @@ from contextvars import ContextVar
 from typing import Any
 
 postponement = ContextVar[Callable[[Callable[[], None]], None] | None]("postponement", default=None)
-"""While a thread works for a waiting caller, this function passes its log calls to that caller; see `handover`."""
+"""The function that passes a thread's log calls to the waiting caller for which the thread works, or None.
+
+See `coordinator_client._process.handover`.
+"""
 
 
 class _Log(logging.LoggerAdapter[logging.Logger]):

@@ -48,7 +48,7 @@ class Part(NamedTuple):
         return "{name}" not in self.pattern
 
     def keys(self, name: str, layout: Layout) -> Keys:
-        """Returns the keys for a name."""
+        """Returns the keys that this part covers if its purpose is granted for `name`."""
         key = self.pattern.removesuffix("*").format_map({**LAYOUT, **layout, "name": name})
         return Keys(key.encode(errors="surrogateescape"), self.pattern.endswith("*"))
 
@@ -154,7 +154,7 @@ _OWN_KEYS = Part(READ_WRITE, "/{name}/*")
 REGISTER = Purpose(
     "register",
     "SERVICE",
-    "Register as instances of this service.",
+    "Permission to register instances of this service.",
     _parts(
         READ_WRITE,
         *(
@@ -167,7 +167,8 @@ REGISTER = Purpose(
 MACHINE = Purpose(
     "machine",
     "NODE",
-    "Set the address, checks and maintenance of this machine, for all services on it.",
+    "Permission to set the address, health checks and maintenance mode of this machine, which affect all services on "
+    "it.",
     _parts(
         READ_WRITE,
         services.MACHINES + "{name}",
@@ -180,24 +181,27 @@ MACHINE = Purpose(
 DISCOVER = Purpose(
     "discover",
     "SERVICE",
-    "Find the instances of this service.",
+    "Permission to find the instances of this service.",
     _parts(READ, f"{_SERVICE}*"),
     _service,
 )
 DISCOVER_ALL = Purpose(
-    "discover-all", "", "Find the instances of all services.", _parts(READ, f"{services.ROOT}*")
+    "discover-all",
+    "",
+    "Permission to find the instances of all services.",
+    _parts(READ, f"{services.ROOT}*"),
 )
 CONFIG = Purpose(
     "config",
     "PATH",
-    "Read the keys below this path.",
+    "Permission to read the keys below this path.",
     _parts(READ, "{name}/*"),
     _folder,
 )
 LOCKS = Purpose(
     "locks",
     "NAME",
-    "Use the locks, elections, semaphores, barriers and counters NAME and NAME.*.",
+    "Permission to use the locks, elections, semaphores, barriers and counters named NAME or NAME.*.",
     (
         *_folders("locks", "elections", "semaphores", "double-barriers"),
         *_named("barriers", "counters"),
@@ -207,21 +211,21 @@ LOCKS = Purpose(
 QUEUES = Purpose(
     "queues",
     "NAME",
-    "Use the queues NAME and NAME.*.",
+    "Permission to use the queues named NAME or NAME.*.",
     _folders("queues", "priority-queues"),
     _word,
 )
 TOPICS = Purpose(
     "topics",
     "NAME",
-    "Publish and subscribe to the topics and channels NAME and NAME.*.",
+    "Permission to publish and subscribe to the topics and channels named NAME or NAME.*.",
     (*_folders("topics"), *_named("channels")),
     _word,
 )
 FLAGS = Purpose(
     "flags",
     "NAME",
-    "Evaluate and change the feature flags NAME, NAME.* and NAME/*.",
+    "Permission to evaluate and change the feature flags named NAME, NAME.* or NAME/*.",
     (
         *_named("flags", "flags-evaluated"),
         *_parts(READ_WRITE, "/flags/{name}/*", "/flags-evaluated/{name}/*"),
@@ -231,7 +235,8 @@ FLAGS = Purpose(
 SETTINGS = Purpose(
     "settings",
     "APPLICATION",
-    "Read and change the settings of this application, read the shared ones, and report their use.",
+    "Permission to read and change this application's configuration, to read the configuration that all applications "
+    "share, and to report which version a program uses.",
     (
         Part(READ_WRITE, "/config/{name}/*"),
         *_parts(READ, "/config/application/*", "/system/schemas/config/{name}/*"),
@@ -242,14 +247,14 @@ SETTINGS = Purpose(
 ZNODES = Purpose(
     "znodes",
     "PATH",
-    "Use this znode, and those below it.",
+    "Permission to read and write this znode and all znodes below it.",
     _parts(READ_WRITE, "{zookeeper_prefix}/{name}", "{zookeeper_prefix}/{name}/*"),
     _path,
 )
 CONSUL_KEYS = Purpose(
     "consul-keys",
     "PATH",
-    "Use the keys below this path in Consul's key-value store.",
+    "Permission to read and write the keys below this path in Consul's key-value store.",
     _parts(READ_WRITE, "{consul_prefix}{name}/*"),
     _path,
 )
@@ -267,7 +272,8 @@ _OF_AN_APPLICATION = (
 APP = Purpose(
     "app",
     "NAME",
-    "All that an application needs: the keys below /NAME/, the settings of its service, and "
+    "All permissions that an application needs: access to the keys below /NAME/ and to the settings of the service "
+    "NAME, plus "
     f"{', '.join(f'--{each.option}' for each in _OF_AN_APPLICATION)} with this name.",
     (
         _OWN_KEYS,

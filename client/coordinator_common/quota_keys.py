@@ -48,5 +48,5 @@ def read_quota(value: bytes, kind: type[QuotaT]) -> QuotaT | None:
 
 
 def key_of(prefix: bytes, user: str) -> bytes:
-    """Returns the key that stores the quota of a prefix, or else that of a user."""
+    """Returns the key that stores the quota of `prefix`, or the quota of `user` if `prefix` is empty."""
     return PREFIXES + prefix if prefix else USERS + user.encode()

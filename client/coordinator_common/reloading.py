@@ -1,4 +1,4 @@
-"""Decides when the files for TLS are read again, and whether the new ones may replace those in use."""
+"""Decides when TLS files are reloaded, and whether the new files may replace the files in use."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from coordinator_common.chains import Authorities, Chain, as_sent
 from coordinator_common.x509 import Purpose
 
 RETRY_SHARE = 0.01
-"""The share of the time that is spent on repeating a failed reload while the files look unchanged."""
+"""The fraction of time that may be spent on retrying a failed reload while the files look unchanged."""
 RETRY_S_MAX = 5.0
 
 File = str | os.PathLike[str]
@@ -20,14 +20,14 @@ _Stamp = tuple[int, int, int, int] | None
 
 @dataclass(frozen=True)
 class Certificates:
-    """A program's own chain and the authorities that it trusts, with the names of their files. Both may be empty."""
+    """A program's own certificate chain and its trusted CAs, with their file names. Either may be empty."""
 
     own: Chain
     own_file: File | None
     authorities: Authorities
     authorities_file: File | None
     purposes: Sequence[Purpose]
-    """The roles that the program has in handshakes."""
+    """The roles that the program has in TLS handshakes: server, client or both."""
 
     @property
     def _purposes_of_peers(self) -> list[Purpose]:
@@ -45,10 +45,10 @@ class Certificates:
         return self.authorities.fault(self._purposes_of_peers)
 
     def objection_to(self, new: Certificates) -> str:
-        """Returns why the `new` files must not replace those in use, or an empty string if they may.
+        """Returns why the `new` files must not replace the files in use, or an empty string if they may.
 
-        A fault that the files in use have too is accepted. Otherwise, an expired certificate would prevent every
-        change of the authorities.
+        A fault in the new files is accepted if the files in use have the same fault. Otherwise, an expired certificate
+        would prevent every change of the CAs.
         """
         if loss := new.authorities.loss_since(self.authorities, self._purposes_of_peers):
             return f"{new.authorities_file}: {loss}"
@@ -64,9 +64,10 @@ class Certificates:
 
 
 class Reloads:
-    """Notices that files have changed, and repeats a reload until it works. Create it before first reading them.
+    """Detects changed files, and schedules retries of a failed reload. Create it before first reading the files.
 
-    The cause of a failure can end without any change of the files, such as a date or a lack of file descriptors.
+    A retry can succeed without any change of the files: a certificate may have become valid, or the process may have
+    free file descriptors again.
     """
 
     def __init__(self, files: Sequence[File | None]) -> None:
@@ -89,7 +90,7 @@ class Reloads:
         return "" if self._look() == self._stamps else "the files changed while they were read"
 
     def end(self, error: str = "") -> bool:
-        """Records the outcome of a reload; returns whether it differs from the previous one."""
+        """Records the outcome of a reload; returns whether it differs from the previous outcome."""
         now_s = time.monotonic()
         self._retry_s = now_s + min(RETRY_S_MAX, (now_s - self._began_s) / RETRY_SHARE)
         before, self.error = self.error, error

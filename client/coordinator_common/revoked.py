@@ -1,7 +1,7 @@
 """The keys of revoked certificates, and how a certificate is named in them. docs/reference/keys.md specifies both.
 
-A certificate is known by its serial number and its issuer, as in a revocation list. A hash of the whole certificate
-would not do: whoever has a certificate can derive another valid ECDSA signature for it.
+A certificate is identified by its serial number and its issuer, as in a revocation list. A hash of the whole
+certificate would not do: whoever has a certificate can derive another valid ECDSA signature for it.
 """
 
 from __future__ import annotations
@@ -24,17 +24,20 @@ COPIES = "revoked"
 _SERIAL_NUMBER = re.compile("[0-9A-Fa-f]{1,40}")
 """A serial number in hexadecimal. It has at most 20 bytes (RFC 5280, section 4.1.2.2)."""
 _UNIQUE_SERIAL_BITS = 56
-"""Longer serial numbers are random. Shorter ones are counted, so different authorities use the same ones."""
+"""Serial numbers with more bits than this are taken to be random, and therefore unique.
+
+Shorter serial numbers come from a counter, so different CAs issue the same numbers.
+"""
 
 
 @dataclass(frozen=True)
 class Identity:
-    """What identifies a certificate."""
+    """The fields that identify a certificate."""
 
     serial: str
     id: str
     name: str
-    """The common name of its subject."""
+    """The common name of the certificate's subject."""
     is_authority: bool
 
     def copy_beside(self, file: Path) -> Path:
@@ -43,14 +46,15 @@ class Identity:
 
 
 def is_among(id: str, ids: Container[str]) -> bool:
-    """Returns whether revoking `ids` revokes the certificate with an id."""
+    """Returns whether `ids` contains a certificate's `id`, either in full or as its serial number alone."""
     return id in ids or id.partition("-")[0] in ids
 
 
 def is_revocable_issuer(issuer: x509.Certificate) -> bool:
-    """Returns whether revoking its serial number revokes an authority, and so all that it has signed.
+    """Returns whether a CA can be revoked by its serial number, which also revokes all certificates that it signed.
 
-    That can't be undone, so it must not happen because a user's certificate has the same number.
+    Only an intermediate CA with a unique serial number can be revoked. Revoking a CA can't be undone, so it must not
+    happen by accident, when a user's certificate with the same serial number is revoked.
     """
     return not issuer.is_root and is_unique(issuer.serial)
 

@@ -32,11 +32,11 @@ VERSIONS_MAX = 100
 PRESUMED_MS_MAX = 300_000
 """A program that does not name its run may count as the same run for this long after its session has ended."""
 STOPPING_STATUSES = ("draining", "critical")
-"""Programs often stop with these statuses. A restarted program that inherited one would never get calls."""
+"""Programs often stop with these statuses. A restarted program that inherited such a status would never get calls."""
 FINAL_DRAIN = InstanceState("draining", "its program is stopping")
 """The state of a run that was told to stop. Its note marks the instance as one that never gets calls again."""
 RESUMES = "resumes"
-"""The name of a field in a guarded state. It has a healthy status that an operator has set meanwhile.
+"""The name of a field in a guarded state. It holds a healthy status that an operator set during the guard.
 
 That status takes effect only when the run registers again.
 """

@@ -1,7 +1,8 @@
 """Reads the values of the keys below /services/, for the server and the client library (docs/reference/keys.md).
 
-Any client may write these keys, with any value. An invalid definition is no instance, an invalid state is `unknown`, an
-invalid result is `critical`, and an invalid proxy is ignored. Nothing here raises.
+Any client may write these keys, with any value. An invalid definition defines no instance, an invalid state is read as
+`unknown`, an invalid check result is read as `critical`, and an invalid proxy is ignored. No function in this module
+raises an exception.
 """
 
 from __future__ import annotations

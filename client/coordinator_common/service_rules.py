@@ -31,7 +31,7 @@ NODES = "consul-nodes"
 MACHINES = "/system/machines/"
 """A user owns a machine if the user may write the key that consists of this prefix and the machine's portable name.
 
-Only the right matters: no such key is stored.
+Only the permission matters: no such key is stored.
 """
 
 _ROOT = ROOT.encode()
@@ -68,7 +68,7 @@ def portable_prefix(prefix: str) -> str:
 
 
 def prefix_fault(prefix: str) -> str | None:
-    """Returns why a text is no prefix of the names of services; None if it is one."""
+    """Returns why a text is not a valid prefix of service names, or None if it is valid."""
     if not prefix or (len(prefix) <= 63 and re.fullmatch(r"[A-Za-z0-9][!-.0-~ ]*", prefix)):
         return None
     return "must begin with a letter or digit, and have at most 63 characters of ASCII, without /"
@@ -91,7 +91,7 @@ def usable(instances: Iterable[RatedT]) -> tuple[RatedT, ...]:
     """Returns the instances that should get calls: the healthy ones, or the spare ones if none is healthy.
 
     A spare instance lost its session together with most instances of its service, and the cluster keeps it for a while.
-    It probably still works, because a network failure is more likely than so many crashes.
+    It probably still works, because a network failure is more likely than a crash of most instances at once.
     """
     listed = tuple(instances)
     return tuple([each for each in listed if each.healthy] or [e for e in listed if e.spare])
@@ -200,7 +200,7 @@ def label_fault(value: object) -> str | None:
 ADDRESS_PATTERN = re.compile(r"[A-Za-z0-9_.:%-]{1,253}")
 PORT_MAX = 65_535
 WEIGHT_DEFAULT = 1
-"""The weight of an instance that specifies none."""
+"""The weight of an instance that specifies no weight."""
 WEIGHT_MAX = 65_535
 TAGS_MAX = 64
 PORTS_MAX = 32

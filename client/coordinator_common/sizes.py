@@ -1,4 +1,4 @@
-"""Sizes in messages for people. Programs get exact numbers, in JSON and in the details of errors."""
+"""Formats sizes in messages for people. Programs get exact numbers, in JSON and in the details of errors."""
 
 from __future__ import annotations
 

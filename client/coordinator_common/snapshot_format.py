@@ -27,7 +27,7 @@ FLOOR = b"floor"
 """The name of the counter that stores the floor.
 
 Sequential keys get their numbers from a counter of their parent prefix. If a parent has no counter, its numbers start
-at the floor. No parent has this name, because the name does not end with a slash.
+at the floor. The name can't collide with a parent, because it does not end with a slash.
 """
 CONTAINER = -1
 SYSTEM = "\0system"
@@ -36,7 +36,7 @@ CONSUL_SESSIONS = b"/system/consul/sessions/"
 
 
 class Stamp(msgspec.Struct, frozen=True, gc=False, array_like=True):
-    """Who made a change, and when."""
+    """The author and the time of a change."""
 
     author: str
     """The name of a user or of a client's certificate; `SYSTEM` for a member of the cluster; empty if unknown."""
@@ -55,8 +55,8 @@ class Acl(msgspec.Struct, frozen=True, gc=False, array_like=True):
 class Znode(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """The ZooKeeper metadata of a key, in addition to the key's value and session.
 
-    The znode's revisions and versions can differ from the key's: a new ACL is no change of the data, and one revision
-    can change a znode several times.
+    The znode's revisions and versions can differ from the key's: a new ACL does not count as a change of the data, and
+    one revision can change a znode several times.
     """
 
     czxid: int
@@ -123,7 +123,7 @@ class ZnodeStep(msgspec.Struct, frozen=True, gc=False, array_like=True):
     key: bytes
     acl: tuple[Acl, ...] = ()
     parent_acl: tuple[Acl, ...] = ()
-    """The ACL of the parent. It is empty for new data, because the parent's watchers are not told of that."""
+    """The ACL of the parent. It is empty if only the data changed, as the parent's watchers are not notified."""
 
 
 class Folder(msgspec.Struct, frozen=True, gc=False, array_like=True):

@@ -61,7 +61,7 @@ class Tls:
 
 @dataclass(frozen=True)
 class _Loaded:
-    """One version of the files. Its `reloads` does not change once other threads can see it."""
+    """The TLS files as they were loaded at one time. `reloads` never changes once other threads can see it."""
 
     reloads: Reloads
     files: tuple[bytes | None, ...]
@@ -69,10 +69,11 @@ class _Loaded:
 
 
 class CurrentContext:
-    """An `SSLContext` that follows the files: after one has changed, new connections use the new content.
+    """Provides an `SSLContext` that is reloaded when a TLS file changes, so that new connections use the new files.
 
-    It has no lock, which a fork, a finalizer or a signal handler could find taken. Each caller that sees a change reads
-    the files itself, and stores the result together with their stamps. So the next caller notices an outdated result.
+    The class uses no lock, because a forked child, a finalizer or a signal handler could deadlock on it. Instead, each
+    caller that sees a change reads the files itself, and stores the result together with the files' `stat` data. If it
+    stores an outdated result, the next caller notices that and reloads.
     """
 
     def __init__(self, tls: Tls) -> None:
@@ -89,7 +90,7 @@ class CurrentContext:
     def get(self, force: bool = False) -> ssl.SSLContext:
         """Returns the context for a new connection. Files that can't be used don't replace usable ones.
 
-        With `force`, it reads them even if they look unchanged.
+        With `force`, the files are read again even if they look unchanged.
         """
         return self._current(force).context
 
@@ -150,7 +151,7 @@ def secured(tls: Tls) -> Secured:
 
 
 def fault_of_own_certificate(tls: Tls) -> str:
-    """Returns why nodes would refuse the certificate in `cert_file`; empty: the files don't show a reason."""
+    """Returns why nodes would refuse the certificate in `cert_file`, or an empty string if no reason is known."""
     try:
         return _certificates(tls, _read_files(tls)).fault_of_own()
     except InvalidArgument:
@@ -196,7 +197,7 @@ def _make_context(tls: Tls) -> ssl.SSLContext:
 
 
 def _trust_public_authorities(context: ssl.SSLContext) -> None:
-    """Trusts the authorities that gRPC trusts by default."""
+    """Trusts the CAs that gRPC trusts by default."""
     chosen = os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH")
     package = importlib.util.find_spec("grpc")
     included = (

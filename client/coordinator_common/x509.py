@@ -30,7 +30,10 @@ _PURPOSES: dict[Purpose, tuple[bytes, int]] = {
     "server": (b"\x2b\x06\x01\x05\x05\x07\x03\x01", 0xA8),
     "client": (b"\x2b\x06\x01\x05\x05\x07\x03\x02", 0x88),
 }
-"""The extended key usage of each purpose, and the bits of the key usage of which OpenSSL demands one."""
+"""For each purpose, the OID of its extended key usage, and a mask of key usage bits.
+
+OpenSSL requires at least one bit of the mask to be set.
+"""
 _SIGNS_CERTIFICATES = 0x04
 _EMPTY = bytes([_SEQUENCE, 0])
 _TRUE = (0x01, b"\xff")
@@ -44,9 +47,9 @@ class Certificate:
     """The certificate, followed by OpenSSL's trust settings if its PEM block has any."""
     serial: int
     id: str
-    """Its serial number and a hash of its issuer, as in the keys of revoked certificates."""
+    """The certificate's serial number and a hash of its issuer, as in the keys of revoked certificates."""
     name: str
-    """The most specific common name of its subject."""
+    """The most specific common name of the certificate's subject."""
     subject: Name
     issuer: Name
     public_key: bytes
@@ -58,25 +61,25 @@ class Certificate:
     purposes_as_issuer: tuple[Purpose, ...]
     key_id: bytes
     issuer_key_id: bytes
-    """The identifiers of its own key and of its issuer's key. Each is empty if the certificate lacks it."""
+    """The identifiers of the certificate's key and of its issuer's key. A missing identifier is empty."""
     hosts: tuple[str, ...]
-    """The DNS names for which it is valid."""
+    """The DNS names for which the certificate is valid."""
     addresses: tuple[bytes, ...]
-    """The IP addresses for which it is valid, packed."""
+    """The IP addresses for which the certificate is valid, as packed bytes."""
     label: str
-    """A text by which people and members tell authorities apart. All releases compute the same one."""
+    """The common name with a short hash, by which people and members tell CAs apart. It is equal in all releases."""
 
     @property
     def is_root(self) -> bool:
-        """Whether it names itself as its issuer."""
+        """Whether the certificate names itself as its issuer."""
         return self.subject == self.issuer
 
     def is_version_of(self, other: Certificate) -> bool:
-        """Returns whether both have the same subject and key, and so vouch for the same certificates."""
+        """Returns whether two certificates have the same subject and key, and so are interchangeable as issuers."""
         return (self.subject, self.public_key) == (other.subject, other.public_key)
 
     def is_valid_at(self, time_s: float) -> bool:
-        """Returns whether a time is within its dates."""
+        """Returns whether a time is within the certificate's validity period."""
         return self.begins_s <= time_s < self.expires_s
 
 
@@ -114,7 +117,7 @@ def parse(der: bytes) -> Certificate:
             issuer_key_id=dict(_inner(extensions.get(_ISSUER_KEY_ID, _EMPTY))).get(
                 _KEY_IDENTIFIER, b""
             ),
-            # OpenSSL still takes the common names of a certificate without DNS names.
+            # As in OpenSSL, the common names serve as host names if the certificate has no DNS names.
             hosts=tuple(hosts or common_names),
             addresses=tuple(packed for tag, packed in alternatives if tag == _IP_ADDRESS),
             label=f"{common_names[0][:64] if common_names else 'authority'} ({mark})",
@@ -138,13 +141,13 @@ def parse_name(der: bytes) -> Name:
 
 
 def first_value(content: bytes) -> bytes:
-    """Returns the first of a run of DER values, including its tag and length. Raises IndexError."""
+    """Returns the first of several concatenated DER values, including its tag and length. Raises IndexError."""
     header_size = 2 + max(content[1] - 0x80, 0)
     return content[: header_size + len(_items(content)[0][1])]
 
 
 def _purposes(extensions: dict[bytes, bytes]) -> tuple[tuple[Purpose, ...], tuple[Purpose, ...]]:
-    """Returns what a certificate allows for itself, and as an issuer. A missing extension allows everything."""
+    """Returns the purposes that a certificate allows as a leaf, and as an issuer. A missing extension allows all."""
     usage, extended = extensions.get(_KEY_USAGE), extensions.get(_EXTENDED_KEY_USAGE)
     bits = 0xFF if usage is None else int.from_bytes(_items(usage)[0][1][1:2])
     named = None if extended is None else [oid for _, oid in _inner(extended)]
@@ -178,7 +181,7 @@ def _inner(sequence: bytes) -> list[tuple[int, bytes]]:
 
 
 def _items(content: bytes) -> list[tuple[int, bytes]]:
-    """Returns the tag and the content of each value in a run of DER values. Raises IndexError."""
+    """Returns the tag and the content of each of several concatenated DER values. Raises IndexError."""
     found, at = [], 0
     while at < len(content):
         tag, size = content[at], content[at + 1]

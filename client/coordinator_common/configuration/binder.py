@@ -73,7 +73,10 @@ class Binder:
         return value
 
     def _with_words(self, entry: SourceProperty, shape: Shape) -> SourceProperty:
-        """Splits a `.env` variable such as `DB_HOST` into the steps that it names in a shape. Other entries stay."""
+        """Splits a `.env` variable such as `DB_HOST` into the steps that it names in a shape.
+
+        Any other entry is returned unchanged.
+        """
         if self._merged.sources[entry.rank].place.format != "env" or not is_variable(entry.name):
             return entry
         words = [word for word in entry.name.lower().split("_") if word]
@@ -185,7 +188,7 @@ class Binder:
             else:
                 others.append((entry, at))
         for name, group in groups.items():
-            # Within one source, the field's own spelling wins.
+            # Within one source, a property that is spelled exactly like the field wins over other spellings.
             group.sort(key=lambda each: (each[1][0].rank, each[0]))
             shape, members = fields.shapes[name], [cursor for _, cursor in group]
             if name in fields.with_default and shape.section and not shape.optional:
@@ -246,7 +249,7 @@ def _is_directive(cursor: Cursor) -> bool:
 
 
 def _field_at(steps: Steps, at: int, fields: Fields) -> tuple[str, int]:
-    """Returns the field that the next steps name, and how many steps name it; 0 steps if they name no field."""
+    """Returns the field that the next steps name, and the number of those steps (0 if they name no field)."""
     for length in range(min(fields.depth, len(steps) - at), 0, -1):
         named = steps[at : at + length]
         for name in (text := key_of(named), text.replace("-", "_")):

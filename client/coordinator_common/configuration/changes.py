@@ -40,7 +40,7 @@ def loses_changes(format: str, began: bytes | None, now: bytes | None, following
         return False
     if began is None or now is None:
         return True
-    # Comparing takes up to the square of the number of lines.
+    # Charge the budget for the worst case, in which a diff takes time quadratic in the number of lines.
     spend((len(began) + len(now) + len(following)) ** 2 // CHARACTERS_PER_STEP**2)
     old = _lines(began)
     if set(_edits(old, _lines(now))) <= set(_edits(old, _lines(following))):

@@ -44,9 +44,9 @@ from coordinator_common.files.json_text import read_json
 PARSED_MAX = 64
 """How many parsed documents are cached. Many requests, or many clients in a process, read the same documents."""
 CONTINUED_MAX = 5000
-"""The most continuation lines for one line of a `.properties` file. javaproperties takes quadratic time in them."""
+"""The limit on the continuations of one `.properties` line, which javaproperties parses in quadratic time."""
 BLANKS_MAX = 256
-"""The most spaces in a row in a `.env` file. python-dotenv takes quadratic time in their number."""
+"""The limit on consecutive spaces in a `.env` file, which python-dotenv parses in quadratic time."""
 
 _TOO_DEEP = f"values nest deeper than {DEPTH_MAX} levels"
 _CONTINUED = re.compile(r"^(?:.*+(?<=\\)\n)++", re.MULTILINE)
@@ -59,7 +59,7 @@ _TOML_LONG_KEY = re.compile(rf"(?:\.[ \t]*+[\w-]++[ \t]*+){{{DEPTH_MAX}}}")
 
 
 def _read_yaml(content: bytes, as_written: bool) -> list[Value]:
-    # Not every program that uses the client needs PyYAML, javaproperties and python-dotenv.
+    # The parsers are imported on first use, because not every program needs PyYAML, javaproperties and python-dotenv.
     from coordinator_common.configuration.yaml_text import read_yaml
 
     return read_yaml(decode(content), as_written=as_written)
@@ -76,7 +76,7 @@ def _read_json(content: bytes, as_written: bool) -> list[Value]:
 
 def _read_toml(content: bytes, as_written: bool) -> list[Value]:
     text = decode(content)
-    # The time that tomllib takes grows with the square of the parts of a key.
+    # Refuse a key with too many dots before parsing: tomllib takes time quadratic in the number of a key's parts.
     if _TOML_LONG_KEY.search(_TOML_TEXTS.sub("_", text)):
         raise InvalidDocument(_TOO_DEEP)
     try:
@@ -153,7 +153,7 @@ def _read_env(content: bytes, as_written: bool) -> list[Value]:
 
 
 _READERS: dict[str, Callable[[bytes, bool], list[Value]]] = {
-    # In the order of precedence, if an application has several documents for one profile.
+    # If an application has several documents for one profile, the format that is listed first takes precedence.
     "env": _read_env,
     "properties": _read_properties,
     "yml": _read_yaml,
@@ -173,7 +173,7 @@ def read_document(
 
     `format` is one of FORMATS. With `as_written`, numbers and booleans come with their original text, for `flatten`.
     """
-    # The readers of these formats are slower.
+    # The flat formats cost more steps, because their parsers are slower.
     spend(len(content) * (3 if format in TEXT_FORMATS else 1))
     try:
         parts = _READERS[format](content, as_written)
@@ -284,21 +284,21 @@ def _key(key: str, format: str) -> tuple[str, Steps]:
 
 
 def merged_name(path: Steps, entry: SourceProperty) -> str:
-    """Returns the name of an entry in a merged tree, where another source may have spelled its keys."""
+    """Returns the name of an entry in a merged tree, where another source may determine the spelling of its keys."""
     if [step.text for step in path] == [step.text for step in entry.steps]:
         return entry.name
     return make_name(join(path), path)
 
 
 def merge(sources: Iterable[Properties]) -> dict[str, Leaf]:
-    """Returns the winning properties of several sources, of which the first one has the highest precedence."""
+    """Merges the properties of several sources. An earlier source takes precedence over a later source."""
     merger = Merger()
     merger.document(entries_of(sources))
     return {merged_name(path, entry): entry.value for path, entry in merger.winners}
 
 
 def nest(properties: Properties) -> dict[str, Any]:
-    """Returns the document that has these properties."""
+    """Converts flat properties to a nested document."""
     tree = Merger().document(entries_of([properties]))
     found: dict[str, Any] = values_of(tree, lambda entry: entry.value)
     return found

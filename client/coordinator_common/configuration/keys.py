@@ -1,7 +1,7 @@
 """The keys of configuration documents.
 
     /config/orders/default.yaml           the document of the application orders
-    /config/orders/prod.yaml              what is different with the profile prod
+    /config/orders/prod.yaml              the overrides for the profile prod
     /config/orders/prod/server.port       a single value
     /config/orders/prod@next.yaml         the same as prod.yaml, with the label next
     /config/orders/default/files/a.conf   a file, for programs that read it as a whole
@@ -21,7 +21,7 @@ from coordinator_common.configuration.profiles import DEFAULT_PROFILE as DEFAULT
 
 ROOT = "/config/"
 SHARED = "application"
-"""The application whose documents count for all others, too."""
+"""The name of the shared application, whose documents also apply to all other applications."""
 DEFAULT_LABEL = "main"
 """The label of keys that name no label."""
 FILES = "files/"
@@ -58,7 +58,7 @@ class Place:
     def title(self) -> str:
         """The source name that Spring expects.
 
-        It must contain `-PROFILE` for every profile except the default profile, for which it must not.
+        The name must contain `-PROFILE`, except for the default profile, where that part must be left out.
         """
         profile = "" if self.profile == DEFAULT_PROFILE else f"-{self.profile}"
         label = "" if self.label == DEFAULT_LABEL else f"{self.label}/"

@@ -21,7 +21,7 @@ from coordinator_common.configuration.values import Leaf
 
 
 class Merged:
-    """The merged configuration as a program gets it if it binds no type, with the origin of each value."""
+    """The merged configuration for a program that gives no settings type, with the origin of each value."""
 
     def __init__(
         self,
@@ -53,7 +53,7 @@ class Merged:
 
     @property
     def origins(self) -> dict[str, Source]:
-        """The source of each of `properties`."""
+        """The source from which each property comes, by the property's flat name."""
         return {name: self.sources[entry.rank] for name, entry in self.winners.items()}
 
     def settings(self) -> dict[str, Any]:

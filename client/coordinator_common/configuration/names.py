@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeAlias
 NAMES_MAX = 4096
 """How many parsed names are cached. The cache pays off because most changes of a document keep its names."""
 REMEMBERED_LENGTH_MAX = 256
-"""Longer names are not remembered, and longer words have only one spelling."""
+"""The maximum length of a cached name. A longer word is also not normalised, so it must be spelled exactly."""
 
 _STEP = re.compile(r"([^.\[\]]+)|\[([^\[\]]*)\]")
 _NAME = re.compile(r"(?:[^.\[\]]++|\[[^\[\]]*+\])(?:\.[^.\[\]]++|\.?\[[^\[\]]*+\])*+")

@@ -62,7 +62,7 @@ class Resolver:
         all sources, each spelled as in its own source.
         """
         self.missing: list[str] = []
-        """The placeholders that the last `fill` has left as they are."""
+        """The placeholders for which the last call of `fill` found no value."""
         self._owner = ""
         self._exact = properties if exact is None else exact
         self._properties = properties

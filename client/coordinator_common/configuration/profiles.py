@@ -15,7 +15,8 @@ from coordinator_common.configuration.values import Properties
 DEFAULT_PROFILE = "default"
 NO_PLATFORM = "none"
 PLATFORMS = {
-    # In the order in which Spring Boot looks for them, each with the environment variables that show it.
+    # The platforms are listed in the order in which Spring Boot detects them, each with the environment variables that
+    # identify it.
     "cloud_foundry": (("VCAP_APPLICATION",), ("VCAP_SERVICES",)),
     "heroku": (("DYNO",),),
     "sap": (("HC_LANDSCAPE",),),
@@ -30,7 +31,7 @@ ON_PROFILE = "spring.config.activate.on-profile"
 ON_PLATFORM = "spring.config.activate.on-cloud-platform"
 DEPTH_MAX = 20
 PROFILES_MAX = 100
-"""The most active profiles, counting those that groups and includes add."""
+"""The maximum number of active profiles, including the profiles that groups and includes add."""
 
 _ACTIVE = "spring.profiles.active"
 _DEFAULT = "spring.profiles.default"
@@ -71,7 +72,7 @@ class Directives:
 
 
 def directives_of(part: Properties) -> Directives:
-    """Returns the directives of a part, in whatever spelling. Raises InvalidDocument."""
+    """Returns the directives in one part of a document, however they are spelled. Raises InvalidDocument."""
     spend(10 + 2 * len(part))
     found: dict[str, list[str]] = {}
     groups: dict[str, list[str]] = {}

@@ -75,15 +75,15 @@ def _hidden(place: Place, entries: Mapping[bytes, bytes]) -> Iterator[str]:
 
 
 def some(names: Sequence[str]) -> str:
-    """Returns the first names of a list, for a message."""
+    """Joins the first few names of a list for a message, and says how many more there are."""
     more = len(names) - NAMES_SHOWN
     return ", ".join(names[:NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
 
 
 def check_schema(place: Place, content: bytes, schemas: Mapping[bytes, bytes]) -> Iterator[str]:
-    """Raises InvalidDocument if a document does not fit its schema; yields warnings. The nodes check it again.
+    """Checks a document against its schema, and yields warnings. Raises InvalidDocument if it does not fit.
 
-    `schemas` maps the key of each document to its schema.
+    `schemas` maps the key of each document to its schema. The nodes repeat the check when the document is written.
     """
     key = place.key.encode()
     if key not in schemas:

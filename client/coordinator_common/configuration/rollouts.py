@@ -1,7 +1,8 @@
 """Gradual rollouts, in which some programs get the next version of a document before the others.
 
 The next version of `/config/orders/prod.yaml` is in the key `/config/orders/prod.yaml+next`, as JSON. Each program
-decides by itself whether it uses it. When the rollout ends, the document gets this version, and the key is deleted.
+decides by itself whether to use the next version. When the rollout ends, the document gets this version, and the key is
+deleted.
 """
 
 from __future__ import annotations
@@ -21,23 +22,23 @@ class Program:
     """A program that asks for its configuration."""
 
     instance: str = ""
-    """The id of this instance, which tells it from the other programs that run the same application."""
+    """The id of this instance, which distinguishes it from the other programs that run the same application."""
     labels: Mapping[str, str] = field(default_factory=dict)
     early: bool = False
     """Whether the program gets the next version in every rollout."""
 
 
 class NextVersion(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The next version of a document, and who uses it already."""
+    """The next version of a document, and the rules that select the instances that already use it."""
 
     document: str
     percent: float = 0
     """The percentage of all instances that use the next version."""
     labels: dict[str, str] = {}
-    """Instances with all these labels use the next version, too. If it is empty, labels select no instance."""
+    """Instances with all these labels use the next version, too. An empty mapping selects no instance."""
 
     def is_for(self, key: str, program: Program) -> bool:
-        """Returns whether a program uses this version. An instance that uses it still does when `percent` grows."""
+        """Returns whether a program uses this version. Raising `percent` only adds instances, and removes none."""
         if program.early or (self.labels and self.labels.items() <= program.labels.items()):
             return True
         digest = hashlib.sha256(f"{key}\0{program.instance}".encode()).digest()

@@ -105,7 +105,7 @@ def choice_of(choices: Sequence[Any]) -> Reader:
 
 
 def split_list(text: str) -> list[Leaf]:
-    """Returns the elements of `a, b`, or of a list of single values in JSON."""
+    """Splits a comma-separated text such as `a, b`, or a JSON array of scalars, into its elements."""
     if text.lstrip().startswith("["):
         try:
             found = json.loads(text)

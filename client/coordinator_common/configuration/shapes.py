@@ -42,7 +42,7 @@ _READERS: tuple[tuple[type | tuple[type, ...], scalars.Reader], ...] = (
     (FROM_TEXT, scalars.read_text),
 )
 _OWN_READING = frozenset({"BeforeValidator", "WrapValidator", "PlainValidator", "Json"})
-"""Annotations of pydantic with which a program reads the text of a value by itself."""
+"""The pydantic annotations with which a program parses a value itself, and so needs the value unconverted."""
 
 
 @dataclass(eq=False)

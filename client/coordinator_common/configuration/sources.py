@@ -1,4 +1,4 @@
-"""Which documents apply to a program, and their precedence."""
+"""Finds the documents that apply to a program, and orders them by precedence."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from coordinator_common.configuration.values import DEPTH_MAX, Leaf, Properties
 
 @dataclass(frozen=True)
 class Request:
-    """Says whose configuration is wanted.
+    """Describes the program whose configuration is requested.
 
     Among several applications or profiles, the last has the highest precedence.
     """
@@ -76,7 +76,7 @@ class Source:
         return directives_of(self.properties)
 
     def locate(self, name: str) -> str:
-        """Returns where one of its properties is written, for a message: the key, the part and the name."""
+        """Returns where a property of this source is written, for a message: the key, the part and the name."""
         if not self.place.format:
             return replace(self.place, name=name).key
         return f"{self.place.key}: {f'part {self.part}: ' if self.part else ''}{name}"
@@ -115,7 +115,7 @@ class Documents:
         self._request = request
         self._contents: dict[Place, dict[Place, bytes]] = {}
         self._parts: dict[Place, list[Source]] = {}
-        # In ascending order, so that the next version of a document comes after it.
+        # Sort the keys, so that the next version of a document comes after the current version and replaces it.
         for key, content in sorted(entries):
             spend(15 + len(key) // 4)
             if key.endswith(NEXT.encode()):
@@ -139,7 +139,7 @@ class Documents:
                 yield Place(application, profile, self._request.label, format)
 
     def parts(self, place: Place) -> list[Source]:
-        """Returns all parts at a place, the last one first. Raises InvalidDocument."""
+        """Returns all parts of the document at `place`, in reverse order. Raises InvalidDocument."""
         if place not in self._parts:
             self._parts[place] = self._read(place) if place in self._contents else []
         return self._parts[place]
@@ -150,7 +150,7 @@ class Documents:
         platform: str = NO_PLATFORM,
         environment: Mapping[str, str] | None = None,
     ) -> tuple[str, ...]:
-        """Returns the active profiles, with those of groups and includes. Raises InvalidDocument."""
+        """Returns the active profiles, including the profiles that groups and includes add. Raises InvalidDocument."""
         general = [
             source
             for place in self.places(())

@@ -8,7 +8,7 @@ import re
 LINE_BREAK = re.compile("\r\n|\r|\n")
 
 _MARKS = (
-    # The mark of UTF-32 begins with that of UTF-16.
+    # UTF-32 is tested first, because its little-endian byte-order mark begins with the mark of UTF-16.
     (codecs.BOM_UTF32_LE, "utf-32-le"),
     (codecs.BOM_UTF32_BE, "utf-32-be"),
     (codecs.BOM_UTF16_LE, "utf-16-le"),
@@ -35,7 +35,7 @@ class InvalidDocument(ValueError):
 
 
 def decode(content: bytes, *, latin_1: bool = False, keep_line_ends: bool = False) -> str:
-    """Returns text with `\\n` as line breaks, unless `keep_line_ends`. Raises InvalidDocument.
+    """Decodes a file, and converts its line breaks to LF unless `keep_line_ends` is set. Raises InvalidDocument.
 
     With `latin_1`, content that is not UTF-8 is read as Latin-1, the traditional encoding of `.properties` files.
     """

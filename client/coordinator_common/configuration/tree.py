@@ -31,7 +31,7 @@ _POSITIONS = (Kind.INDEX, Kind.ITEM)
 
 
 def entries_of(sources: Iterable[Properties]) -> list[SourceProperty]:
-    """Returns all properties of sources, of which the first one has the highest precedence."""
+    """Returns the properties of all sources as entries. The first source has the highest precedence."""
     found: list[SourceProperty] = []
     for rank, source in enumerate(sources):
         spend(1 + len(source))
@@ -117,7 +117,7 @@ class Merger:
     """
 
     as_written: bool = False
-    """Whether keys mean exactly their text. Otherwise dots nest, and all spellings of a key are one."""
+    """Whether keys are taken literally. If not, dots separate levels, and all spellings of a key are equivalent."""
     winners: list[tuple[Steps, SourceProperty]] = field(default_factory=list)
     """The entries that ended up in the tree, each with the steps that lead to it."""
     gaps: list[SourceProperty] = field(default_factory=list)
@@ -130,7 +130,8 @@ class Merger:
     def mapping(self, cursors: Sequence[Cursor], path: Steps) -> dict[str, Tree]:
         """Returns the tree of the entries below a node.
 
-        If `a` and `a.b` both have values, as the levels of loggers do, the second one gets the key `a.b`.
+        If `a` and `a.b` both have values, as is common for the levels of loggers, the value of `a.b` is stored beside
+        `a`, under the flat key `a.b`.
         """
         found: dict[str, Tree] = {}
         for step, group in self._groups(cursors):

@@ -17,7 +17,7 @@ from coordinator_common.configuration.text import InvalidDocument
 SettingsT = TypeVar("SettingsT")
 
 LISTED_MAX = 10
-"""The most properties or documents that one message lists."""
+"""The maximum number of properties or documents that one message lists."""
 HIDDEN = "…"
 """The text that replaces values in messages, because some values are secret."""
 
@@ -38,7 +38,7 @@ class Binding(Generic[SettingsT]):
 
 
 def bind(merged: Merged, into: type[SettingsT], *, strict: bool = False) -> Binding[SettingsT]:
-    """Returns the settings as this type.
+    """Converts the merged configuration to an instance of the type `into`.
 
     Raises InvalidDocument, which names the document, the property and the cause, but no value. With `strict`, a
     placeholder without a value is an error, too.
@@ -57,7 +57,7 @@ def bind(merged: Merged, into: type[SettingsT], *, strict: bool = False) -> Bind
     try:
         return Binding(document if into is dict else _convert(document, into), unresolved, digest)
     except Exception as error:
-        # The program's own checks may raise anything.
+        # Catch every exception, because the program's own validators may raise any type.
         faults = [_describe(merged, binder, path, cause) for path, cause in _faults(error, binder)]
     # Raised outside the `except` block, so that no traceback shows the original error, which may quote values.
     raise InvalidDocument(f"the configuration does not fit {into.__name__}: {_listed(faults)}")

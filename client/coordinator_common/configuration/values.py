@@ -11,11 +11,11 @@ from coordinator_common.configuration.text import InvalidDocument
 
 Value: TypeAlias = "str | int | float | bool | list[Value] | dict[str, Value] | None"
 Leaf: TypeAlias = "str | int | float | bool | list[Value] | dict[str, Value] | None"
-"""The value of a flat property. It can be a list or a mapping only if that is empty."""
+"""The value of a flat property: a scalar, an empty list or an empty mapping."""
 Properties: TypeAlias = Mapping[str, Leaf]
 
 VALUES_MAX = 100_000
-"""The most values in all parts of a document together, counting the values that YAML aliases repeat."""
+"""The limit on the values in all parts of a document together, counting the values that YAML aliases repeat."""
 DEPTH_MAX = 50
 """The deepest nesting of mappings and lists. Each dot in a name counts as a level, too."""
 STEPS_MAX = 1_000_000
@@ -23,7 +23,7 @@ STEPS_MAX = 1_000_000
 CHARACTERS_MAX = 16 * 1024 * 1024
 """The limit on the total length of all flat names and text values of a document."""
 WORK_MAX = 10_000_000
-"""The most work steps (see `budget.py`) for reading, merging and binding all documents of a program."""
+"""The limit on the work steps (see `budget.py`) for reading, merging and binding all documents of a program."""
 
 
 @contextmanager

@@ -48,7 +48,7 @@ def read_yaml(text: str, *, as_written: bool = False) -> list[Value]:
 
 
 def read_yaml_as_json(text: str) -> list[Value]:
-    """Like `read_yaml`, for files that stand for JSON, as those of flagd do: YAML 1.2, and all keys are text."""
+    """Like `read_yaml`, but reads YAML 1.2 and makes all keys text, for YAML that replaces JSON, as in flagd."""
     return list(_JsonReader(text, as_written=False).documents())
 
 

@@ -17,7 +17,7 @@ def files_of(vitals: Vitals) -> Mapping[str, Certificate]:
 
 
 def reports_trust(vitals: Vitals) -> bool:
-    """Returns whether a member runs a version that reports its authorities, settings and revocations."""
+    """Returns whether a member runs a version that reports its CAs, settings and revocations."""
     return bool(vitals.settings)
 
 
@@ -34,12 +34,12 @@ def signers(vitals: Vitals) -> set[str]:
 
 
 def refuses(member: Vitals, other: Vitals) -> bool:
-    """Returns whether a member is known to trust no authority in the chain of another member."""
+    """Returns whether a member is known to trust no CA in the certificate chain of another member."""
     known, own = files_of(member).get(OF_MEMBERS), files_of(other).get("peer_tls_cert_file")
     if known is None or own is None or not (known.authorities and own.authorities):
         return False
     if _roots(known) and not _roots(own):
-        # The other member does not have its own root, which may be one of these.
+        # The root CA of `other` is not in its files, so it is unknown. It may be a root that `member` trusts.
         return False
     return set(known.authorities).isdisjoint((*own.authorities, *own.intermediates))
 

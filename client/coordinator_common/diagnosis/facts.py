@@ -1,6 +1,6 @@
 """The facts that are collected when a cluster is examined, as input for the checks.
 
-`ExamineResponse` in cluster.proto has the same fields, and describes them. Defaults are those of protobuf.
+`ExamineResponse` in cluster.proto has the same fields, and describes them. Each field has protobuf's default value.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class Postponement(Struct, frozen=True, kw_only=True):
 
 
 class LargeRange(Struct, frozen=True, kw_only=True):
-    """Keys that clients of etcd read or delete in one call, and that are close to the limit for that."""
+    """A range of keys that etcd clients read or delete in one call, and that is close to the limit of such a call."""
 
     start: str = ""
     deleted: bool = False
@@ -54,7 +54,10 @@ class LargeRange(Struct, frozen=True, kw_only=True):
 
 
 class SkippedKey(Struct, frozen=True, kw_only=True):
-    """A key of a registry built on etcd, or an entry that names such a registry, that the service catalog ignores."""
+    """A key that the service catalog ignores.
+
+    It belongs to a service registry that is built on etcd, or is the entry that declares such a registry.
+    """
 
     key: str = ""
     reason: str = ""
@@ -127,7 +130,7 @@ class QuotaUse(Struct, frozen=True, kw_only=True):
 
 
 class ForeignKeys(Struct, frozen=True, kw_only=True):
-    """The keys of other programs below the prefix of a service."""
+    """The keys below a service's prefix that don't belong to the service catalog."""
 
     service: str = ""
     exists: bool = False

@@ -21,7 +21,10 @@ class Shortage(NamedTuple):
 
 
 def shortage(name: str, limit_bytes: int, quota_bytes: int) -> Shortage | None:
-    """Returns None if the node `name` can hold a state that fills its quota. A limit of 0 means that there is none."""
+    """Describes the shortage if the node `name` has too little memory for a state that fills its quota.
+
+    Returns None if the memory is enough. A `limit_bytes` of 0 means that the node has no memory limit.
+    """
     needed_bytes = BASE_BYTES + STATE_COPIES * quota_bytes
     if not 0 < limit_bytes < needed_bytes:
         return None

@@ -1,4 +1,4 @@
-"""The recovery advice of the doctor, the nodes and the commands that have not read every copy of the data."""
+"""The recovery advice that `coordctl doctor`, nodes and commands give if they haven't read every copy of the data."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ LAG_ENTRIES_MAX = 1_000
 STALENESS_S_SHOWN = 2.0
 CLOCK_OFFSET_S_MAX = 1.0
 SET_BACK_FORMAT = 4
-"""The first format of the cluster in which the time given to writes can be set back."""
+"""The first cluster format in which the leader can set back the clock that gives writes their timestamps."""
 DISK_FREE_BYTES_MIN = 10**9
 FULL_SHARE = 0.9
 """The share of a quota that may be used before there is a warning."""
@@ -39,21 +39,40 @@ SEVERITIES: tuple[Severity, ...] = ("critical", "warning", "info")
 
 
 class Finding(Struct, frozen=True, kw_only=True):
-    """A problem, and what to do about it."""
+    """A problem that a check has found in the cluster, with advice on how to solve it."""
 
     check: str
     severity: Severity
-    member: Annotated[str, Meta(description="Empty: the whole cluster.")]
+    member: Annotated[
+        str,
+        Meta(
+            description="The name of the affected member. It is empty if the problem affects the whole cluster."
+        ),
+    ]
     problem: str
-    advice: Annotated[str, Meta(description="Commands and settings stand in backticks.")]
+    advice: Annotated[
+        str,
+        Meta(
+            description="The steps that solve the problem. Commands and settings in the text are enclosed in "
+            "backticks."
+        ),
+    ]
 
 
 class Diagnosis(Struct, frozen=True, kw_only=True):
-    """The findings, the most severe first."""
+    """The result of checking a cluster, with the most severe finding first."""
 
-    status: Annotated[Verdict, Meta(description="The worst severity; `info` counts as `ok`.")]
-    node: Annotated[str, Meta(description="The member that has examined the others.")]
-    checks: Annotated[list[str], Meta(description="All that were made.")]
+    status: Annotated[
+        Verdict,
+        Meta(
+            description="The highest severity among the findings. It is `ok` if there are no findings, or only "
+            "`info` findings."
+        ),
+    ]
+    node: Annotated[
+        str, Meta(description="The name of the member that collected the reports of all members.")
+    ]
+    checks: Annotated[list[str], Meta(description="The names of all checks that were run.")]
     findings: list[Finding]
 
 
@@ -83,7 +102,7 @@ class _Case:
 
     @property
     def trusting(self) -> dict[str, Vitals]:
-        """The members that report their authorities and settings, by name."""
+        """The reports of the members that report their CAs and settings, by member name."""
         return {
             each.name: vitals for each, vitals in self.running if authorities.reports_trust(vitals)
         }
@@ -193,8 +212,8 @@ def _majority(case: _Case) -> _Found:
 
 
 def _members(case: _Case) -> _Found:
-    # Members that stopped because of a forked history are left to that alarm, which says why they must not simply be
-    # started or replaced.
+    # Skip members that stopped because of a forked history. The `forked-history` alarm reports them, and says why they
+    # must not simply be started or replaced.
     forked = dict(case.alarms("forked-history"))
     for each in case.cluster.members:
         if each.vitals is None and each.name not in forked:
@@ -208,7 +227,7 @@ def _members(case: _Case) -> _Found:
 
 
 def _leader_lacks_snapshot(case: _Case) -> bool:
-    """Returns whether the leader's snapshot is damaged, in which case members stay behind through its fault."""
+    """Returns whether the leader's snapshot is damaged, which keeps lagging members from catching up."""
     return any(
         each.name == case.cluster.leader and vitals.trouble == "snapshot-damaged"
         for each, vitals in case.running
@@ -247,7 +266,7 @@ def _versions(case: _Case) -> _Found:
             names[vitals.version].append(each.name)
     reports = [vitals for _, vitals in case.reporting]
     if len(names) == 1 and len({vitals.format_max for vitals in reports}) > 1:
-        # Builds that don't know their commit can have the same version.
+        # Different builds can report the same version if their commit is unknown, so group them by format instead.
         names.clear()
         for each, vitals in case.reporting:
             names[f"{vitals.version} with formats up to {vitals.format_max}"].append(each.name)
@@ -374,7 +393,7 @@ def _quotas(case: _Case) -> _Found:
 
 def _large_ranges(case: _Case) -> _Found:
     reported = [each for _, vitals in case.running for each in vitals.large_ranges]
-    # Several members may have served the same range.
+    # Remove duplicates, because several members may have served the same range.
     seen = {(each.start, each.deleted): each for each in reported if not each.assumed}
     for each in [seen[key] for key in sorted(seen)] or reported[:1]:
         keys = f"the keys from {each.start} on" if each.start else "a range of keys"
@@ -464,7 +483,7 @@ def _integrity(case: _Case) -> _Found:
 
 def _certificates(case: _Case) -> _Found:
     for each, vitals in case.running:
-        # Settings often name the same file.
+        # Several settings often name the same file, so group them into one finding.
         settings: defaultdict[tuple[float, bool, str], list[str]] = defaultdict(list)
         for file in vitals.certificates:
             if vitals.time_s >= min(file.warn_s, file.expires_s):
@@ -508,7 +527,7 @@ def _unusable_files(member: str, file: Certificate, now_s: float) -> _Found:
             f"Correct the files before the node restarts. For `{file.setting}`, it uses the previous ones, and keeps "
             "trying. Its other port judges the files separately, and may have taken them.",
         )
-    # An expiry has its own finding.
+    # Skip an expired certificate here, because `_certificates` reports it.
     if file.fault and now_s < file.expires_s:
         problem = f"New connections fail with `{file.setting}` of {member}: {file.fault}."
         yield (
@@ -568,7 +587,7 @@ def _authorities(case: _Case) -> _Found:
             )
             return
         trusted = trusted or next(iter(lists.values()), ())
-    # `replace-authority` creates only roots, so its steps don't apply to intermediate authorities.
+    # `replace-authority` creates only root CAs, so its steps don't apply to intermediate CAs.
     foreign = any(file.intermediates for each in members.values() for file in each.certificates)
     if foreign or len(trusted) < 2 or len(members) < len(case.cluster.members):
         return
@@ -613,7 +632,10 @@ def _settings(case: _Case) -> _Found:
 
 
 def _by_value(values: Mapping[str, str]) -> str:
-    """Returns a text that lists each distinct value with the members that have it. `values` is by member name."""
+    """Returns a text that lists each distinct value with the members that have it.
+
+    `values` maps the name of each member to its value.
+    """
     names: defaultdict[str, list[str]] = defaultdict(list)
     for name, value in values.items():
         names[value].append(name)

@@ -1,6 +1,6 @@
-"""Writes files that only their owner can read, from the first byte on: backups, exports and stored views.
+"""Writes files that only their owner can ever read, such as backups, exports and stored views.
 
-An existing file is replaced, never overwritten: it may have a wider mode, or be open in another user's process.
+An existing file is replaced, never overwritten: it may have wider permissions, or be open in another user's process.
 """
 
 from __future__ import annotations

@@ -21,12 +21,15 @@ ROOT = "/flags/"
 """The prefix of the keys of flags. The name of the flag follows it."""
 
 KEY_SIZE_MAX = 200
-"""The most characters in the name of a flag."""
+"""The maximum number of characters in the name of a flag."""
 SIZE_BYTES_MAX = 512 * 1024
 VALUES_MAX = 100_000
-"""The most JSON values in the variants and the rule together."""
+"""The maximum number of JSON values in the variants and the rule together."""
 LEVELS_MAX = 128
-"""The deepest nesting of objects and lists. Near Python's own limit, a value could be read but not written again."""
+"""The maximum nesting depth of objects and lists.
+
+A value whose depth is near Python's recursion limit could be decoded, but not encoded again.
+"""
 VARIANTS_MAX = 1000
 METADATA_MAX = 100
 STEPS_MAX = 100
@@ -70,11 +73,11 @@ class Gate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     service: str | None = None
     healthy_min: int | None = None
-    """The least number of healthy instances."""
+    """The minimum number of the service's instances that must be healthy."""
     healthy_percent_min: float | None = None
-    """The least share of the instances that must be healthy."""
+    """The minimum percentage of the service's instances that must be healthy."""
     metric: str | None = None
-    """The name of a metric that somebody posts to the HTTP API."""
+    """The name of a metric whose values an external program posts to the HTTP API."""
     min: float | None = None
     max: float | None = None
 
@@ -192,7 +195,7 @@ def document_of(definition: Definition) -> dict[str, Any]:
 
 
 def check_fields(document: Mapping[str, Any]) -> None:
-    """Raises Fault for an unknown field. In a new definition, unlike in a stored one, that is a mistake."""
+    """Raises Fault if a new definition has an unknown field. Stored definitions may have unknown fields."""
     for place, kind in _KINDS.items():
         known = {field.encode_name for field in msgspec.structs.fields(kind)}
         for fields in _objects_at(place, document):
@@ -211,7 +214,7 @@ def _objects_at(place: str, document: Any) -> list[Mapping[str, Any]]:
 
 
 def kind_of(value: Any) -> str:
-    """Returns the type of a flag with this value, as people call it."""
+    """Returns the name of a value's type: `boolean`, `number`, `string`, `object` or `null`."""
     if isinstance(value, bool):
         return "boolean"
     if isinstance(value, int | float):
@@ -235,7 +238,7 @@ def check_size(*documents: Any) -> None:
 
 
 def check(definition: Definition) -> None:
-    """Raises Fault if fields don't fit each other."""
+    """Raises Fault if the fields of a definition are inconsistent or exceed a limit."""
     variants = definition.variants
     check_size(variants, definition.targeting)
     if not 0 < len(variants) <= VARIANTS_MAX:

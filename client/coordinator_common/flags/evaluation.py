@@ -62,18 +62,18 @@ class Document:
 
 
 class Evaluation(msgspec.Struct, frozen=True, gc=False):
-    """The value of a flag for a user, and how it came about."""
+    """The value of a flag for a user, and the reason for that value."""
 
     value: Any
     """The flag's value. None means that there is no value, and that the default in the program's code applies."""
     reason: str
-    """As in OpenFeature: `STATIC`, `TARGETING_MATCH`, `SPLIT`, `DEFAULT`, `DISABLED` or `ERROR`."""
+    """The reason, as OpenFeature names it: `STATIC`, `TARGETING_MATCH`, `SPLIT`, `DEFAULT`, `DISABLED` or `ERROR`."""
     variant: str | None = None
     """The name of the variant that has this value."""
     error: str | None = None
     """The code of an error, as in OpenFeature, such as `FLAG_NOT_FOUND`."""
     message: str = ""
-    """Describes the error."""
+    """A description of the error, if there is one."""
     metadata: Mapping[str, bool | int | float | str] = {}
     """The metadata of the flag."""
 
@@ -120,7 +120,7 @@ class Flag:
 
 
 def read_flag(key: str, value: bytes) -> Flag:
-    """Returns the flag in the value of its key. Raises Fault."""
+    """Parses and compiles the stored definition of the flag named `key`. Raises Fault."""
     return Flag(key, read(value))
 
 
@@ -173,10 +173,10 @@ def failed(code: str, message: str) -> Evaluation:
 
 
 def for_invalid_user(found: Evaluation, message: str) -> Evaluation:
-    """Returns the result for a value that can't be a user's id, given the result for a user without an id.
+    """Returns the result for a user whose id is invalid. `found` is the result for a user without an id.
 
-    It is an error only if neither a rule nor a value for everybody has applied. An error makes OpenFeature use the
-    program's default, which must not override a flag that is switched off.
+    The result is an error only if no rule has matched and the flag does not give everybody the same value. An error
+    makes OpenFeature use the program's default, which must not override a flag that is switched off.
     """
     if found.reason != DEFAULT:
         return found

@@ -21,16 +21,16 @@ from coordinator_common.sizes import size_text
 from coordinator_common.validation import shown
 
 REFERENCES_MAX = 1000
-"""The most references to shared rules in one flag, including references within other shared rules."""
+"""The limit on the references to shared rules in one flag, including references within other shared rules."""
 RULE_VALUES_MAX = 2_000_000
-"""The most JSON values in the rules of a file, counting the values that references repeat."""
+"""The maximum number of JSON values in the rules of a file, counting the values that references repeat."""
 FILE_BYTES_MAX = 32 * 1024 * 1024
 """The limit on the size of all definitions of a file, counting the rules, aliases and metadata that they repeat."""
 
 _FIELDS = frozenset(each.encode_name for each in msgspec.structs.fields(Definition))
 _FILE_FIELDS = frozenset({"$schema", "$evaluators", "flags", "metadata"})
 _BOOLEAN = {"true": True, "false": False}
-"""The variants of a flag that names none."""
+"""The default variants, for a flag that defines no variants."""
 
 Document = dict[str, Any]
 
@@ -81,7 +81,7 @@ def _parse(content: bytes) -> Any:
         written = decode(content)
         if written.lstrip().startswith(("{", "[")):
             return read_json(written)
-        # Not every program that uses the client has PyYAML.
+        # The import is late, because not every program that uses the client has PyYAML.
         from coordinator_common.configuration.yaml_text import read_yaml_as_json
 
         parts = [part for part in read_yaml_as_json(written) if part is not None]

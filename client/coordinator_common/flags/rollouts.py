@@ -78,7 +78,7 @@ def resumed(rollout: Rollout, percent: float) -> Rollout:
 def keep_stopped(before: Rollout | None, after: Rollout) -> Rollout:
     """Returns the rollout to store when a write replaces the rollout `before` by `after`.
 
-    A stopped schedule stays stopped. A lower percentage stops the schedule, unless all steps of `after` are new.
+    A stopped schedule stays stopped. Lowering the percentage stops the schedule, unless all steps of `after` are new.
     """
     if before is None or (after.stopped and after.schedule and not after.steps):
         return after

@@ -1,7 +1,7 @@
 """Switches a flag on and off, and says what its users get. All interfaces use these functions.
 
 The switch is a rule around the flag's own rule: `{"if": ["switched off", VARIANT, RULE]}`. Its condition is a text,
-which counts as true. So every evaluator, also flagd, gives everybody the variant, and programs that rewrite a
+which counts as true. So every evaluator, including flagd, gives everybody the variant, and programs that rewrite a
 definition keep the switch and the rule. The switch is not a field of its own, because earlier releases would drop a
 field that they don't know.
 """
@@ -58,7 +58,11 @@ def _split(rule: Any) -> tuple[str | None, Any]:
 
 
 def variant_for(definition: Definition, *, on: bool) -> str | None:
-    """Returns the variant named `on` or `off`, or else the first variant whose value is true or false, respectively."""
+    """Returns the flag's on variant if `on` is true, and otherwise its off variant. Returns None if there is none.
+
+    The on variant is the variant named `on`, or else the first variant whose value is true. The off variant is found in
+    the same way, with `off` and false.
+    """
     variants, name = definition.variants, "on" if on else "off"
     if name in variants:
         return name

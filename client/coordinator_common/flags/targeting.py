@@ -47,11 +47,11 @@ WEIGHTS_MAX = (1 << 31) - 1
 """The largest sum of the weights of `fractional`, as in flagd."""
 
 SIZE_MAX = 10_000
-"""The most steps that building a rule may take. A constant takes one step."""
+"""The maximum number of budget steps that building a rule may take. A constant takes one step."""
 OPERATION_SIZE = 3
 """The steps that building one operation takes."""
 STEPS_MAX = 20_000
-"""The most steps that one evaluation may take."""
+"""The maximum number of budget steps that one evaluation may take."""
 SEARCHED_PER_STEP = 16
 """How many items of a list the operator `in` can search for the cost of one step."""
 
@@ -337,7 +337,7 @@ class _Builder:
         return choose
 
     def _part(self, part: Any, depth: int) -> tuple[Logic, int | Logic]:
-        """Returns the variant of a part of the users, and its weight, which a rule may calculate."""
+        """Compiles one `[variant, weight]` argument of `fractional`. The weight may be a number or a rule."""
         if not isinstance(part, list) or not 1 <= len(part) <= 2:
             raise Fault(f"'fractional' has {shown(part)} in place of a variant with its weight")
         variant, weight = self.logic(part[0], depth + 1), part[1] if len(part) == 2 else 1
@@ -482,7 +482,7 @@ def _of_two(compare: Callable[[Any, Any], Any]) -> Callable[[list[Logic]], Logic
     def make(arguments: list[Logic]) -> Logic:
         one, other = arguments
         if isinstance(other, _Constant):
-            # The most frequent case.
+            # A comparison with a constant is the most frequent case, so it gets a faster function.
             value = other.value
             return lambda run, data: compare(one(run, data), value)
         return lambda run, data: compare(one(run, data), other(run, data))

@@ -17,12 +17,12 @@ from typing import Any
 from uuid import UUID
 
 NUMBERS = (int, float)
-"""`bool` is an `int`, and counts as 0 or 1."""
+"""The numeric types. `bool` is a subclass of `int`, and counts as 0 or 1."""
 _INTEGER = re.compile(r"-?[0-9]{1,100}")
 
 
 def plain(value: Any) -> Any:
-    """Returns an attribute as JSON would carry it."""
+    """Converts an attribute to the value that it would have after being sent as JSON."""
     if isinstance(value, Enum):
         return plain(value.value)
     if isinstance(value, Decimal):
@@ -107,7 +107,7 @@ def truth(value: Any) -> bool:
 
 
 def equal(one: Any, other: Any) -> bool:
-    """Returns whether two values are equal after a conversion, as by `==`."""
+    """Returns whether two values are equal after a conversion, as with JavaScript's `==`."""
     if one.__class__ is other.__class__:
         return bool(one == other)
     if one is None or other is None:
@@ -118,13 +118,13 @@ def equal(one: Any, other: Any) -> bool:
         if isinstance(first, list | Mapping):
             return equal(text(first), second)
         if isinstance(first, int) and isinstance(second, str) and _INTEGER.fullmatch(second):
-            # A conversion to a float would round long ids.
+            # Compare as integers, because a conversion to a float would round long ids.
             return first == int(second)
     return number(one) == number(other)
 
 
 def identical(one: Any, other: Any) -> bool:
-    """Returns whether two values are equal and of the same type, as by `===`."""
+    """Returns whether two values are equal and of the same type, as with JavaScript's `===`."""
     if isinstance(one, bool) or isinstance(other, bool):
         return one is other
     return bool(one == other)

@@ -28,7 +28,7 @@ COMPARISONS: dict[str, Callable[[Version, Version], bool]] = {
 }
 """The comparisons by operator. `^` tests for the same major version, and `~` for the same major and minor version."""
 
-# A release is newer than its pre-releases.
+# This value sorts after all pre-release parts, because a release is newer than its pre-releases.
 _RELEASE = ((2, 0, ""),)
 
 

@@ -44,7 +44,7 @@ class ClientConnection(Connection):
 
     @property
     def usable(self) -> bool:
-        """Whether streams can be opened, now or when others have ended."""
+        """Whether streams can be opened, now or after other streams have ended."""
         return (
             not self.goaway_received and not self._ended and self._next_stream_id <= STREAM_ID_MAX
         )

@@ -75,7 +75,7 @@ JOINED_SIZE_BYTES_MAX = 4_096
 OUTPUT_PIECES_MAX = 4_096
 """While more than this many pieces wait to be written, queued content is held back even if its window opens."""
 SENT_FRAME_SIZE_BYTES_MAX = 65_536
-"""Largest DATA frame that is sent, whatever the peer accepts, so that streams take turns."""
+"""The maximum size of a DATA frame that we send, even if the peer accepts more, so that streams take turns."""
 
 _pack_frame_header = FRAME_HEADER.pack
 _unpack_frame_header = FRAME_HEADER.unpack_from
@@ -128,7 +128,7 @@ class ClosedStreams:
         return len(self._ids)
 
     def add(self, stream_id: int) -> None:
-        """Adds a stream, and drops the one that was closed first if there are too many."""
+        """Adds a stream, and forgets the oldest closed stream if there are too many."""
         self._ids[stream_id] = None
         if len(self._ids) > self._size_max:
             self._ids.popitem(last=False)
@@ -142,8 +142,8 @@ class Connection(ABC):
     """One end of one connection; use `ServerConnection` or `ClientConnection`.
 
     Call `begin`, pass received bytes to `receive`, handle the events, and write the result of `output` whenever
-    something was received or sent. While the transport accepts no more data, don't call `output`: what accumulates
-    inside is limited, and a peer that makes it grow with control frames is disconnected.
+    something was received or sent. While the transport accepts no more data, don't call `output`: the output that
+    accumulates in this object is limited, and a peer that makes it grow with control frames is disconnected.
     """
 
     preface_received: bool
@@ -608,7 +608,7 @@ class Connection(ABC):
             if name == INITIAL_WINDOW_SIZE:
                 if value > WINDOW_MAX:
                     raise ConnectionFailure(ErrorCode.FLOW_CONTROL_ERROR, "bad INITIAL_WINDOW_SIZE")
-                initial = value  # Only the last one is applied, as moving all windows is expensive.
+                initial = value  # Apply only the last value, as moving all windows is expensive.
             else:
                 self._apply_setting(name, value)
         if initial != self._initial_send_window:
@@ -709,7 +709,7 @@ class Connection(ABC):
 
     @abstractmethod
     def _stop_accepting_streams(self) -> int:
-        """Ignores new streams of the peer; returns the id of the last one that is served, which never changes again."""
+        """Stops accepting the peer's new streams. Returns the id of the last served stream, which is then final."""
 
     def _fail_too_large(self, stream: Stream, events: list[Event]) -> None:
         self._counters.count("header_lists_too_large")
@@ -735,7 +735,7 @@ class Connection(ABC):
         self._send_control(rst_stream(stream_id, code))
 
     def _send_control(self, frame: bytes) -> None:
-        """Queues a response to a control frame; a peer that reads none of them is disconnected."""
+        """Queues a response to a control frame; a peer that leaves too many responses unread is disconnected."""
         self._out.append(frame)
         self._control_bytes += len(frame)
         if self._control_bytes > self._limits.control_output_bytes_max:

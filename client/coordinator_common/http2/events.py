@@ -1,4 +1,4 @@
-"""Events of a connection: what the peer did, in order."""
+"""The events with which a connection reports the actions of its peer, in order."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class Trailers(msgspec.Struct, gc=False):
 
 
 class Content(msgspec.Struct, gc=False):
-    """A piece of content; empty only when it is the last one."""
+    """A piece of the body of a request or response. Only the last piece can be empty."""
 
     stream_id: int
     payload: bytes

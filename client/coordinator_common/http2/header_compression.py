@@ -20,9 +20,12 @@ from coordinator_common.http2.events import Field
 from coordinator_common.http2.frames import HEADER_TABLE_SIZE_BYTES_DEFAULT
 
 FIELD_OVERHEAD_BYTES = 32
-"""Added to the size of each field's name and value (RFC 7541, section 4.1)."""
+"""The bytes that a field counts in addition to its name and value (RFC 7541, section 4.1)."""
 INTEGER_OCTETS_MAX = 5
-"""The most octets of an integer after its prefix; enough for 32 bits. More is an error (RFC 7541, section 5.1)."""
+"""The maximum number of octets after an integer's prefix, which is enough for 32 bits.
+
+A longer integer is an error (RFC 7541, section 5.1).
+"""
 STATIC_TABLE: tuple[Field, ...] = tuple(HeaderTable.STATIC_TABLE)
 STATIC_LENGTH = len(STATIC_TABLE)
 
@@ -56,8 +59,10 @@ class Decoder:
         self.changes = 0
 
     def allow(self, table_size_bytes: int) -> None:
-        """Sets the largest dynamic table that the peer may use. If its table is larger, its next block must shrink it
-        (RFC 7541, section 4.2)."""
+        """Sets the largest dynamic table that the peer may use.
+
+        If the peer's table is larger, the peer must shrink it in its next block (RFC 7541, section 4.2).
+        """
         self._allowed = table_size_bytes
         self._update_due = self._capacity > table_size_bytes
 

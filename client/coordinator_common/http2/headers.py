@@ -98,7 +98,7 @@ class BlockReader:
 KNOWN_MAX = 128
 """How many valid fields of a connection are remembered, so that they are not checked again."""
 KNOWN_SIZE_BYTES_MAX = 128
-"""Larger fields are not remembered."""
+"""The maximum size of a field that is remembered as valid."""
 
 _NAME = re.compile(rb"[!-9;-@\[-~]+")
 """A valid field name: no control characters, spaces, upper case, colons or non-ASCII bytes (section 8.2.1)."""
@@ -144,7 +144,7 @@ class FieldChecker:
     def make_response(self, fields: Sequence[Field]) -> Block:
         """Returns the headers of a response; raises `Malformed` if HTTP forbids them."""
         name, value = fields[0] if fields else (b"", b"")
-        # HTTP/2 has no 101 (section 8.6).
+        # HTTP/2 does not allow the status 101 (section 8.6).
         if name != b":status" or not _STATUS.fullmatch(value) or value == b"101":
             raise Malformed
         return Block(tuple(fields), self._check(fields, 1, None), int(value))

@@ -31,28 +31,28 @@ class Http2Limits:
     """
 
     streams_max: int = 20_000
-    """Open streams that a server accepts; more are refused, and a client may retry those."""
+    """The maximum number of open streams on a server. Further streams are refused, and a client may retry them."""
     header_list_size_bytes_max: int = 16 * KIB
-    """Size of one decoded header block, with 32 bytes for each field (RFC 9113, section 6.5.2)."""
+    """The maximum size of one decoded header block, adding 32 bytes for each field (RFC 9113, section 6.5.2)."""
     header_table_size_bytes: int = 4 * KIB
-    """Size of the dynamic table that the peer may use (RFC 7541, section 4.2)."""
+    """The maximum size of the dynamic table that the peer may use (RFC 7541, section 4.2)."""
     header_block_size_bytes_max: int = 32 * KIB
-    """Size of one encoded header block, over all its frames."""
+    """The maximum size of one encoded header block, over all its frames."""
     continuation_frames_max: int = 16
-    """CONTINUATION frames after one HEADERS frame."""
+    """The maximum number of CONTINUATION frames after one HEADERS frame."""
     block_cache_entries_max: int = 256
     block_cache_size_bytes_max: int = 128 * KIB
-    """Size of the decoded header blocks that are cached."""
+    """The maximum total size of the decoded header blocks that are cached."""
     frame_size_bytes_max: int = 16 * KIB
-    """Largest frame that is accepted; between 16,384 and 16,777,215."""
+    """The maximum size of a received frame. The limit must be between 16,384 and 16,777,215."""
     stream_window_bytes: int = 1 * MIB
     """Bytes that the peer may send on one stream before they are consumed."""
     connection_window_bytes: int = 4 * MIB
     """Bytes that the peer may have in flight on the connection; at least 65,535 (RFC 9113, section 6.9.2)."""
     unread_bytes_max: int = 8 * MIB
-    """The most received bytes that may be unread while the connection's window is still returned on receipt."""
+    """The limit on unread bytes. Up to this limit, received bytes are returned to the connection's window at once."""
     control_output_bytes_max: int = 256 * KIB
-    """The most bytes of responses to control frames that may wait for `Connection.output`."""
+    """The maximum size of the responses to control frames that may wait for `Connection.output`."""
     closed_streams_max: int = 4_096
     """How many streams that we closed are remembered, so that late frames on them are ignored."""
 
@@ -108,7 +108,10 @@ KINDS = (
     "frames_on_closed_streams",
     "unknown_frames",
 )
-"""The names of the counters. A flood ends its connection and counts once; plural names count every occurrence."""
+"""The names of the counters.
+
+A flood is counted once, because it ends its connection. A counter with a plural name counts every occurrence.
+"""
 
 
 class Counters:

@@ -47,7 +47,7 @@ class MessageReader:
 
     @property
     def unfinished(self) -> int:
-        """Size of the incomplete message."""
+        """The number of bytes that were received of a message that is still incomplete."""
         return len(self._rest)
 
     def feed(self, payload: bytes, take: Callable[[bytes], object]) -> None:

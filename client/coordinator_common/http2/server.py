@@ -24,7 +24,7 @@ from coordinator_common.http2.frames import (
 from coordinator_common.http2.limits import Counters, Http2Limits
 
 GAPS_MAX = 16
-"""Ranges of skipped stream ids that are remembered, to distinguish them from closed streams."""
+"""How many ranges of skipped stream ids are remembered, to distinguish them from closed streams."""
 
 _LAST_HEADERS_FLAGS = END_HEADERS | END_STREAM
 _pack_frame_header = FRAME_HEADER.pack

@@ -68,7 +68,7 @@ def _compile(schema: bytes) -> _Compiled:
     try:
         validator = jsonschema_rs.validator_for(
             parts[0],
-            # References lead to nothing outside of the schema, and patterns take linear time.
+            # These options keep `$ref` from fetching anything, and choose a regex engine that takes linear time.
             offline=True,
             pattern_options=jsonschema_rs.RegexOptions(),
             validate_formats=True,

@@ -1,4 +1,7 @@
-"""Derives a `Shape` from a JSON Schema, so that the schema checks the values that a program with such a type gets."""
+"""Derives a `Shape` from a JSON Schema.
+
+The shape converts a document as a program's settings type would, so the schema checks the values that programs get.
+"""
 
 from __future__ import annotations
 
