@@ -114,32 +114,51 @@ def union_of(members: Sequence[Shape]) -> Shape:
         return replace(members[0])
     if any(member.anything for member in members):
         return Shape()
-    found = Shape(raw=any(member.raw for member in members))
+    found = Shape(
+        fields=_union_of_fields(members),
+        items=_union_of_items(members),
+        read=_union_of_readers(members),
+        optional=any(member.optional for member in members),
+        may_be_empty=any(member.may_be_empty for member in members),
+        raw=any(member.raw for member in members),
+    )
+    if values := [member.values for member in members if member.values is not None]:
+        found.values = union_of(values)
+        key_readers = {member.keys for member in members if member.values is not None}
+        if len(key_readers) == 1:
+            found.keys = key_readers.pop()
+    return found
+
+
+def _union_of_readers(members: Sequence[Shape]) -> scalars.Reader | None:
+    """Returns a union's reader for single values. If the members' readers differ, values are not converted."""
     readers = {member.read for member in members if member.read is not None}
-    if readers:
-        found.read = readers.pop() if len(readers) == 1 else unchanged
-    for member in members:
-        found.optional |= member.optional
-        found.may_be_empty |= member.may_be_empty
+    if len(readers) > 1:
+        return unchanged
+    return next(iter(readers), None)
+
+
+def _union_of_items(members: Sequence[Shape]) -> list[Shape]:
+    """Returns the shape that a union expects at each position of a list."""
     lists = [member.items for member in members if member.items]
-    found.items = [
+    return [
         union_of([items[min(index, len(items) - 1)] for items in lists])
         for index in range(max(map(len, lists), default=0))
     ]
-    if values := [member.values for member in members if member.values is not None]:
-        keys = {member.keys for member in members if member.values is not None}
-        found.values, found.keys = union_of(values), keys.pop() if len(keys) == 1 else None
+
+
+def _union_of_fields(members: Sequence[Shape]) -> Fields | None:
+    """Returns the fields of all members of a union, or None if no member has fields."""
     alternatives = [member.fields for member in members if member.fields is not None]
-    if len(alternatives) == 1:
-        found.fields = alternatives[0]
-    elif alternatives:
-        found.fields = Fields(keeps_others=True)
-        for fields in alternatives:
-            for name, shape in fields.shapes.items():
-                # Only the validator knows which member of the union is meant, so a field whose types differ accepts
-                # anything.
-                if found.fields.shapes.setdefault(name, shape).hint != shape.hint:
-                    found.fields.shapes[name] = Shape()
+    if len(alternatives) <= 1:
+        return next(iter(alternatives), None)
+    found = Fields(keeps_others=True)
+    for fields in alternatives:
+        for name, shape in fields.shapes.items():
+            # Only the validator knows which member of the union is meant, so a field whose types differ accepts
+            # anything.
+            if found.shapes.setdefault(name, shape).hint != shape.hint:
+                found.shapes[name] = Shape()
     return found
 
 

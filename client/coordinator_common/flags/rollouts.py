@@ -80,32 +80,53 @@ def keep_stopped(before: Rollout | None, after: Rollout) -> Rollout:
 
     A stopped schedule stays stopped. Lowering the percentage stops the schedule, unless all steps of `after` are new.
     """
-    if before is None or (after.stopped and after.schedule and not after.steps):
+    if before is None or _is_stopped(after):
         return after
+    resumes = after.as_written().resumed > before.as_written().resumed
+    if resumes:
+        return after
+    if _is_stopped(before) and after.variant == before.variant:
+        return _prevent_restart(before, after)
+    return _stop_if_lowered(before, after)
+
+
+def _is_stopped(rollout: Rollout) -> bool:
+    """Returns whether a rollout has the record of a stopped schedule."""
+    return bool(rollout.stopped and rollout.schedule and not rollout.steps)
+
+
+def _prevent_restart(before: Rollout, after: Rollout) -> Rollout:
+    """Returns `after`, but stopped if it only repeats the stopped schedule of `before`, in full or in part."""
     old, new = before.as_written(), after.as_written()
-    if new.resumed > old.resumed:
+    same_schedule = new.percent == old.percent and new.steps == old.steps
+    has_finished = after.schedule is not None and not after.steps
+    repeats_schedule = same_schedule and not has_finished
+    repeats_last_steps = old.ends_with(after.steps) and after.percent <= before.percent
+    if not (repeats_schedule or repeats_last_steps):
         return after
-    lower, same_variant = after.percent < before.percent, after.variant == before.variant
-    goes_on = same_variant and old.ends_with(after.steps)
-    if before.stopped and before.schedule and not before.steps and same_variant:
-        unchanged = (new.percent, new.steps) == (old.percent, old.steps)
-        if (unchanged and (after.steps or not after.schedule)) or (
-            goes_on and after.percent <= before.percent
-        ):
-            percent = min(after.percent, before.percent)
-            reason = _lowered(percent) if lower else before.stopped
-            return replace(after, percent=percent, steps=(), stopped=reason, schedule=old)
-        return after
+    percent = min(after.percent, before.percent)
+    reason = _lowered(percent) if percent < before.percent else before.stopped
+    return replace(after, percent=percent, steps=(), stopped=reason, schedule=old)
+
+
+def _stop_if_lowered(before: Rollout, after: Rollout) -> Rollout:
+    """Returns `after`, but stopped if it lowers the percentage of a schedule without starting an entirely new one."""
+    old = before.as_written()
+    lowers = after.percent < before.percent
+    same_variant = after.variant == before.variant
     if after.steps:
-        stops = lower and not set(after.steps).isdisjoint(
-            old.steps if same_variant else before.steps
-        )
+        old_steps = old.steps if same_variant else before.steps
+        reuses_a_step = not set(after.steps).isdisjoint(old_steps)
+        stops = lowers and reuses_a_step
     else:
-        stops = goes_on and bool(old.steps) and (lower or not after.percent)
+        drops_steps = same_variant and bool(old.steps)
+        stops = drops_steps and (lowers or after.percent == 0)
     if not stops:
         return after
+    follows_old_schedule = same_variant and old.ends_with(after.steps)
+    schedule = old if follows_old_schedule else after.as_written()
     reason = after.stopped or _lowered(after.percent)
-    return replace(after, steps=(), stopped=reason, schedule=old if goes_on else new)
+    return replace(after, steps=(), stopped=reason, schedule=schedule)
 
 
 class Replacement(NamedTuple):

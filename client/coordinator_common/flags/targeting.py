@@ -179,14 +179,7 @@ class _Builder:
             raise Fault(f"there are more than {DEPTH_MAX} operations within each other")
         self._size.spend(1)
         if isinstance(rule, list):
-            self._size.require(len(rule))
-            if depth < DEPTH_MAX and _SIMPLE.issuperset(map(type, rule)):
-                return _Constant(_counted(self._size, [*rule]))
-            items = [self.logic(item, depth + 1) for item in rule]
-            constants = [item.value for item in items if isinstance(item, _Constant)]
-            if len(constants) == len(items):
-                return _Constant(constants)
-            return lambda run, data: [item(run, data) for item in items]
+            return self._list(rule, depth)
         if not isinstance(rule, dict):
             return _Constant(_counted(self._size, rule))
         if len(rule) != 1:
@@ -201,6 +194,21 @@ class _Builder:
             return self._fractional(arguments, depth)
         if operator in _OF_ITEMS:
             return self._of_items(operator, arguments, depth)
+        return self._operation(operator, arguments, depth)
+
+    def _list(self, rules: list[Any], depth: int) -> Logic:
+        """Returns the function for a list of rules. A list of constants becomes one constant."""
+        self._size.require(len(rules))
+        if depth < DEPTH_MAX and _SIMPLE.issuperset(map(type, rules)):
+            return _Constant(_counted(self._size, [*rules]))
+        items = [self.logic(item, depth + 1) for item in rules]
+        constants = [item.value for item in items if isinstance(item, _Constant)]
+        if len(constants) == len(items):
+            return _Constant(constants)
+        return lambda run, data: [item(run, data) for item in items]
+
+    def _operation(self, operator: str, arguments: list[Any], depth: int) -> Logic:
+        """Returns the function for `in`, or for an operator in `_OPERATORS`."""
         of_ids = operator in _OF_IDS and not self._inner and any(map(_is_user, arguments[:2]))
         argument = self._ids if of_ids else self.logic
         if operator == "in":
