@@ -106,7 +106,7 @@ class Alias(msgspec.Struct, frozen=True):
 
     node: str
     id: str
-    """The portable id of the instance; empty if the check copies the health of the machine `node` itself."""
+    """The portable id of the instance. It is empty if the check copies the health of the machine `node` itself."""
 
 
 Target = HttpTarget | TcpTarget | GrpcTarget

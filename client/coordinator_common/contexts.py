@@ -49,7 +49,10 @@ class ContextFile:
             name: _checked(each, self.path) for name, each in contexts.items()
         }
         self.current = str(current)
-        """The name of the context that applies if no endpoints are given; empty if there is no current context."""
+        """The name of the context that applies if no endpoints are given.
+
+        The value is empty if there is no current context.
+        """
 
     def find(self, name: str) -> Context:
         """Returns the context with this name."""

@@ -71,7 +71,10 @@ def added_to(held: Held, parts: Held) -> dict[Keys, str]:
 
 
 def taken_away(before: str, after: str) -> str:
-    """Returns the access that is lost if a permission replaces another for the same keys; empty if none is lost."""
+    """Returns the access that is lost if a permission replaces another for the same keys.
+
+    Returns an empty string if none is lost.
+    """
     if both(before, after) == after:
         return ""
     return WRITE if after == READ else READ

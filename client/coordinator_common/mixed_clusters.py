@@ -6,7 +6,9 @@ from collections.abc import Mapping
 
 
 def mixed_clusters(served: Mapping[str, int]) -> str:
-    """Returns a message that says which endpoints serve which cluster; empty if all serve the same cluster.
+    """Returns a message that says which endpoints serve which cluster.
+
+    Returns an empty string if all serve the same cluster.
 
     `served` maps each endpoint to its cluster id, or to 0 if the id is unknown.
     """

@@ -53,7 +53,7 @@ class Part(NamedTuple):
         return Keys(key.encode(errors="surrogateescape"), self.pattern.endswith("*"))
 
     def after_head(self, key: bytes, layout: Layout) -> str | None:
-        """Returns the rest of a key, from where the pattern has `{name}`; None if the text before that differs."""
+        """Returns the rest of a key, from where the pattern has `{name}`, or None if the text before that differs."""
         head = Part(self.access, self.pattern.partition("{name}")[0]).keys("", layout).key
         return key[len(head) :].decode(errors="surrogateescape") if key.startswith(head) else None
 
@@ -64,7 +64,7 @@ class Purpose:
 
     option: str
     metavar: str
-    """The placeholder for the option's argument in the help text; empty if the option takes no name."""
+    """The placeholder for the option's argument in the help text. It is empty if the option takes no name."""
     help: str
     parts: tuple[Part, ...]
     in_keys: Callable[[str], str] = str

@@ -36,7 +36,7 @@ STOPPING_STATUSES = ("draining", "critical")
 FINAL_DRAIN = InstanceState("draining", "its program is stopping")
 """The state of a run that was told to stop. Its note marks the instance as one that never gets calls again."""
 RESUMES = "resumes"
-"""The name of a field in a guarded state. It holds a healthy status that an operator set during the guard.
+"""The field of a guarded state that holds a healthy status which an operator set while the instance was guarded.
 
 That status takes effect only when the run registers again.
 """
@@ -79,7 +79,7 @@ class Version(NamedTuple):
 
     kv: StoredValue
     cause: str
-    """The name of the `Cause` of a delete; empty for a write."""
+    """The name of the `Cause` of a delete. It is empty for a write."""
     author: str = ""
     time_ms: int = 0
 
@@ -90,13 +90,13 @@ class Memory(NamedTuple):
     definition: Version
     """The last version of the definition that the run wrote."""
     state: InstanceState | None
-    """The run's last state, set by the program or an operator but not by the guard; None if unknown."""
+    """The run's last state, set by the program or an operator but not by the guard, or None if it is unknown."""
     later: Sequence[Version]
     """The writes and deletes of the definition's key after `definition`, the oldest first."""
 
     @property
     def removal(self) -> str:
-        """The cause with which the run's definition was deleted; empty if it still exists, or was overwritten."""
+        """The cause with which the run's definition was deleted. It is empty if it still exists, or was overwritten."""
         return self.later[0].cause if self.later else ""
 
     @property

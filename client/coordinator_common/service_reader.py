@@ -35,7 +35,7 @@ class Stored(Protocol):
 
 
 def parse_object(value: bytes) -> dict[str, Any] | None:
-    """Returns the JSON object in a value, as `json_object` does but faster; None if there is none."""
+    """Returns the JSON object in a value, as `json_object` does but faster, or None if there is none."""
     try:
         parsed = msgspec.json.decode(value)
     except (msgspec.DecodeError, ValueError, RecursionError):

@@ -110,7 +110,7 @@ def _hash(text: str) -> str:
 
 
 def split_key(key: bytes) -> tuple[str, str, str] | None:
-    """Returns (service, DEFINITIONS or STATES, id), or (service, SETTINGS, ""); None for any other key."""
+    """Returns (service, DEFINITIONS or STATES, id), or (service, SETTINGS, ""), or None for any other key."""
     if not key.startswith(_ROOT) or not key.isascii():
         return None
     parts = key[len(_ROOT) :].decode("ascii").split("/")
@@ -124,7 +124,7 @@ def split_key(key: bytes) -> tuple[str, str, str] | None:
 
 
 def split_check_key(key: bytes) -> tuple[str, str, str] | None:
-    """Returns (service, id, check) for the key of a check's result; None for any other key."""
+    """Returns (service, id, check) for the key of a check's result, or None for any other key."""
     if not key.startswith(_ROOT) or not key.isascii():
         return None
     parts = key[len(_ROOT) :].decode("ascii").split("/")
@@ -136,7 +136,7 @@ def split_check_key(key: bytes) -> tuple[str, str, str] | None:
 
 
 def service_of_foreign_key(key: bytes) -> str | None:
-    """Returns the service below whose prefix a foreign key lies; None if the key is not foreign.
+    """Returns the service below whose prefix a foreign key lies, or None if the key is not foreign.
 
     A key is foreign if it is below `/services/<service>/`, but is no definition, state, check result or settings key.
     """
@@ -248,7 +248,10 @@ def portable_fields(service: str, id: str, fields: Mapping[str, Any]) -> dict[st
 
 
 def interface_of(fields: Mapping[str, object]) -> str:
-    """Returns the interface that registered an instance, such as `consul`; empty for Coordinator's own interfaces."""
+    """Returns the interface that registered an instance, such as `consul`.
+
+    Returns an empty string for Coordinator's own interfaces.
+    """
     interface = fields.get("interface")
     return interface if isinstance(interface, str) and is_label(interface) else ""
 

@@ -39,7 +39,9 @@ class Stamp(msgspec.Struct, frozen=True, gc=False, array_like=True):
     """The author and the time of a change."""
 
     author: str
-    """The name of a user or of a client's certificate; `SYSTEM` for a member of the cluster; empty if unknown."""
+    """The name of a user or of a client's certificate; `SYSTEM` for a member of the cluster. It is empty if it is
+    unknown.
+    """
     time_ms: int
     """Milliseconds since 1970. Stamps never decrease, unless the time was set back; see `stamp_time.py`."""
 
@@ -82,9 +84,9 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False, array_like=True):
     mod_revision: int
     version: int
     session: int
-    """The session that owns the key; 0 if no session owns it. See `Session.id`."""
+    """The session that owns the key, or 0 if no session owns it. See `Session.id`."""
     stamp: Stamp | None = None
-    """The author and time of this version; None if it was written before the cluster recorded authors."""
+    """The author and time of this version, or None if it was written before the cluster recorded authors."""
 
     @property
     def flags(self) -> int:
@@ -98,7 +100,7 @@ class KeyValue(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
     @property
     def znode(self) -> Znode | None:
-        """The ZooKeeper metadata; None unless the key was written as a znode."""
+        """The ZooKeeper metadata, or None unless the key was written as a znode."""
         return None
 
 

@@ -305,7 +305,7 @@ def _fits(entry: SourceProperty, at: int, shape: Shape) -> bool:
 
 
 def _steps_of_words(words: list[str], shape: Shape) -> Steps | None:
-    """Returns the steps that the words of a variable stand for in a shape; None if they name nothing."""
+    """Returns the steps that the words of a variable stand for in a shape, or None if they name nothing."""
     if not words:
         return ()
     if shape.fields is not None:

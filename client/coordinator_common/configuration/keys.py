@@ -43,7 +43,7 @@ class Place:
     profile: str = DEFAULT_PROFILE
     label: str = DEFAULT_LABEL
     format: str = ""
-    """The format of the document; empty if the key holds a single value."""
+    """The format of the document. It is empty if the key holds a single value."""
     name: str = ""
     """The name of the property, if the key holds a single value."""
 

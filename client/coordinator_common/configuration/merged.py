@@ -97,7 +97,10 @@ class Merged:
         return self._filled[key][0]
 
     def unresolved_in(self, entry: SourceProperty) -> str:
-        """Returns a sentence about the unresolved placeholders in the value of an entry; empty if there are none."""
+        """Returns a sentence about the unresolved placeholders in the value of an entry.
+
+        Returns an empty string if there are none.
+        """
         self.value_of(entry)
         _, missing = self._filled.get((entry.rank, entry.name), ("", []))
         names = ", ".join(each if len(each) < 100 else f"{each[:97]}…}}" for each in missing)

@@ -49,7 +49,7 @@ class Step(NamedTuple):
 
     @property
     def position(self) -> int | None:
-        """The list position that the step can stand for; None if its text is not a valid position."""
+        """The list position that the step can stand for, or None if its text is not a valid position."""
         return int(self.text) if _is_position(self.text) else None
 
 

@@ -63,7 +63,7 @@ class Source:
     place: Place
     properties: Properties
     part: int = 0
-    """The number of the part, from 1, if the document has several parts; 0 if it has only one."""
+    """The number of the part, from 1, if the document has several parts, or 0 if it has only one."""
 
     @property
     def title(self) -> str:
@@ -83,7 +83,7 @@ class Source:
 
 
 def precedence(request: Request) -> Iterator[tuple[str, str]]:
-    """Yields the applications and profiles whose documents apply, those with the highest precedence first."""
+    """Yields the applications and profiles whose documents apply, highest precedence first."""
     specific = [name for name in dict.fromkeys(request.profiles[::-1]) if name != DEFAULT_PROFILE]
     for profile in (*specific, DEFAULT_PROFILE):
         for application in request.all_applications[::-1]:
@@ -95,7 +95,7 @@ def find_sources(
     request: Request,
     environment: Mapping[str, str] | None = None,
 ) -> list[Source]:
-    """Returns the sources that apply, the one with the highest precedence first. Raises InvalidDocument.
+    """Returns the sources that apply, highest precedence first. Raises InvalidDocument.
 
     `entries` are keys with their values; keys of other applications, profiles and labels are ignored. `environment` has
     the environment variables of the program.

@@ -55,7 +55,7 @@ def split(cursors: Sequence[Cursor]) -> tuple[SourceProperty | None, list[Cursor
 
 
 def elements_of(cursors: Sequence[Cursor]) -> list[list[Cursor]] | None:
-    """Returns the elements of a list; None if the next steps are not the positions from 0 without a gap."""
+    """Returns the elements of a list, or None if the next steps are not the positions from 0 without a gap."""
     found: dict[int | None, list[Cursor]] = {}
     for entry, at in cursors:
         found.setdefault(entry.steps[at].position, []).append((entry, at + 1))

@@ -101,7 +101,7 @@ class _Reader:
         self._as_written = as_written
         self._events: Iterator[Any] = yaml.parse(text, Loader=loader)
         self._anchors: dict[str, tuple[Value, int] | None] = {}
-        """The value and size of each anchor; None while the anchor's value is still being read."""
+        """The value and size of each anchor, or None while the anchor's value is still being read."""
 
     def documents(self) -> Iterator[Value]:
         size = 0

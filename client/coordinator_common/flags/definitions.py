@@ -140,7 +140,7 @@ _KINDS: dict[str, type[msgspec.Struct]] = {
 
 
 def key_fault(key: object) -> str | None:
-    """Returns why the name of a flag is invalid; None if it is valid."""
+    """Returns why the name of a flag is invalid, or None if it is valid."""
     if not isinstance(key, str) or not 0 < len(key) <= KEY_SIZE_MAX:
         return f"{shown(key)} is not text of 1 to {KEY_SIZE_MAX} characters"
     if not key.isprintable() or key != key.strip():

@@ -166,7 +166,10 @@ def replacing(before: bytes, value: bytes) -> Replacement:
 
 
 def why_steps_ended(before: Definition | None, after: Definition) -> str:
-    """Returns why a change has removed all steps of a rollout; empty if it hasn't, or if it gives no reason."""
+    """Returns why a change has removed all steps of a rollout.
+
+    Returns an empty string if it hasn't, or if it gives no reason.
+    """
     had_steps = before and before.rollout and before.rollout.steps
     return after.rollout.stopped if had_steps and after.rollout and not after.rollout.steps else ""
 
@@ -183,7 +186,7 @@ def rollouts_in(values: Iterable[bytes]) -> list[Rollout]:
 
 
 def overruled(versions: Sequence[Rollout]) -> Rollout | None:
-    """Returns the stopped rollout that must replace the newest of `versions`; None if its steps may be taken.
+    """Returns the stopped rollout that must replace the newest of `versions`, or None if its steps may be taken.
 
     `versions` has the newest first. A plain write of the key overwrites the record that a schedule was stopped, and
     earlier releases keep no such record. So this function replays the writes in their order through `keep_stopped`.
@@ -220,7 +223,7 @@ def _lowered(percent: float) -> str:
 
 
 def service_fault(gate: Gate, healthy: int, total: int) -> str | None:
-    """Returns why the health of a service crosses a gate, which ends the rollout; None if it doesn't cross it."""
+    """Returns why the health of a service crosses a gate, which ends the rollout, or None if it doesn't cross it."""
     if gate.healthy_min is not None and healthy < gate.healthy_min:
         return (
             f"service {gate.service} has {healthy} healthy instances, less than {gate.healthy_min}"
@@ -232,7 +235,7 @@ def service_fault(gate: Gate, healthy: int, total: int) -> str | None:
 
 
 def metric_fault(gate: Gate, metrics: Mapping[str, float]) -> str | None:
-    """Returns why one of these metrics crosses a gate, which ends the rollout; None if no metric crosses it."""
+    """Returns why one of these metrics crosses a gate, which ends the rollout, or None if no metric crosses it."""
     value = None if gate.metric is None else metrics.get(gate.metric)
     if value is None:
         return None

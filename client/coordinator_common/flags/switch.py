@@ -31,7 +31,7 @@ Status = Literal["on", "off", "mixed", "fixed", "disabled"]
 
 
 def switched_off(definition: Definition) -> str | None:
-    """Returns the variant that the switch gives to everybody; None if the flag is not switched off."""
+    """Returns the variant that the switch gives to everybody, or None if the flag is not switched off."""
     return _split(definition.targeting)[0]
 
 
@@ -70,7 +70,7 @@ def variant_for(definition: Definition, *, on: bool) -> str | None:
 
 
 def off_variant(definition: Definition) -> str | None:
-    """Returns the variant that `switch_off` gives everybody by default; None if its caller must name a variant."""
+    """Returns the variant that `switch_off` gives everybody by default, or None if its caller must name a variant."""
     return switched_off(definition) or variant_for(definition, on=False)
 
 

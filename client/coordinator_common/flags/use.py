@@ -14,7 +14,7 @@ RENEW_S = 3600.0
 
 
 def read_time(value: bytes) -> float | None:
-    """Returns the time in the value of a key, in seconds since 1970; None if there is none."""
+    """Returns the time in the value of a key, in seconds since 1970, or None if there is none."""
     try:
         time_s = datetime.fromisoformat(value.decode("ascii")).timestamp()
     except (ValueError, OverflowError):

@@ -15,9 +15,9 @@ class Block:
     fields: tuple[Field, ...]
     """The fields in the order in which they were sent, pseudo-header fields first."""
     content_length: int
-    """The value of `content-length`, in bytes; -1 if the block has no such field."""
+    """The value of `content-length`, in bytes, or -1 if the block has no such field."""
     status: int
-    """The status code of a response; 0 for requests and trailers."""
+    """The status code of a response, or 0 for requests and trailers."""
     memo: object | None
     """A slot in which the layer above caches its parsed form of the fields, so that it parses each block only once."""
 

@@ -67,7 +67,7 @@ class _Schema:
         return found
 
     def _referred(self, reference: Any) -> Any:
-        """Returns the part of the schema that `#/…` names; None for other references."""
+        """Returns the part of the schema that `#/…` names, or None for other references."""
         if not (isinstance(reference, str) and (reference == "#" or reference.startswith("#/"))):
             return None
         found: Any = self._root
